@@ -35,8 +35,8 @@ pub(super) enum BucketCommand {
     Clear(bucket_contents::ClearArgs),
     /// Remove a bucket for good: its keys, its deletions and its properties
     ///
-    /// Every node has to be up. The bucket refuses requests until the drop has ended. Then its name takes any properties.
-    /// The drop goes on if this command is interrupted.
+    /// Every node has to be up. The bucket refuses requests until the drop has ended. Afterwards the name can be reused
+    /// with any properties. The drop goes on if this command is interrupted.
     Drop(bucket_drop::DropArgs),
 }
 
@@ -63,8 +63,8 @@ pub(super) struct BucketArgs {
     node: NodeArgs,
 }
 
-/// Changes some of a bucket's properties, and keeps the others. Another number of replicas moves
-/// data, while clients go on reading and writing.
+/// Changes some of a bucket's properties, and keeps the others. Changing the number of replicas moves data, while
+/// clients go on reading and writing.
 #[derive(Args, Debug)]
 pub(super) struct SetArgs {
     #[command(flatten)]
@@ -244,7 +244,7 @@ impl BucketArgs {
         let answer = send(request).await?;
         self.show(&json(&answer)?)?;
         if answer.status == StatusCode::ACCEPTED {
-            tell!("its data moves; `starling cluster status` shows how far it is");
+            tell!("its data moves; `starling cluster status` shows the progress");
         }
         Ok(())
     }

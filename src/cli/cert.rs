@@ -27,7 +27,7 @@ pub(super) enum CertCommand {
     Node(NodeCertArgs),
     /// Make a certificate for a client
     Client(ClientCertArgs),
-    /// Have all nodes refuse a certificate from now on
+    /// Revoke a certificate on all nodes
     Revoke(RevokeArgs),
 }
 

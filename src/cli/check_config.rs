@@ -45,7 +45,8 @@ pub(super) fn run(args: &CheckConfigArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Loads the settings, looks at the certificates that they name, and divides the memory that a node would have here.
+/// Loads the settings, checks their certificates, and computes the memory budgets that a node would have on this
+/// machine.
 fn check(args: &CheckConfigArgs) -> anyhow::Result<(Loaded, Option<MemoryPlan>)> {
     let mut loaded = Settings::load(Some(&args.file), std::iter::empty(), Overrides::default())?;
     if let Some(placeholder) = loaded.settings.placeholder() {

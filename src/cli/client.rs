@@ -113,7 +113,7 @@ fn has_tls(urls: &[String]) -> bool {
     urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https://"))
 }
 
-/// A key as it was typed: any bytes but zero.
+/// A bucket and a key. A key from the command line can have any bytes except NUL.
 pub(super) struct KeyName {
     bucket: Bucket,
     key: Key,
@@ -185,7 +185,7 @@ impl Client {
         self.nodes.request(method, path).once().timeout(time)
     }
 
-    /// The library's view of a bucket, whose calls try all nodes until their time is up.
+    /// The library's handle for a bucket. Its calls retry on all nodes until they time out.
     pub(super) fn bucket(
         &self,
         bucket: &Bucket,
@@ -250,7 +250,7 @@ impl Client {
 }
 
 /// The default advice after a request that got no response.
-pub(super) const MAYBE_DONE: &str = "it may have done what it was asked for";
+pub(super) const MAYBE_DONE: &str = "the request may have been applied";
 
 /// Sends a request. Returns a response of any status, and fails only if there is none.
 pub(super) async fn send(request: Request) -> anyhow::Result<Answer> {
@@ -299,7 +299,7 @@ fn describe(error: &Error, in_doubt: &str) -> String {
     } else if silent.iter().any(|(_, silence)| is_strange(silence)) {
         "name the authority that has signed its certificate with --ca"
     } else if silent.iter().any(|(_, silence)| silence.was_reached) {
-        "is the node well? Name another one with --node"
+        "is the node healthy? Name another one with --node"
     } else {
         "is the node running? Name another one with --node"
     };

@@ -117,7 +117,7 @@ pub(super) fn entry(row: &StringRecord) -> anyhow::Result<Entry> {
     Ok(Entry {
         key: (!has("key")).then(|| key.to_owned()),
         key64: has("key").then(|| key.to_owned()),
-        // As `text`, a value without a content type would get one.
+        // Always use `value`: `text` would add a default content type.
         value: Some(if has("value") { value.to_owned() } else { STANDARD.encode(value) }),
         content_type: filled(content_type),
         modified: filled(modified),

@@ -126,7 +126,8 @@ impl Entry {
         if self.versions.is_empty() { std::slice::from_ref(self) } else { &self.versions }
     }
 
-    /// Whether `starling export` has written it, and not a person: exports have the dates of all versions.
+    /// Whether `starling export` wrote the entry. Unlike hand-written entries, exported ones have `modified` on every
+    /// version.
     pub(super) fn is_exported(&self) -> bool {
         self.all_versions().iter().all(|version| version.modified.is_some())
     }

@@ -47,7 +47,7 @@ struct Operations {
     /// Add to an integer
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
     increment: Vec<Operand>,
-    /// Append one element to an array, in place of equal ones. Repeat the option for several
+    /// Append one element to an array, replacing any equal ones. Repeat the option for several
     #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
     add: Vec<Operand>,
     /// Take an element out of an array
@@ -59,10 +59,10 @@ struct Operations {
     /// Remove a field
     #[arg(long, value_name = "PATH")]
     delete: Vec<String>,
-    /// In an exact bucket: fail if this number would be less
+    /// In an exact bucket: fail if the field would end up below NUMBER
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
     at_least: Vec<Operand>,
-    /// In an exact bucket: fail if this number would be greater
+    /// In an exact bucket: fail if the field would end up above NUMBER
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
     at_most: Vec<Operand>,
 }
@@ -127,7 +127,7 @@ pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
     let drawn: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
     let key = args.idempotency_key.unwrap_or_else(|| format!("{drawn:032x}"));
     let in_doubt = format!(
-        "it may have been applied all the same: repeat it with --idempotency-key {key}. In a document bucket, that counts once \
+        "it may have been applied all the same: repeat it with --idempotency-key {key}. In a document bucket, it is then applied only once \
          if the key has had fewer than 128 writes since"
     );
     let add_edit = |mut request: Request| {

@@ -13,7 +13,7 @@ use starling_types::Bucket;
 /// The status shows at most this many buckets, because each takes a request.
 const MOST_BUCKETS: usize = 20;
 
-/// How long a command waits for a group. The rest of its output is needed most when nodes hang.
+/// How long a command waits for a group. It is short, because the rest of the output matters most when nodes hang.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The table of the cluster's exact buckets. Empty if there are none, or if the caller may not see them.
@@ -78,7 +78,7 @@ pub(super) fn render<'a>(
 
 fn member(GroupMemberView { node, role, up }: &GroupMemberView) -> String {
     match (up, role) {
-        // Its node is down, is not reached from here, or has lost its copy.
+        // The member's node is down, is unreachable from here, or has lost its copy.
         (false, _) => format!("{node} (absent)"),
         (true, MemberRole::Learner) => format!("{node} (receiving)"),
         (true, MemberRole::Voter) => node.to_string(),

@@ -10,7 +10,7 @@ pub(super) const CODES: &str = "\
 Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
 3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
 
-/// `EX_CONFIG`, which the systemd unit does not restart. Outside systemd, scripts expect 1.
+/// `EX_CONFIG`: the systemd unit does not restart the node after this code. Outside systemd, scripts expect 1.
 const WRONG_SETTINGS_OF_SERVICE: u8 = 78;
 
 /// The result of a command that did not fail.
@@ -25,7 +25,7 @@ pub enum Outcome {
     Code(u8),
 }
 
-/// The command line is well formed, but what it asks for makes no sense.
+/// The command line parses, but its arguments are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct WrongUsage(pub(super) String);
@@ -44,7 +44,7 @@ impl NotUnique {
     pub(super) const CODE: &str = "not-unique";
 }
 
-/// Prints what failed to stderr, if anything did, and returns the exit code.
+/// Prints any error to stderr, and returns the exit code.
 pub(super) fn code(result: anyhow::Result<Outcome>) -> ExitCode {
     match result {
         Ok(Outcome::Done) => ExitCode::SUCCESS,

@@ -113,7 +113,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         }
     };
     if next.is_some() {
-        tell!("starling: going on where the last export was cut off");
+        tell!("starling: resuming the interrupted export");
     }
     let written = write_all(pages.from(next), &mut output, &bar).await;
     bar.finish_and_clear();

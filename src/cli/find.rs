@@ -66,7 +66,7 @@ pub(super) async fn run(args: FindArgs) -> anyhow::Result<Outcome> {
     INDEXES.explain(&client, args.lines.print(pages).await).await
 }
 
-/// JSON stays text, so that no number is rounded.
+/// Quotes an argument unless it is valid JSON. Valid JSON is kept verbatim, so that no number is rounded.
 fn as_json(argument: &str) -> String {
     match serde_json::from_str::<&RawValue>(argument) {
         Ok(json) => json.get().into(),

@@ -25,8 +25,9 @@ fn is_signed_number(cell: &str) -> bool {
     has_only_digits(digits, "., \u{a0}\u{202f}") && has_only_digits(exponent, "")
 }
 
-/// A hyphen or a slash is an operator: `+1-555-0100` gives −654. After an area code in brackets it is harmless, because
-/// no formula has a bracket right after a number.
+/// Whether the cell is a phone number that can't run as a formula. Hyphens and slashes are operators: `+1-555-0100`
+/// gives −654. They are allowed only with an area code in brackets, because no formula has a bracket right after a
+/// number.
 fn is_phone_number(cell: &str) -> bool {
     let Some(number) = cell.strip_prefix('+') else { return false };
     let ends_with_digit = |text: &str| text.trim_end().ends_with(|it: char| it.is_ascii_digit());

@@ -1,4 +1,4 @@
-//! The limits of tokens and buckets: as arguments, as text, and when a command meets one.
+//! Parses and formats the limits of tokens and buckets, and waits when a command is rate-limited.
 
 use std::num::NonZeroU64;
 use std::sync::Once;
@@ -10,7 +10,7 @@ use crate::output::tell;
 use starling_api::limits::{LimitValues, LimitsPatch};
 use starling_types::Limit;
 
-/// The code of a request that has met a rate limit.
+/// The error code of a rate-limited request.
 pub(super) const RATE_LIMITED: &str = "rate-limited";
 
 /// A node allows bursts of one second's rate, so a longer pause would waste capacity.
@@ -73,7 +73,8 @@ pub(super) fn describe(limits: &LimitValues) -> Option<String> {
     (!limits.is_empty()).then(|| limits.0.iter().map(one).collect::<Vec<_>>().join(","))
 }
 
-/// Pauses after a rate limit. Such a refusal never counts as a failed try: one large page can use up minutes of a rate.
+/// Pauses after a rate-limited request. It never counts as a failed attempt, because one large page can use up minutes
+/// of the allowed rate.
 pub(super) async fn wait(retry_after: Option<&str>) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| {

@@ -87,7 +87,7 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Outcome> {
     Ok(outcome)
 }
 
-/// The bytes of an argument, or those of stdin.
+/// Returns the argument's bytes, or reads stdin if the argument is absent or `-`.
 pub(super) fn value(argument: Option<OsString>) -> anyhow::Result<Vec<u8>> {
     if let Some(value) = argument.filter(|value| value != "-") {
         return Ok(value.into_vec());

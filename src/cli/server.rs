@@ -56,7 +56,7 @@ pub(super) struct ServerArgs {
     /// Whether callers need a token: off, warn or enforce
     #[arg(long, value_name = "MODE")]
     auth: Option<String>,
-    /// Origins of pages in browsers that may use this node, such as http://localhost:3000
+    /// Web origins that may use this node from a browser, such as http://localhost:3000
     #[arg(long, value_name = "ORIGIN,...")]
     cors_origins: Option<String>,
     /// Empty the data directory and copy all data from the other nodes, once, after a disk was lost or damaged. Leave it

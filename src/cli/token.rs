@@ -141,7 +141,7 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
     }
     let MadeToken { token, secret } = read(&answer)?;
     output::write_line(&secret)?;
-    let until = token.expires.map_or_else(|| "without end".into(), |at| format!("until {at}"));
+    let until = token.expires.map_or_else(|| "without expiry".into(), |at| format!("until {at}"));
     let mut bounds = String::new();
     bounds.extend(token.prefix.map(|prefix| format!(", for keys that begin with {prefix:?}")));
     bounds.extend(token.isolated.then_some(", isolated"));
@@ -199,7 +199,7 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     if let Some(node) = revoked.name.strip_prefix(OF_NODE) {
         tell!("{node} writes a new one into its file admin-token");
     } else if is_last_admin(revoked, &tokens) {
-        tell!("no token with admin is left but those in the files admin-token of the nodes");
+        tell!("the only admin tokens left are in the nodes' admin-token files");
     }
     Ok(())
 }

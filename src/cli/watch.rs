@@ -119,7 +119,7 @@ impl FollowArgs {
         Ok(lines)
     }
 
-    /// Siblings follow each other, with tabs between them.
+    /// Formats a change. The values of siblings are separated by tabs.
     fn line(&self, change: &Value) -> anyhow::Result<String> {
         let key = match change["key64"].as_str() {
             Some(encoded) => URL_SAFE_NO_PAD.decode(encoded)?,

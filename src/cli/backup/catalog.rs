@@ -38,7 +38,7 @@ pub(super) fn file_path(node: &NodeId, file: &SavedFile) -> Path {
     Path::from_iter([FILES, node.as_str(), &format!("{}-{}", file.hash, file.name)])
 }
 
-/// The node of a path that has the form of [`file_path`].
+/// Extracts the node from a path made by [`file_path`].
 pub(super) fn node_of_file(path: &Path) -> Option<NodeId> {
     let [FILES, node, file] = path.as_ref().split('/').collect::<Vec<_>>()[..] else { return None };
     let (hash, name) = file.split_once('-')?;
@@ -151,7 +151,7 @@ impl BackupTarget {
             Document::Damaged => bail!("{} is damaged", self.shown(&path)),
         };
         let are_plain = manifest.files.iter().all(|file| is_plain(&file.name));
-        ensure!(are_plain, "{} names a file that no checkpoint has", self.shown(&path));
+        ensure!(are_plain, "{} lists an invalid file name", self.shown(&path));
         Ok(manifest)
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct PartArgs {
     pub work_dir: Option<PathBuf>,
 }
 
-/// The documents of a backup, without the nodes that are left out.
+/// The plan and the manifests of a backup, excluding the nodes in `--without`.
 pub(super) struct BackupDocuments {
     pub plan: BackupPlan,
     manifests: Vec<(NodeId, Manifest)>,
@@ -86,7 +86,7 @@ impl BackupDocuments {
     }
 }
 
-/// The wanted buckets and keys of a backup. All calls block on the disk.
+/// The selected buckets and keys of a backup. All calls block on the disk.
 pub(super) struct BackupContents {
     pub plan: BackupPlan,
     pub merged: MergedCheckpoints,

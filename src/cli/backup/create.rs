@@ -25,7 +25,7 @@ use crate::output::{self, tell};
 use crate::signals::StopSignals;
 use starling_types::{BackupId, NodeId};
 
-/// How often the backup is begun before the command gives up.
+/// The maximum number of attempts.
 const ATTEMPTS: u32 = 6;
 
 /// How long a command with `--only` waits for the holds of others. A hold lasts a minute at most.
@@ -137,7 +137,7 @@ impl BackupAttempt<'_> {
         if completion.is_some()
             && let Err(error) = self.remove_abandoned(&name).await
         {
-            tell!("starling: unfinished backups stay: {}", in_one_line(&error));
+            tell!("starling: can't delete the unfinished backups: {}", in_one_line(&error));
         }
         if completion.is_some()
             && coverage::gaps(&plan).is_empty()
@@ -153,7 +153,7 @@ impl BackupAttempt<'_> {
 
     /// Makes the checkpoints, and stores the plan.
     async fn begin(&mut self) -> anyhow::Result<(String, BackupPlan)> {
-        // No node is asked for a checkpoint if the target can't be reached.
+        // List first, so that no checkpoints are made if the target is unreachable.
         let existing = self.target.backups().await?;
         let mut plan = self.members.make_checkpoints(self.id, now_ms()).await?;
         plan.is_shared = self.args.only.is_some();

@@ -19,7 +19,7 @@ use crate::output::{self, tell};
 /// How many files are deleted in one step.
 const AT_ONCE: usize = 16;
 
-/// How often a deletion scans the target before it gives up.
+/// The maximum number of times that a deletion scans the target.
 const ATTEMPTS: u32 = 20;
 
 #[derive(Args, Debug)]

@@ -104,7 +104,7 @@ impl BackupPlan {
         !self.properties(bucket)["dropping"].is_null()
     }
 
-    /// Names the bucket that was being dropped, if there was one.
+    /// Warns about buckets that were being dropped.
     pub(super) fn tell_dropping(&self) {
         for bucket in self.buckets.keys().filter(|bucket| self.was_dropping(bucket)) {
             tell!("starling: the backup lacks bucket {bucket}, which was being dropped");
@@ -118,7 +118,7 @@ impl BackupPlan {
         self.defaults["n"] != n && users.peek().is_some() && users.all(|it| self.was_dropping(it))
     }
 
-    /// A name that no bucket had, so it has the defaults.
+    /// A bucket name that is not in use, for looking up the default properties.
     pub(super) fn unused_name(&self) -> Bucket {
         Bucket::new(&self.id.to_string()).expect("hex digits are a name")
     }
@@ -127,7 +127,7 @@ impl BackupPlan {
 /// The last file of a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Completion {
-    /// A second copy, so that a backup can be restored if one is damaged.
+    /// A second copy of the plan, in case `plan.json` is damaged.
     pub plan: BackupPlan,
     /// In ms since 1970.
     pub finished_ms: u64,
@@ -162,7 +162,7 @@ struct Formatted<T> {
     content: T,
 }
 
-/// The bytes of a file with this content.
+/// Serializes the content, with its format and checksum.
 pub(super) fn seal(content: &impl Sealed) -> Vec<u8> {
     let content = serde_json::to_vec(&Formatted { format: content.format(), content });
     wrap(&content.expect("the keys of its maps are texts"))

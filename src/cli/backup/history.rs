@@ -18,7 +18,7 @@ use starling_api::checkpoints::Manifest;
 /// How many backups are read at once.
 const AT_ONCE: usize = 8;
 
-/// A backup with its documents.
+/// A backup with its parsed JSON files.
 #[derive(Debug)]
 pub(super) struct StoredBackup {
     pub name: String,

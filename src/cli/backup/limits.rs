@@ -21,7 +21,8 @@ pub(super) struct SavedLimits {
 }
 
 impl SavedLimits {
-    /// Removes the bucket's present limits. A token that may only write has to restore within them.
+    /// Removes the bucket's limits. If the token may not do that and they equal the backup's, the restore runs within
+    /// them.
     pub(super) async fn lift(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let present: Value = client.get_patiently(&path).await?;

@@ -64,7 +64,7 @@ impl BackupMember {
         self.call("GET", &format!("/v1/checkpoints/{id}")).await
     }
 
-    /// Downloads a file, and tells `got` the size of each piece.
+    /// Downloads a file, and calls `got` with the size of each chunk.
     pub(super) async fn download(
         &self,
         id: BackupId,
@@ -195,7 +195,7 @@ impl BackupMembers {
         })
     }
 
-    /// Begins the holds. A node that can't hold takes no part.
+    /// Starts a hold on each node, and leaves out the nodes where that fails.
     async fn hold_all(&mut self, id: BackupId) -> anyhow::Result<()> {
         let holds = try_join_all(self.present.iter().map(|node| node.hold(id))).await?;
         let mut epochs = Vec::new();
@@ -228,7 +228,7 @@ pub(super) fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
     absent.iter().map(|(node, why)| format!("{node} ({why})")).collect::<Vec<_>>().join(", ")
 }
 
-/// Tells the cluster that a complete backup has just ended. A cluster below feature level 3 does not keep that.
+/// Tells the cluster that a complete backup has just ended. Clusters below feature level 3 don't record backups.
 pub(super) async fn note_backup(client: &Client) -> anyhow::Result<()> {
     let answer = send_again(|| Ok(client.request("POST", "/v1/backups").repeatable())).await?;
     let is_old =

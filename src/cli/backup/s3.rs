@@ -57,7 +57,7 @@ impl S3Server {
         let wrong = || WrongUsage(format!("\"s3://{place}\" must be s3://BUCKET/PREFIX"));
         let prefix = prefix.ok_or_else(wrong)?;
         let s3 = configured(uses_instance_role)?.with_bucket_name(bucket);
-        // The S3 client takes no provider as a parameter. This fails only if one is installed already.
+        // The S3 client uses the process-wide crypto provider. Installing one fails only if there is one already.
         drop(Arc::unwrap_or_clone(starling_tls::provider()).install_default());
         let build = |s3: AmazonS3Builder| {
             let s3 = s3.build().with_context(|| format!("can't open s3://{place}"))?;
@@ -123,7 +123,7 @@ impl S3Server {
             }
             if !self.has_told.swap(true, Ordering::Relaxed) {
                 tell!(
-                    "starling: S3 is busy or away; retrying for up to 10 minutes: {}",
+                    "starling: S3 is busy or unreachable; retrying for up to 10 minutes: {}",
                     in_one_line(&error)
                 );
             }
@@ -200,7 +200,7 @@ fn authorities() -> anyhow::Result<Vec<Certificate>> {
     read().with_context(|| format!("can't use {}, which AWS_CA_BUNDLE names", file.display()))
 }
 
-/// Adds to the options that the library has taken from the environment.
+/// Adds certificate authorities and a timeout setting to the client options from the environment.
 #[derive(Debug)]
 struct Connector {
     authorities: Vec<Certificate>,

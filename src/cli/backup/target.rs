@@ -64,7 +64,7 @@ impl TargetArgs {
         Ok(BackupTarget { storage: TargetStorage::Folder(folder, store), name })
     }
 
-    /// Opens the target. Creates a folder that is missing, for its owner alone.
+    /// Opens the target. A missing folder is created, readable only by its owner.
     pub(super) fn create(&self) -> anyhow::Result<BackupTarget> {
         if !self.target.starts_with("s3://") {
             create_private(self.folder()?)?;
@@ -74,7 +74,7 @@ impl TargetArgs {
 
     fn folder(&self) -> Result<&Path, WrongUsage> {
         let target = &self.target;
-        // Libraries for paths turn `//` into `/`. Such a backup must not end up on the local disk.
+        // Path libraries turn `s3://` into `s3:/`. Reject that, so that the backup does not end up on the local disk.
         let is_mistyped = target.trim_start().split_once(':').is_some_and(|(scheme, rest)| {
             scheme.eq_ignore_ascii_case("s3") || (rest.starts_with('/') && !scheme.contains('/'))
         });
@@ -171,7 +171,7 @@ impl BackupTarget {
         }
     }
 
-    /// An object's path as users know it.
+    /// Formats an object's full path for messages.
     pub(super) fn shown(&self, path: &ObjectPath) -> String {
         format!("{}/{path}", self.name.trim_end_matches('/'))
     }

@@ -118,7 +118,8 @@ fn check_age(name: &str, plan: &BackupPlan, most: Ttl) -> anyhow::Result<()> {
 }
 
 impl Verification<'_> {
-    /// Checks the plan, the manifests and the last file. Returns the nodes, and the files that sound manifests name.
+    /// Checks the plan, the manifests and `complete.json`. Returns the nodes, and the files that undamaged manifests
+    /// list.
     async fn documents(
         &mut self,
         folder: BackupFolder,
@@ -177,7 +178,7 @@ impl Verification<'_> {
         Ok(bytes)
     }
 
-    /// The files in this backup's folder that it does not name, and the data files that no backup names.
+    /// Finds unexpected files in this backup's folder, and data files that no backup lists.
     async fn foreign(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<BTreeSet<Path>> {
         // Files are listed first: a backup that runs now stores its manifests before its files.
         let (files, mut used) = (self.target.files().await?, UsedFiles::default());

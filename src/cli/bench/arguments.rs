@@ -49,8 +49,8 @@ pub(crate) struct BenchArgs {
         value_delimiter = ','
     )]
     node: Vec<String>,
-    /// The bucket of the keys [default: bench; for list bench-list, which gets a group_by; for counter bench-counter,
-    /// which gets documents unless it is exact]
+    /// The bucket to use [default: bench]. The workload `list` defaults to bench-list, and sets group_by. `counter`
+    /// defaults to bench-counter, and sets documents unless the bucket is exact
     #[arg(long)]
     bucket: Option<String>,
     /// How many keys there are

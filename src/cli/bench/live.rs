@@ -28,7 +28,7 @@ impl Live {
         Self { bar, step }
     }
 
-    /// Shows a second that has ended.
+    /// Updates the bar with the last second's results.
     pub fn show(&mut self, second: &Second) {
         let is_warm_up = second.part == Part::WarmUp;
         match self.step {

@@ -91,7 +91,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     let wrong = report.errors.iter().filter(|(kind, _)| kind.starts_with("wrong value"));
     let wrong: u64 = wrong.map(|(_, count)| count).sum();
     ensure!(wrong == 0, "{wrong} values that were read are not those that were stored");
-    ensure!(report.total.count > 0, "no request was answered as it should be");
+    ensure!(report.total.count > 0, "no request succeeded");
     Ok(Outcome::Done)
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::table::{Align, Cell, Table};
 use starling_load::report::{Latency, Report, Summary};
 
-/// From this utilization of its busiest thread on, the generator may be the bottleneck.
+/// The generator may be the bottleneck if its busiest thread exceeds this utilization.
 const BUSY: f64 = 0.9;
 
 /// Formats the results for display.
@@ -78,7 +78,7 @@ fn notes(report: &Report) -> String {
     ));
     if generator.busiest_thread > BUSY {
         note(format!(
-            "a thread of the generator was busy {:.0} % of the time: the nodes may take more; \
+            "a thread of the generator was busy {:.0} % of the time: the nodes may handle more load; \
              try --threads",
             generator.busiest_thread * 100.0
         ));

@@ -75,7 +75,7 @@ async fn a_lost_response_causes_a_retry_except_for_a_post() {
     let (alive, asked) = node(StatusCode::OK, "{}").await;
     let nodes = format!("{},{alive}", cut().await);
     let said = failure(&nodes, "POST").await;
-    assert!(said.ends_with("; it may have done what it was asked for"), "{said}");
+    assert!(said.ends_with("; the request may have been applied"), "{said}");
     assert!(asked.lock().expect("no panic").is_empty());
     let client = Client::new(&nodes).expect("a client");
     send(client.request("PUT", "/v1/kv/b/k")).await.expect("an answer");

@@ -71,7 +71,7 @@ pub(crate) struct ApplyArgs {
     /// Apply the change. Without this, the command only shows the plan
     #[arg(long)]
     yes: bool,
-    /// Wait until the transition has ended and nothing is left to be dropped
+    /// Wait until the transition has ended, and nodes have deleted the replicas that moved away
     #[arg(long)]
     wait: bool,
     /// Write the node's response as JSON
@@ -158,7 +158,7 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
         return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
     }
     request.epoch = Some(read::<PlanView>(&answer)?.epoch);
-    // Read between plan and apply: if anything has changed since the plan, nothing is applied.
+    // This is the state before the change: if the epoch has moved since the plan, the apply fails.
     let before: ClusterView = client.get("/v1/cluster").await?;
     if args.wait && is_sent_away(&before.this_node, &request) {
         let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";
@@ -232,7 +232,7 @@ fn unknown_progress(change: &ChangeRequest) -> String {
     let is_anybody_leaving = change.leave.iter().chain(change.replace.keys()).next().is_some();
     let of_node = match is_anybody_leaving {
         true => {
-            " (the token of a node's own machine ends when that node has left: name another one)"
+            " (a node's admin-token stops working once that node has left: use another token)"
         }
         false => "",
     };
@@ -279,7 +279,7 @@ fn render(plan: &PlanView) -> String {
     let BalanceView { before, after } = plan.balance;
     let mut page = format!("planned for epoch {}\n\n{}\n", plan.epoch, table.render());
     page += &format!("largest share over ideal: {before:.3} before, {after:.3} after\n");
-    page += &format!("about {} s at the set rate, by what this node holds\n", plan.eta_seconds);
+    page += &format!("about {} s at the configured rate, estimated from this node's data\n", plan.eta_seconds);
     for violation in &plan.violations {
         page += &format!("note: {violation}\n");
     }

@@ -38,9 +38,9 @@ pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Fails if no node that is up has the key of the certificate authority. An invitation names only these nodes.
+/// Fails if no live node has the key of the certificate authority. An invitation lists only live nodes.
 async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> {
-    // A node that does not respond fails the next request too, which says why.
+    // If the node does not respond, let the next request report the error.
     if issues_certificates(client).await != Some(false) {
         return Ok(());
     }

@@ -16,7 +16,7 @@ const WARNING: &str = "\
 A forced recovery gives up the nodes that are named as lost, for good.
 - Writes that only lost nodes had acknowledged are gone. That holds for exact buckets too: each goes on
   from the latest copy among the survivors.
-- A lost node that comes back with its disk serves nothing; empty it and let it join anew.
+- A lost node that comes back with its disk serves nothing; empty it and let it join again.
 - If a node that is named as lost still runs, it can go on answering its own clients with old data
   at level one: stop its process first.
 - The survivors may have missed recent commands. Afterwards, repeat each recent revocation of a token or

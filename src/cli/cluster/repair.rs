@@ -106,7 +106,7 @@ async fn wait_for_data(args: &NodeArgs) -> anyhow::Result<Vec<String>> {
         if let Some(id) = place.first().filter(|_| data.is_empty() && begun.elapsed() > PLACE_AFTER)
         {
             bail!(
-                "{id} has an empty disk and waits for its place: starling cluster apply --replace {id}={id} --yes"
+                "{id} has an empty disk and has not rejoined the layout: starling cluster apply --replace {id}={id} --yes"
             );
         }
         if !std::mem::replace(&mut has_said, true) {

@@ -218,7 +218,7 @@ fn summary(cluster: &ClusterView, ring: Option<&RingView>) -> String {
     let states: Vec<String> = present.map(|(count, state)| format!("{count} {state}")).collect();
     let is_whole = count(NodeState::Down) == 0;
     let lacking = counted(cluster).or_else(|| ring.map(|ring| without_quorum(cluster, ring)));
-    // While the layout changes, writes need the next replicas as well.
+    // During a transition, writes also need the new replicas, so this count can't prove a quorum.
     let is_known = !is_whole && cluster.transition.is_none();
     let lacking = lacking.filter(|lacking| *lacking > 0 || is_known);
     let replicas = match (cluster.under_replicated, lacking) {

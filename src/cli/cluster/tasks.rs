@@ -27,7 +27,7 @@ fn render(TasksView { node, tasks }: &TasksView<String>, colours: bool) -> Strin
             task.detail.as_deref().unwrap_or("-").into(),
         ]);
     }
-    format!("what {node} does beside requests\n\n{}", table.render())
+    format!("background tasks of {node}\n\n{}", table.render())
 }
 
 fn colour(state: TaskState) -> Option<u8> {
@@ -60,7 +60,7 @@ mod tests {
         let node = NodeId::new("node-1").expect("valid");
         let page = render(&TasksView { node, tasks }, false);
         let lines: Vec<&str> = page.lines().map(str::trim_end).collect();
-        assert_eq!(lines[0], "what node-1 does beside requests");
+        assert_eq!(lines[0], "background tasks of node-1");
         assert_eq!(lines[3], "handoff    waiting  12.3 s  node-2");
         assert_eq!(lines[4], "scrubbing  idle     12.3 s  -");
     }

@@ -158,7 +158,7 @@ fn missing_of(node: &NodeView) -> Option<String> {
             "is being filled"
         }
         (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
-        (NodeState::Up, _) if node.http.is_none() => "has not been heard yet",
+        (NodeState::Up, _) if node.http.is_none() => "has not announced its address yet",
         (NodeState::Up, _) if status.is_some_and(|it| !it.indexing.is_empty()) => {
             "is building an index"
         }

@@ -27,7 +27,7 @@ pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
 
 fn to_do_without(id: &str) -> String {
     format!(
-        "{id} is down, and the change waits to take it in: start it. If it will never run again: `starling cluster abort`"
+        "{id} is down, and the transition can't add it: start it. If it will never run again: `starling cluster abort`"
     )
 }
 
@@ -38,10 +38,10 @@ fn to_go_on(id: &str) -> String {
     )
 }
 
-/// The new layout is in effect, and can't be aborted.
+/// The advice for the last phase, in which the transition can no longer be aborted.
 fn to_end(id: &str) -> String {
     format!(
-        "{id} is down, and has yet to drop what it held before the change: start it. If it will \
+        "{id} is down, and has yet to delete the replicas that moved away: start it. If it will \
          never run again: `starling cluster apply --dead {id} --yes`"
     )
 }

@@ -55,7 +55,7 @@ impl Folder {
         }
     }
 
-    /// Writes what the nodes need; with `fresh`, deletes everything else first.
+    /// Writes the nodes' folders and settings. With `fresh`, empties the folder first.
     pub(super) fn prepare(&mut self, plan: &Plan, fresh: bool) -> anyhow::Result<()> {
         if fresh {
             empty(&self.path)?;
@@ -126,7 +126,7 @@ fn refuse_foreign(path: &Path) -> anyhow::Result<()> {
     let is_empty = fs::read_dir(path)?.next().is_none();
     if !is_empty && !path.join(MARKER).exists() {
         let shown = path.display();
-        bail!("{shown} holds other things and no dev cluster; name another --data-dir");
+        bail!("{shown} is not empty, and holds no dev cluster; name another --data-dir");
     }
     Ok(())
 }

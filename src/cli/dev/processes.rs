@@ -54,8 +54,8 @@ pub(super) struct EndedProcess {
 }
 
 impl Processes {
-    /// Starts a node and notes its process id. Call this on the thread that lives longest: the
-    /// system ends the nodes when that thread ends.
+    /// Starts a node and writes its pid file. Call this on the longest-lived thread: the kernel signals the nodes to
+    /// exit when that thread ends.
     pub(super) fn start(&mut self, node: &NodePlan, folder: &Folder) -> anyhow::Result<()> {
         let binary = std::env::current_exe().context("can't find this program's binary")?;
         let log = folder.log(node);

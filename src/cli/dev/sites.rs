@@ -29,7 +29,7 @@ struct DevSite<'a> {
 
 /// Connects the sites, and waits until changes flow. Each step can be repeated after an interrupted start.
 pub(super) async fn connect(plan: &Plan, folder: &Folder) -> anyhow::Result<()> {
-    // A later start keeps the user's changes. A site that was removed could not return anyway.
+    // Connect only on the first start, to keep the user's changes. A removed site could not be added again anyway.
     if plan.sites.is_empty() || folder.has_connected_sites() {
         return Ok(());
     }

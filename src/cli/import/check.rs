@@ -70,7 +70,7 @@ impl Limits {
             let left_ms = version.left_ms(self.now)?.unwrap_or_default();
             ensure!(
                 left_ms <= Ttl::MOST_MS + CLOCKS_DIFFER_MS,
-                "expires is more than ten years ahead; leave it out of values that stay"
+                "expires is more than ten years ahead; leave it out for values that never expire"
             );
             let body = version.body()?;
             let length = body.as_ref().map_or(0, |body| body.len()) as u64;
@@ -99,7 +99,7 @@ impl Limits {
         let most = node.max_siblings_bytes;
         ensure!(
             bytes <= most,
-            "its versions have {bytes} bytes; the node takes at most {most} of a key"
+            "its versions have {bytes} bytes; the node takes at most {most} per key"
         );
         Ok(())
     }

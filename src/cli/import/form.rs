@@ -74,7 +74,7 @@ pub(super) enum TextForm {
 
 impl Form {
     /// # Errors
-    /// Names the form of a file that can't be imported, with a remedy.
+    /// The format is unsupported. The error names it, with a remedy.
     pub(super) fn of(first: &[u8]) -> anyhow::Result<Self> {
         if first.is_empty() {
             bail!("the file is empty");
@@ -112,7 +112,8 @@ impl TextForm {
     }
 }
 
-/// The keys and values of an export may look like any other form.
+/// Recognises a CSV export by its header. Check this first, because its keys and values may match another format's
+/// magic bytes.
 fn is_csv_export(first: &[u8]) -> bool {
     first.starts_with(csv_export::HEADER.as_bytes())
 }

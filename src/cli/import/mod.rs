@@ -88,7 +88,7 @@ fn at_once() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=1_024)
 }
 
-/// An encoding by any name that browsers know.
+/// Parses any encoding name that browsers accept.
 fn encoding(name: &str) -> Result<&'static Encoding, String> {
     let known = Encoding::for_label_no_replacement(name.as_bytes());
     known.ok_or_else(|| {
@@ -174,7 +174,7 @@ fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
     let imported = counted(count - before - expired - older, "entry", "entries");
     let mut text = format!("imported {imported}");
     if before > 0 {
-        text += &format!(", after {before} before");
+        text += &format!(", in addition to {before} from an earlier run");
     }
     if expired > 0 {
         text += &format!("; {expired} had expired and were left out");

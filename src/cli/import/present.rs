@@ -15,7 +15,7 @@ use starling_types::{Bucket, Key, Level};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replacing {
     Everything,
-    /// Values that were modified before their entries.
+    /// Only values that are not newer than the imported entry.
     Older,
     /// Like `Everything`, but the first entries probably exist already, so they are compared before they are written.
     Differing {

@@ -1,4 +1,4 @@
-//! Opens a file in whatever form it is, checks it, and reads its entries.
+//! Opens a file of any supported format, checks it, and reads its entries.
 
 use std::path::Path;
 
@@ -59,11 +59,11 @@ pub(super) struct About<'a> {
     pub(super) encoding: Option<&'static Encoding>,
 }
 
-/// A file whose form is known.
+/// A file whose format is known.
 pub(super) enum Opened {
     /// A file that can be read repeatedly.
     File(Box<dyn Fn() -> anyhow::Result<Entries>>),
-    /// Lines that can be read only once: each is checked when its turn comes.
+    /// Lines that can be read only once. Each is checked as it is read.
     Stream(Entries),
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Tally {
     /// How many rows had spaces around cells, and the first of them.
     trimmed: u64,
     first_trimmed: Option<Place>,
-    /// `starling export` has written the entries, and not a person.
+    /// The entries come from `starling export`, and are not hand-written.
     is_export: bool,
     /// The last line was the export's end mark.
     is_whole: bool,

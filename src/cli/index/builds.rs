@@ -65,7 +65,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// Only the response to a query names the two keys.
+/// Queries the failed index, because only that error names the two conflicting keys.
 async fn why_failed(client: &Client, bucket: &Bucket, name: &IndexName) -> anyhow::Error {
     let path = format!("/v1/index/{bucket}/{name}?limit=1");
     match client.send_patiently(|| client.request("GET", &path)).await {

@@ -147,7 +147,7 @@ pub(crate) fn render(bucket: &BucketView<String>) -> Option<String> {
     (!bucket.indexes.is_empty()).then(|| table.render())
 }
 
-/// An index within a line, such as `by-mail(/mail, unique)`.
+/// Formats an index on one line, such as `by-mail(/mail, unique)`.
 pub(crate) fn describe(name: &str, index: &IndexView) -> String {
     format!("{name}({}{})", index.fields.join(" "), if index.unique { ", unique" } else { "" })
 }

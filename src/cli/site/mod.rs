@@ -93,7 +93,7 @@ async fn add(args: &AddSiteArgs) -> anyhow::Result<()> {
     let read = |flag, file: Option<&Path>| file.map(|file| read_flag_file(flag, file)).transpose();
     let token = read("--site-token-file", args.site_token_file.as_deref())?;
     let ca = read("--site-ca", args.site_ca.as_deref())?;
-    // The whole text would be stored in the cluster state.
+    // The whole file is stored in the cluster state, so it must not contain a private key.
     ensure!(
         !ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")),
         WrongUsage("--site-ca: the file has a private key; name one with only certificates".into())

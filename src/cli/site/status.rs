@@ -36,7 +36,7 @@ pub(super) async fn run(args: &SiteStatusArgs) -> anyhow::Result<()> {
     if args.json || view.sites.is_empty() {
         return Ok(());
     }
-    // The status is needed most while nodes are down, and then the census may fail.
+    // Listing all buckets may fail while nodes are down. Only warn, because the status matters most then.
     match unshared(&client, &view).await {
         Ok(buckets) if buckets.is_empty() => {}
         Ok(buckets) => output::write_line(&format!("not shared: {}", list::join(buckets)))?,

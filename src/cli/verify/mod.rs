@@ -39,7 +39,7 @@ Ctrl-C ends the workloads early, and still gives a verdict. A second Ctrl-C ends
 Exit codes: 0 sound; 1 an anomaly, or the run could not begin; 2 wrong usage;
 4 not proved, for example because too few operations succeeded";
 
-/// The history is kept in memory.
+/// A limit is needed because the history is kept in memory.
 const MOST_OPERATIONS: u64 = 1_000_000;
 
 /// The maximum duration. It must be well below a day, because each run deletes the keys of day-old runs.
@@ -169,7 +169,7 @@ fn other_sites(args: &VerifyArgs, first: &Nodes) -> Result<Vec<Nodes>, WrongUsag
 
 fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
     let seed = rand::rngs::SysRng.try_next_u64().context("the system gives no randomness")?;
-    // Sites can't share a bucket a second time.
+    // Use new bucket names for each run, because sites can't share a bucket a second time.
     let bucket = match args.site[..] {
         [] => args.bucket.clone(),
         _ => format!("{}-{:012x}", args.bucket, seed >> 16),
@@ -250,7 +250,8 @@ async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends the workloads at the first signal, and returns at the second. Before the workloads, nothing is left to clean up.
+/// Stops the workloads at the first signal, and returns at the second. If they have not started, there is nothing to
+/// clean up, so it returns at the first.
 async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
     signals.received().await;
     if progress.begun.is_cancelled() {

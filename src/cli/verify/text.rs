@@ -6,7 +6,7 @@ use starling_verify::Report;
 use starling_verify::history::{Guarantee, Item, Kind, Operation, Outcome, QueryPage};
 use starling_verify::report::{Finding, Verdict};
 
-/// Longer values are cut to their end, because a set's newest element is last.
+/// Only the end of a longer value is shown, because a set's newest element is last.
 const LONGEST_VALUE: usize = 40;
 
 /// How many keys of an operation are shown.

@@ -16,7 +16,8 @@ use crate::exit::WrongUsage;
 use crate::output::tell;
 use crate::table::{Align, Table};
 
-/// The backup with this name. Without a name it is the latest one, unless that may not be what the operator expects.
+/// Finds the named backup, or by default the latest one. A name is required if the latest is partial, or if the target
+/// has backups of several clusters.
 pub(super) async fn choose(
     target: &BackupTarget,
     name: Option<&str>,
@@ -49,7 +50,7 @@ pub(super) async fn choose(
     Ok(latest)
 }
 
-/// Fails if the restore of another backup into the same buckets is unfinished. A backup that was made since then has the
+/// Fails if the restore of another backup into the same buckets is unfinished. The latest backup may then contain
 /// half-restored buckets.
 pub(super) async fn refuse_other_backup(
     target: &BackupTarget,

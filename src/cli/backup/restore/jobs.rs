@@ -16,7 +16,8 @@ pub(super) struct BucketJob {
     pub holds_keys: bool,
     pub replaces_values: bool,
     pub properties: PropertyChange,
-    /// The keys would go into an empty bucket that lacks the backup's `exact` or `group_by`, and could no longer get it.
+    /// The destination is empty, and differs from the backup in `exact`, `documents` or `group_by`. Once it has keys,
+    /// these can't be changed.
     pub would_block_properties: bool,
     /// How many drops had ended when the job was planned.
     pub finished_drops: u64,

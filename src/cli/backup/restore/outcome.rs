@@ -32,7 +32,7 @@ pub(super) struct Restored {
     pub failed: BTreeMap<Bucket, String>,
 }
 
-/// Prints the result. Fails unless everything is back.
+/// Prints the result. Fails unless everything was restored.
 pub(super) fn report(
     args: &RestoreArgs,
     name: &str,

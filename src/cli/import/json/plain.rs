@@ -154,7 +154,7 @@ fn number(value: &RawValue) -> anyhow::Result<String> {
     Ok(text.trim().to_owned())
 }
 
-/// A date that is given in milliseconds since 1970.
+/// Converts milliseconds since 1970 to an RFC 3339 string.
 fn date(value: &RawValue) -> anyhow::Result<String> {
     let fields = serde_json::from_str::<Fields<'_>>(value.get()).ok();
     let long = fields.as_ref().and_then(|fields| fields.get("$numberLong"));

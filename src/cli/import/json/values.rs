@@ -189,7 +189,7 @@ impl Iterator for Values {
 mod tests {
     use super::*;
 
-    /// The values of a text with their lines, or what is wrong with it.
+    /// Returns the values of a text with their line numbers, or the error.
     fn read(text: &str) -> Result<Vec<(u64, String)>, String> {
         let values = Values::new(Box::new(Cursor::new(text.to_owned().into_bytes())));
         let values = values.map(|value| {

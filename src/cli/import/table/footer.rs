@@ -66,7 +66,7 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Judges all rows that follow those of the profile. One row of data among them makes all of them data.
+    /// Judges the rows below the profiled ones together. If any of them is data, all are.
     pub(super) fn judge<'r>(&self, rest: impl Iterator<Item = &'r Row>) -> FooterVerdict {
         if self.rows == 0 {
             return FooterVerdict::Data;
@@ -78,7 +78,7 @@ impl<'a> Profile<'a> {
         verdicts.min().unwrap_or(FooterVerdict::Data)
     }
 
-    /// A label alone proves nothing: `total` may be a key like any other.
+    /// Judges whether a row holds totals. A label alone proves nothing: `total` may be an ordinary key.
     fn as_totals(&self, row: &Row) -> FooterVerdict {
         let cells = || (0..self.columns.len()).map(|at| (at, row.cell(at)));
         let mut texts = cells().filter(|(_, cell)| cell.contains(char::is_alphabetic));
@@ -100,7 +100,7 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Each sign of a note also occurs in real data, so three are required.
+    /// Judges whether a row is a note. Each sign of a note also occurs in real data, so three are required.
     fn as_note(&self, row: &Row, is_apart: bool) -> FooterVerdict {
         let first = (0..self.columns.len()).find(|at| !row.cell(*at).is_empty());
         let Some(at) = first else { return FooterVerdict::Data };

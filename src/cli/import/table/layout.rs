@@ -43,7 +43,7 @@ struct RowSurvey<'a> {
     rows: usize,
     /// The first row with a cell in the unnamed first column.
     first_filled: Option<usize>,
-    /// How many rows that column counts without a gap, from 0 and from 1.
+    /// How many leading rows that column numbers consecutively, if counting starts at 0 and if it starts at 1.
     numbered: [usize; 2],
 }
 
@@ -76,7 +76,7 @@ impl Layout {
         &self.notes
     }
 
-    /// The rows that are imported, of all rows of the file.
+    /// Filters the file's rows to the data rows.
     pub(super) fn data(&self, rows: Rows) -> Rows {
         Box::new(self.header.below(rows).take(self.data_rows))
     }

@@ -81,8 +81,8 @@ impl Header {
             };
             first.iter().enumerate().find_map(|(at, row)| {
                 let keys_at = keys.iter().map(|key| place(row, key)).collect::<Option<Vec<_>>>()?;
-                // Title rows are narrower than the header. If a row above is not, the name matched a data cell by
-                // chance.
+                // Title rows are narrower than the header. If a row above is at least as wide, the name matched a data
+                // cell by chance.
                 let (above, most) = (&first[..at], row.filled());
                 let is_title = |row: &Row| row.filled() <= 1 || row.filled() < most;
                 let above = above.iter().all(is_title).then_some(above)?;
@@ -113,7 +113,7 @@ impl Header {
         let (first, last) = (self.above.first()?, self.above.last()?);
         let above = if first == last { first.to_string() } else { format!("{first} to {last}") };
         Some(format!(
-            "the table begins with {}: what is above is left out ({above})",
+            "the table begins with {}: the rows above it are left out ({above})",
             self.row.place
         ))
     }

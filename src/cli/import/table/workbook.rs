@@ -24,7 +24,7 @@ use crate::output::tell;
 /// Excel shows and saves this many digits. Further digits in the file are rounding errors.
 const DIGITS: usize = 15;
 
-/// Whole numbers up to here are exact.
+/// 2^53: up to here, an `f64` represents every integer exactly.
 const MOST_EXACT: f64 = 9_007_199_254_740_992.0;
 
 const SECONDS_OF_DAY: f64 = 86_400.0;
@@ -39,7 +39,7 @@ impl Sheet {
     /// Opens the named sheet, or finds the visible sheet that has the key columns.
     ///
     /// # Errors
-    /// Names the sheets where none or several of them have the column.
+    /// No sheet has the key columns, or several do.
     pub(in crate::import) fn open(
         source: &Source,
         name: Option<&str>,

@@ -17,7 +17,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// The size of the non-UTF-8 sample on which the guess is based.
 const SAMPLE_BYTES: usize = 1 << 20;
 
-/// Texts in these languages are often in an encoding of their own. The detector takes the country of a web page as a hint.
+/// Top-level domains to give the detector as hints. Texts from these countries often use legacy encodings.
 const COUNTRIES: [&[u8]; 3] = [b"pl", b"ru", b"jp"];
 
 /// How many encodings an error shows.
@@ -178,7 +178,7 @@ struct Letters {
     are_none: bool,
     /// Symbols inside words, and undefined bytes.
     misplaced: u64,
-    /// Letters that few languages have, such as Š and Ÿ, and all others.
+    /// Counts of uncommon letters such as Š and Ÿ (`rare`), and of the other letters (`usual`).
     rare: u64,
     usual: u64,
 }

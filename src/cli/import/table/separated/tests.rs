@@ -3,7 +3,7 @@ use std::io::{self, Cursor};
 use super::*;
 use crate::import::source::Source;
 
-/// The lines, keys and values of a table, or what is wrong with it.
+/// Returns the line numbers, keys and values of a table, or the error.
 fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, String> {
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = || {

@@ -36,7 +36,8 @@ pub(super) fn numbers<'a>(
 /// The effect of the formats on an import.
 #[derive(Debug, Default)]
 pub(super) struct Formatted {
-    /// The cells that are stored as they are shown, by their positions.
+    /// The position and displayed text of each cell that is formatted as a code. This text is imported instead of the
+    /// number.
     pub(super) codes: Vec<((u32, u32), String)>,
     pub(super) notes: Vec<String>,
 }

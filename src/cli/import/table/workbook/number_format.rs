@@ -1,14 +1,14 @@
 //! Excel number formats that show more than the plain number.
 //!
-//! A format either makes a code of a number (`00501`, `INV-7`) or decorates an amount (`$1,234.50`, `25%`). Only codes
-//! are rendered: the bare number is the right value of an amount.
+//! A format displays a number either as a code (`00501`, `INV-7`) or as a decorated amount (`$1,234.50`, `25%`). Codes
+//! are imported as displayed, and amounts as plain numbers.
 
 use super::MOST_EXACT;
 
 /// How a format shows a number.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Shown {
-    /// At most rounded, or with separators or a sign.
+    /// As a plain number, possibly rounded, or with separators or a sign.
     Number,
     /// With a unit, a currency or another text.
     Decorated,
@@ -50,7 +50,7 @@ impl NumberFormat {
                 '"' => section.parts.extend(until('"').chars().map(FormatPart::Literal)),
                 '[' => section.add_bracket(until(']')),
                 '\\' => section.parts.extend(chars.next().map(FormatPart::Literal)),
-                // These align the cell with the character that follows.
+                // Padding directives. Skip the next character, which is their argument.
                 '_' | '*' => drop(chars.next()),
                 '0' => section.parts.push(FormatPart::Zero),
                 '#' | '?' | '@' => section.parts.push(FormatPart::Digit),

@@ -4,7 +4,7 @@ use super::*;
 use crate::import::reading::FoundEntry;
 
 #[test]
-fn cells_are_as_in_a_saved_table_but_dates_are_the_same_everywhere() {
+fn cells_are_formatted_as_in_csv_with_iso_dates() {
     let date = |days| Data::DateTime(ExcelDateTime::new(days, ExcelDateTimeType::DateTime, false));
     let duration =
         |days| Data::DateTime(ExcelDateTime::new(days, ExcelDateTimeType::TimeDelta, false));
@@ -26,7 +26,7 @@ fn cells_are_as_in_a_saved_table_but_dates_are_the_same_everywhere() {
     }
 }
 
-/// The rows, keys and values of a sheet, or what is wrong with it.
+/// Returns the rows, keys and values of a sheet, or the error.
 fn read(name: Option<&str>, key: &str) -> Result<Vec<(String, String, String)>, String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/people.xlsx");
     let source = Source::open(path.as_ref()).expect("opened").expect("a file");
