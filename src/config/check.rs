@@ -57,7 +57,7 @@ pub(super) fn oddities(settings: &Settings) -> Vec<String> {
     }
     if let Some(elsewhere) = heard_only_here(settings) {
         warnings.push(format!(
-            "others are to reach this node at {elsewhere}, but peer = {} is reachable only from this machine; use an \
+            "this node advertises {elsewhere}, but peer = {} is reachable only from this machine; use an \
              address of its network, or \"0.0.0.0:{}\"",
             settings.peer,
             settings.peer.port()
@@ -141,7 +141,7 @@ fn tls(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// A deletion has to outlive every request that may still carry what it deleted.
+/// A tombstone has to outlive every request that may still carry the deleted value.
 fn grace(settings: &Settings, findings: &mut Findings) {
     if settings.gc_grace < MIN_GC_GRACE && !settings.allow_short_gc_grace {
         let message = format!(
@@ -272,8 +272,8 @@ fn advertised(settings: &Settings, findings: &mut Findings) {
         let given = findings.origins.contains_key(advertise) || known_otherwise;
         if address.ip().is_unspecified() && !given {
             let message = format!(
-                "{address} is every address of this machine, and none that others can reach; set \
-                 {advertise} to the one they can, such as \"{}:{}\"",
+                "{address} is a wildcard address, which others can't connect to; set \
+                 {advertise} to a reachable address, such as \"{}:{}\"",
                 settings.id,
                 address.port()
             );

@@ -52,7 +52,7 @@ impl<'a> Part<'a> {
             Part {
                 key: "max_in_flight_bytes",
                 size: &mut settings.max_in_flight_bytes,
-                // Freed memory is returned late.
+                // The allocator returns freed memory to the system with a delay.
                 factor: 1.5,
                 least: 2 * settings.max_value_bytes,
             },

@@ -61,8 +61,8 @@ pub struct Settings {
     /// `auth`: whether callers need a token or a client certificate: `off`, `warn` (all are served, and violations are
     /// counted and logged) or `enforce`. Default `off`.
     pub auth: AuthMode,
-    /// `cors.origins`: the origins of pages in browsers that may use this node, beside its own pages, as in
-    /// `https://shop.example`. Default: none.
+    /// `cors.origins`: other web origins that may use this node from a browser, such as `https://shop.example`.
+    /// Default: none.
     pub cors_origins: Vec<WebOrigin>,
     /// `durability`: what an acknowledgement means. Default `sync`.
     pub durability: Durability,
@@ -70,8 +70,8 @@ pub struct Settings {
     pub read_repair: ReadRepair,
     /// `max_value_bytes`: the largest value. Default 8 MiB.
     pub max_value_bytes: usize,
-    /// `max_siblings`: versions that a PUT may leave. Default 100. Together they have at most eight times
-    /// `max_value_bytes`.
+    /// `max_siblings`: the maximum number of versions after a PUT. Default 100. Their total size is limited to eight
+    /// times `max_value_bytes`.
     pub max_siblings: usize,
     /// `max_connections`: client connections at once. Default 4,096. More are answered with 503, except for
     /// `/healthz`, `/readyz` and `/metrics`.
@@ -85,8 +85,8 @@ pub struct Settings {
     /// `max_in_flight_bytes`: the memory budget of requests and responses. A request that does not fit waits briefly,
     /// and then gets 429. At least twice `max_value_bytes`. Default 512 MiB, or less if the node has little memory.
     pub max_in_flight_bytes: usize,
-    /// `max_receipt_bytes`: the values that one exact bucket keeps for repeated atomic batches; further batches that
-    /// read and write are answered with 429. Default 256 MiB.
+    /// `max_receipt_bytes`: the size of the read results that one exact bucket keeps for retries of atomic batches.
+    /// Beyond it, batches that both read and write get 429. Default 256 MiB.
     pub max_receipt_bytes: usize,
     /// `header_timeout`: the total time for receiving a request's headers. Default 10 s.
     pub header_timeout: Duration,
@@ -106,27 +106,18 @@ pub struct Settings {
     /// `upgrade_hold`: how long after an upgrade nodes can be rolled back. After that the cluster uses the new
     /// release's features. Default 24 h.
     pub upgrade_hold: Duration,
-    /// `hints.*`.
     pub hints: HintSettings,
-    /// `repair.*`.
     pub repair: RepairSettings,
-    /// `streaming.*`.
     pub streaming: StreamingSettings,
-    /// `storage.*`.
     pub storage: StorageSettings,
-    /// `membership.*`.
     pub membership: MembershipSettings,
-    /// `log.*`.
     pub log: LogSettings,
-    /// `audit.*`.
     pub audit: AuditSettings,
-    /// `traces.*`.
     pub traces: TraceSettings,
-    /// `tls.*`.
     pub tls: TlsSettings,
     /// `default_bucket`: the properties of buckets that are not named.
     pub default_bucket: BucketSettings,
-    /// `buckets.<name>`: properties of buckets, over `default_bucket`.
+    /// `buckets.<name>`: properties that override `default_bucket`.
     pub buckets: BTreeMap<Bucket, BucketSettings>,
 }
 
@@ -194,11 +185,9 @@ pub struct HintSettings {
 /// `repair.*`: anti-entropy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairSettings {
-    /// `repair.interval`: how often a node compares all that it shares with each other node.
-    /// Default 60 s.
+    /// `repair.interval`: how often a node compares its replicas with each peer that shares them. Default 60 s.
     pub interval: Duration,
-    /// `repair.max_bytes_per_second`: how much a node moves to repair replicas; 0: as much as it can.
-    /// Default 64 MiB.
+    /// `repair.max_bytes_per_second`: a node's rate limit for repair traffic; 0: no limit. Default 64 MiB.
     pub max_bytes_per_second: u64,
     /// `repair.scrub_interval`: every record is checked against its checksum and its hash tree within this time.
     /// Default 7 days.
@@ -237,7 +226,7 @@ pub struct MembershipSettings {
     /// `membership.probe_timeout`: how long a probe waits before others are asked to probe.
     /// Default 200 ms.
     pub probe_timeout: Duration,
-    /// `membership.suspicion`: how long a suspect has to defend itself. Default 2.5 s.
+    /// `membership.suspicion`: how long a suspected node has to refute the suspicion. Default 2.5 s.
     pub suspicion: Duration,
 }
 
@@ -277,10 +266,10 @@ pub enum LogFormat {
 pub struct TraceSettings {
     /// `traces.endpoint`: the collector, as in `http://127.0.0.1:4318`. Default: none, and nothing is traced.
     pub endpoint: Option<CollectorUrl>,
-    /// `traces.share`: which share of requests is traced, 0 to 1. Default 1. Where a client sends a
-    /// `traceparent`, that decides.
+    /// `traces.share`: the fraction of requests that is traced, 0 to 1. Default 1. A client's `traceparent` header
+    /// overrides it.
     pub share: f64,
-    /// `traces.service_name`: what the collector shows the cluster as. Default: `OTEL_SERVICE_NAME`, or else `starling`.
+    /// `traces.service_name`: the cluster's name in the collector. Default: `OTEL_SERVICE_NAME`, otherwise `starling`.
     pub service_name: Option<String>,
 }
 

@@ -106,7 +106,7 @@ from_text! {
     PeerAddress: "must be a text \"HOST:PORT\" with a name or IP address, such as \"node-1:7071\"",
     CollectorUrl: "must be a URL such as \"http://127.0.0.1:4318\", without TLS, user and query",
     WebOrigin: "must be the origin of a page, such as \"https://shop.example\" or \"http://localhost:3000\": scheme, \
-        host and port, without a path; each one by its name, as \"*\" would let in any page",
+        host and port, without a path; list each one, because \"*\" would allow any page",
 }
 
 impl FromValue for String {
@@ -132,7 +132,7 @@ impl FromValue for Secret {
     }
 }
 
-/// One of several secrets, or none.
+/// An element of the list of secrets. `""` means no secret.
 pub(super) struct SecretOrNone(pub(super) Option<Secret>);
 
 impl FromValue for SecretOrNone {
