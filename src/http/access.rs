@@ -36,7 +36,7 @@ pub enum Need {
 }
 
 impl Need {
-    /// Whether the call needs `admin`, so that the log names its caller.
+    /// Whether the call needs `admin`. The callers of such calls are identified for the log.
     #[doc(hidden)]
     pub fn is_noted(self) -> bool {
         matches!(self, Self::Right(Right::Admin) | Self::AdminAlways)
@@ -182,7 +182,7 @@ impl App {
         self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
     }
 
-    /// Refuses a token with a prefix.
+    /// Rejects a token that is restricted to a key prefix.
     pub(super) fn judge_whole_bucket(&self, call: &Call<'_>) -> Result<(), Failure> {
         let Some(caller) = call.caller.as_ref().filter(|_| prefix_of(call).is_some()) else {
             return Ok(());
@@ -209,7 +209,7 @@ pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
     scheme.eq_ignore_ascii_case("bearer").then(|| BearerToken::parse(token.trim()))?
 }
 
-/// The prefix of the caller's token.
+/// The key prefix to which the caller's token is restricted.
 pub(super) fn prefix_of<'c>(call: &'c Call<'_>) -> Option<&'c str> {
     call.caller.as_ref()?.entry.grant.tenancy().prefix.as_deref()
 }
@@ -269,7 +269,7 @@ fn allow_keys(caller: &Caller, begin: &[u8]) -> Result<(), Failure> {
     match &caller.entry.grant.tenancy().prefix {
         Some(prefix) if !begin.starts_with(prefix.as_bytes()) => {
             let detail = format!(
-                "token {caller} holds only for keys that begin with {prefix:?}; use such a key, or such a prefix in a list or in changes"
+                "token {caller} is valid only for keys that begin with {prefix:?}; use a key or a prefix that begins with it"
             );
             Err(Failure::new(Code::Forbidden, detail))
         }

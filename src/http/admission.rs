@@ -75,7 +75,7 @@ impl Drop for Permit<'_> {
 /// How busy a node is.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Requests at once; more are answered with 429.
+    /// The limit on concurrent requests. Further ones get 429.
     pub limit: usize,
     /// Requests that are being answered.
     pub in_flight: usize,
@@ -140,7 +140,7 @@ impl Admission {
     /// The mean number of requests in flight over an interval.
     async fn in_flight_on_average(&self) -> usize {
         let counts = match self.in_flight.load(Ordering::Relaxed) {
-            // An idle node need not wake up to look.
+            // Sample only once under light load, to save wake-ups.
             in_flight if in_flight < FEW => 1,
             _ => COUNTS,
         };
@@ -160,7 +160,7 @@ struct Judge {
     usual: [Option<f64>; 2],
     /// The 10th percentile divided by the tolerable latency, for the latest intervals with enough samples.
     excesses: [f64; LASTING],
-    /// How many intervals have passed since then.
+    /// The number of consecutive intervals without enough samples.
     silent: u32,
 }
 
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn some_are_always_taken() {
+    fn the_limit_never_falls_below_its_minimum() {
         assert_eq!(next_limit(40, MAX, 2, 100.0), FEW);
         assert_eq!(next_limit(8, 8, 8, 100.0), 8);
     }
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quickest_tenth_is_found() {
+    fn the_histogram_returns_the_tenth_percentile() {
         let times = Times::default();
         assert_eq!(times.take_quickest(), None);
         (1..ENOUGH).for_each(|_| times.add(Duration::from_millis(1)));
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_no_queue() {
+    fn a_short_burst_is_not_overload() {
         let (mut judge, admission) = (Judge::default(), Admission::new(MAX));
         take(&admission, Class::Write, MANY, 1_000);
         judge.look_at(&admission);

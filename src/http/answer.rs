@@ -223,7 +223,7 @@ pub fn into_response(mut answer: Answer) -> Response {
     answer.map(|payload| if payload.is_empty() { Body::empty() } else { Body::new(payload) })
 }
 
-/// `Starling-Session` and `Starling-Staleness`, as far as the read has them.
+/// The headers `Starling-Session` and `Starling-Staleness`, each only if the read has a value for it.
 pub fn freshness(read: &ReadFreshness) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
     let session = read.session.as_deref().map(|token| (headers::SESSION.clone(), text(token)));
     session.into_iter().chain(read.staleness_ms.map(|ms| (headers::STALENESS.clone(), ms.into())))
@@ -307,14 +307,15 @@ pub fn text(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).expect("generated header values are ASCII")
 }
 
-/// Like [`text`], from parts. Each response about a key has several such headers, and formatting takes twice as long.
+/// Like [`text`], but concatenates parts. This is twice as fast as formatting, and each key response has several such
+/// headers.
 fn joined(parts: &[&str]) -> HeaderValue {
     let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
     parts.iter().for_each(|part| bytes.extend_from_slice(part.as_bytes()));
     HeaderValue::from_maybe_shared(Bytes::from(bytes)).expect("generated header values are ASCII")
 }
 
-/// A number. `HeaderValue::from` allocates twice.
+/// Formats a number. Avoids `HeaderValue::from`, which allocates twice.
 pub fn number(number: impl itoa::Integer) -> HeaderValue {
     match itoa::Buffer::new().format(number) {
         "1" => HeaderValue::from_static("1"),

@@ -46,9 +46,9 @@ pub const MAX_TARGET_BYTES: usize = 16 * 1024;
 
 /// The process around the node: its metrics, its logs, and whether it is about to stop.
 pub trait Observer: Send + Sync + 'static {
-    /// A request was answered. `level` is the level's name, `count` if the client asked for a
-    /// number, `default` if it asked for none, and empty if the request has no level. `outcome` is
-    /// `ok` or the code of the error. Each takes few different values.
+    /// Records a finished request. `level` is the consistency level's name, `count` for a number, `bounded` with
+    /// `max_staleness`, `default` if the client named none, and empty if the request has no level. `outcome` is `ok` or
+    /// the error code. All labels have low cardinality.
     fn request_finished(
         &self,
         operation: &'static str,
@@ -69,7 +69,7 @@ pub trait Observer: Send + Sync + 'static {
     /// A caller lacked a right. The flag says whether the request was served anyway.
     fn access_refused(&self, _is_served: bool) {}
 
-    /// A limit of a token or of a bucket has refused a request. The other name is empty.
+    /// A token's or a bucket's limit has rejected a request. Only one of the two names is set, and the other is empty.
     fn limit_reached(&self, _: Limit, _token: &str, _bucket: &str) {}
 
     /// How busy the node is; called about ten times a second.
@@ -358,7 +358,7 @@ impl App {
     fn admit(&self, kind: RouteKind) -> Result<Option<Permit<'_>>, Failure> {
         let idle = self.service.memory().waiting();
         let admitted = match kind {
-            // An overloaded node must still report its health and metrics, and pass its writes on.
+            // An overloaded node must still report its health and metrics, and replicate its writes to other sites.
             RouteKind::Operations | RouteKind::Replication => return Ok(None),
             _ if kind.is_for_data() => self.admission.admit(idle),
             // The node must stay manageable while requests for keys are refused.

@@ -26,7 +26,7 @@ use starling_node::operation::OperationError;
 
 /// An unread body up to this size is read and dropped, so that the connection can be used again.
 const MAX_SKIPPED_BYTES: u64 = 64 * 1024;
-/// How long reading and dropping it may take in all.
+/// The total timeout for discarding an unread body.
 const MAX_SKIPPING: Duration = Duration::from_secs(2);
 /// A request whose body takes longer than this releases its admission permit, and is admitted again once the body is
 /// complete.

@@ -220,8 +220,8 @@ pub async fn upgrade(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/cluster/recover`.
 ///
 /// # Errors
-/// `unsupported-media-type`, `value-too-large`, `invalid-request`, `node-alive`, and those of a
-/// change.
+/// `unsupported-media-type`, `value-too-large`, `invalid-request`, `node-alive`, and the errors of a cluster state
+/// update.
 pub async fn recover(
     app: &App,
     call: &mut Call<'_>,

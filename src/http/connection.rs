@@ -47,7 +47,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The timeout for sending a final response.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// How hyper's part ended.
+/// The reason why hyper stopped serving a connection.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
     /// Both sides are done, or the socket failed.
@@ -159,7 +159,7 @@ async fn exchange(
     // route's service.
     let answer = match router::find_key(request.uri().path()) {
         Some(route) => {
-            // A wait watches its connection, and the caller's rights are checked again after it.
+            // A long poll needs the connection's state, to notice a disconnect and to recheck the caller's rights.
             if request.uri().query().is_some_and(|query| query.contains("wait")) {
                 request.extensions_mut().insert(Arc::clone(shown));
             }
@@ -219,7 +219,7 @@ fn cause(status: StatusCode, unread: &[u8]) -> (Code, &'static str) {
         return (Code::TargetTooLong, TARGET_TOO_LONG);
     }
     if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
-        let detail = "there are more than 100 headers, or the head is above 48 KiB; send less";
+        let detail = "there are more than 100 headers, or the header block is above 48 KiB; send less";
         return (Code::HeadersTooLarge, detail);
     }
     let detail = "this is not a well-formed HTTP/1.1 request; check the request line (bytes beyond \

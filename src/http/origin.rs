@@ -139,7 +139,7 @@ fn foreign(headers: &HeaderMap) -> Failure {
         None => ("a page of another origin".to_owned(), "its origin".to_owned()),
     };
     let detail = format!(
-        "{from} has sent this, and only the node's own pages may change something; to let it, add {named} to \
+        "{from} sent this request, but only the node's own pages may write; to allow it, add {named} to \
          cors.origins in the settings of all nodes"
     );
     Failure::new(Code::ForeignOrigin, detail)

@@ -92,12 +92,12 @@ pub fn unmodified_since(headers: &HeaderMap) -> Option<u64> {
     if lines.next().is_some() { None } else { parse_date(date.to_str().ok()?) }
 }
 
-/// The seconds since 1970 of any of the three forms of dates; 0 for earlier dates.
+/// Parses any of the three HTTP date formats into seconds since 1970. Earlier dates give 0.
 fn parse_date(text: &str) -> Option<u64> {
     if let Ok(date) = httpdate::parse_http_date(text) {
         return date.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
     }
-    // The library takes no year before 1970. The days of the week are the same 2,000 years later.
+    // The library rejects years before 1970. Validate the same date 2,000 years later, which has the same weekday.
     let (day, year, time) = (text.get(..12)?, text.get(12..16)?, text.get(16..)?);
     let year = year.parse::<u16>().ok().filter(|year| *year < 1970)?;
     httpdate::parse_http_date(&format!("{day}{}{time}", year + 2_000)).ok().map(|_| 0)
@@ -155,13 +155,13 @@ pub fn explain_tags(failure: Failure, if_match: Option<&Tags<'_>>) -> Failure {
     let is_weak = tags.iter().any(|tag| tag.weak && tag.set().is_some());
     failure.with_detail(match is_weak {
         true => {
-            "If-Match has a weak ETag, which never matches. The store's are strong: a proxy that compresses \
-             answers has made it weak. Send it without the W/, or have the proxy compress nothing"
+            "If-Match has a weak ETag, which never matches. Starling's ETags are strong: a proxy that compresses \
+             responses has made it weak. Send it without the W/, or turn off the proxy's compression"
         }
         false => {
-            "If-Match has an ETag that is none of the store's, which are 32 hexadecimal digits. A proxy that \
-             compresses answers may have changed it: send it as the store did, or have the proxy compress \
-             nothing"
+            "If-Match has an ETag that Starling did not issue: its ETags are 32 hexadecimal digits. A proxy that \
+             compresses responses may have changed it: send the original ETag, or turn off the proxy's \
+             compression"
         }
     })
 }

@@ -163,8 +163,8 @@ impl Server {
         }
     }
 
-    /// Closes the port, and lets open connections send one more request. Closing a connection that looks idle could
-    /// cut a request that is on its way.
+    /// Closes the port, and lets open connections send one more request. A connection that looks idle may have a
+    /// request in transit.
     async fn take_last_requests(&self, listener: TcpListener) {
         const LOOK_EVERY: Duration = Duration::from_millis(10);
         let app = &self.api.app;

@@ -41,7 +41,7 @@ pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option
     });
 }
 
-/// Charges values that a client has sent, or gets.
+/// Charges the bytes of written or read values to the rate limits.
 pub(super) fn charge_bytes(app: &App, call: &Call<'_>, bucket: &Bucket, bytes: u64) {
     if call.may_be_limited {
         app.limiter.charge(call.caller.as_ref(), bucket, RequestCost { requests: 0, bytes });
@@ -96,7 +96,7 @@ impl<'a> BegunWrite<'a> {
         Self { app, call, outcome: "unknown", path, value_bytes, is_edit }
     }
 
-    /// Reports a write that has failed for a reason which the node does not name.
+    /// Sets the outcome of a failed write for the audit log. Unlike `end`, it does not update the usage statistics.
     pub(super) fn fail(mut self, code: Code) {
         self.outcome = code.name();
     }

@@ -375,7 +375,7 @@ impl<S: Stream> Write for Wire<S> {
         self.io.is_write_vectored()
     }
 
-    /// hyper flushes each time that it has polled a request, also one that waits.
+    /// Also reads ahead: hyper flushes after each poll of a request, so this runs during a wait too.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.read_ahead(cx);
         Pin::new(&mut self.io).poll_flush(cx)

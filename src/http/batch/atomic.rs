@@ -17,7 +17,7 @@ use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, RequestOptions, Session,
 };
 
-/// Carries out an atomic batch, whose body has these bytes.
+/// Runs an atomic batch. `body` is the raw request, which is hashed to recognise retries.
 ///
 /// # Errors
 /// `precondition-failed`, `wrong-type` or `not-unique` with the result of each operation, `not-exact`, and the errors of a write. The error of a single
@@ -123,7 +123,7 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
     parts
 }
 
-/// Also copies the operation's session into `terms`, if that session is newer.
+/// Converts an operation for the node. Copies its session into `terms` if that session is newer.
 fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,
@@ -154,7 +154,7 @@ fn prepare<'a>(
     Ok((expected, prepared))
 }
 
-/// Reports an operation to the counts and the audit log, and returns its outcome.
+/// Reports an operation to the usage statistics and the audit log, and returns its outcome.
 fn report(
     app: &App,
     call: &Call<'_>,

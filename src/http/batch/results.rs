@@ -160,7 +160,7 @@ impl<'a> Results<'a> {
 
     /// Reserves `bytes` of memory for a result.
     fn make_room(&mut self, bytes: usize) -> Result<(), Failure> {
-        // No retry of this batch would help, even if all other results were errors.
+        // The value would not fit even if all other results were errors, so a retry can't help.
         if bytes + (self.count - 1) * RESULT_BYTES > MAX_BYTES {
             let detail =
                 "this value is too large for the response to a batch; read it with GET /v1/kv";

@@ -43,7 +43,7 @@ pub async fn follow(
     let mut follower = app.service.follow(follow)?;
     let mut answer = if is_stream {
         let watcher = app.begin_to_wait(call, body)?;
-        // An error before the first page still gets its own status.
+        // Read the first page before the stream starts, so that an early error gets its proper HTTP status.
         let first = follower.next(&watcher.until(Instant::now())).await?;
         let source = events::EventSource { follower, watcher, meter, with_values };
         events::stream(app, call, source, first)

@@ -55,7 +55,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// See [`Watchers::patience`].
+    /// Like [`Watchers::patience`], but the wait also ends if the client disconnects.
     pub fn until(&self, until: Instant) -> Patience {
         Patience { until, stop: self.stop.clone() }
     }

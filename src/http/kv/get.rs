@@ -129,8 +129,8 @@ fn respond(
     let mut answer = match shown {
         Shown::Nothing { deleted } => return Err(not_found(deleted, got)),
         Shown::One(version) => {
-            // The ETag names the whole set of versions, so `?version=` has one only if there is no
-            // other.
+            // The ETag covers the whole set of versions, so a read with `?version=` gets it only if the key has no
+            // siblings.
             let tag = (!is_version || got.siblings == 1).then_some(got.set);
             one(version, tag, conditions, &got)?
         }

@@ -99,7 +99,7 @@ pub fn as_multipart(versions: &[Version], draw: impl Fn() -> RequestId) -> Answe
 fn part_head(version: &Version) -> String {
     let mut head = String::with_capacity(160);
     let mut line = |name: &str, value: &str| {
-        // Values written through the API have no line ends. No other value may add lines here.
+        // Guard against header injection, although metadata written through the API never has line ends.
         if HeaderValue::from_str(value).is_ok() {
             write!(head, "{name}: {value}\r\n").expect("writing to a String can't fail");
         }

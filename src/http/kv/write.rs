@@ -129,7 +129,7 @@ pub fn seen(app: &App, context: Option<&str>, path: &KeyPath) -> Result<Seen, Fa
     }
 }
 
-/// A value without its bytes.
+/// Builds a value from the request's headers. Its body is filled in later.
 pub(super) fn value_head(
     headers: &HeaderMap,
     asked: &RawParameters<'_>,

@@ -36,7 +36,7 @@ struct Lines {
     meter: Arc<PageMeter>,
     /// The session token of the last page.
     session: Option<String>,
-    /// The last page that was asked for.
+    /// The request for a page. Its cursor advances after each page.
     listing: Listing,
     /// How long each page may take.
     timeout: Duration,

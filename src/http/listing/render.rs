@@ -69,7 +69,7 @@ pub fn put_key_as<T: Serialize>(
     }
 }
 
-/// A version as a 300 shows it, with its value if that was asked for.
+/// Appends a version in the format of a 300 response.
 fn put_version(json: &mut LateJson, version: &Version, with_values: bool) {
     let about = describe(version);
     match version.value().filter(|_| with_values) {

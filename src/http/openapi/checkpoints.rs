@@ -27,7 +27,7 @@ pub fn checkpoints() -> Paths {
         one_of(200, "Up to 4 MiB; empty past the end", "application/octet-stream", bytes());
     let summary = "A piece of a file of a checkpoint";
     let file = operation("operations", "getCheckpointFile", summary, parameters, failing(piece));
-    let noted = json!({"204": {"description": "The cluster knows the time"}});
+    let noted = json!({"204": {"description": "The cluster has recorded the backup's time"}});
     let noted = with_errors(noted, &[400, 405, 409, 429, 500, 503]);
     let summary = "Note that a complete backup has just ended";
     let note =

@@ -6,7 +6,7 @@ use super::parts::{one_of, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
 pub fn documents() -> Paths {
-    let document = one_of(200, "This", "application/json", json!({"type": "object"}));
+    let document = one_of(200, "The OpenAPI document", "application/json", json!({"type": "object"}));
     let openapi = operation(
         "operations",
         "getOpenApi",
@@ -43,7 +43,7 @@ fn index() -> Value {
     )
 }
 
-/// A text, and 304 for clients that have it.
+/// The responses for a static text file: 200, or 304 if the client has it cached.
 fn text(description: &str, media_type: &str) -> Value {
     let mut responses = one_of(200, description, media_type, json!({"type": "string"}));
     responses["304"] = json!({"description": "The client has this already"});

@@ -94,7 +94,7 @@ pub fn describe() -> Value {
 
 type Paths = Vec<(String, Value)>;
 
-/// The operation's id is the method and the name of the path.
+/// Describes one operation.
 fn operation(tag: &str, id: &str, summary: &str, parameters: Value, responses: Value) -> Value {
     json!({
         "tags": [tag], "operationId": id, "summary": summary,
@@ -124,7 +124,7 @@ fn explain() -> Paths {
             &format!("get{id}"),
             "Where a key lies, and what each replica holds",
             parameters(&["Bucket", key, "Timeout", "RequestId"]),
-            with_errors(reply("What was found", "Explain"), &[400, 405, 429, 500, 503]),
+            with_errors(reply("The key's partition and replicas", "Explain"), &[400, 405, 429, 500, 503]),
         );
         (format!("/v1/{path}/{{bucket}}/{{key}}"), Value::from(reading(get)))
     };
@@ -134,7 +134,7 @@ fn explain() -> Paths {
 fn buckets() -> Paths {
     let changed = || {
         let mut responses = reply("The bucket's new properties", "Bucket");
-        let moves = one_of(202, "Its data moves", "application/json", parts::schema("Bucket"));
+        let moves = one_of(202, "The bucket's data is moving, or an index is being built", "application/json", parts::schema("Bucket"));
         let both = responses.as_object_mut().expect("responses by status");
         both.extend(moves.as_object().expect("responses by status").clone());
         responses
@@ -250,7 +250,7 @@ fn cluster() -> Paths {
     let upgrade = operation(
         "cluster",
         "finishUpgrade",
-        "Raise the feature level now, though nodes could still go back to the release before",
+        "Raise the feature level now, which ends the rollback window",
         parameters(&["RequestId"]),
         with_errors(
             reply("The new feature level", "Upgraded"),
@@ -295,7 +295,7 @@ fn upkeep() -> Paths {
         "getRepair",
         "This node's anti-entropy state and hints",
         parameters(&["RequestId"]),
-        with_errors(reply("What is known", "Repair"), &[400, 405, 429, 500, 503]),
+        with_errors(reply("The repair state", "Repair"), &[400, 405, 429, 500, 503]),
     ));
     let accepted = one_of(202, "Begun", "application/json", parts::schema("RepairBegun"));
     let post = operation(
@@ -334,7 +334,7 @@ fn operations() -> Paths {
             plain(
                 "getHealth",
                 "Whether the process works",
-                reply("It does", "Status"),
+                reply("The process works", "Status"),
                 &[400, 405],
             ),
         ),
@@ -343,7 +343,7 @@ fn operations() -> Paths {
             plain(
                 "getReadiness",
                 "Whether the node should get requests: it serves, reaches a quorum, and is not about to stop",
-                reply("It can", "Status"),
+                reply("The node is ready", "Status"),
                 &[400, 405, 503],
             ),
         ),

@@ -40,7 +40,7 @@ pub fn reply(description: &str, name: &str) -> Value {
     one_of(200, description, "application/json", schema(name))
 }
 
-/// The schema of a binary body. Client generators support this form, but not a body of any type.
+/// The schema of a binary body. Client generators support this form, but not a wildcard media type.
 pub fn bytes() -> Value {
     json!({"type": "string", "format": "binary"})
 }
@@ -198,7 +198,7 @@ pub fn shared_parameters() -> Value {
     let timeout = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "5s"});
     let duration = json!({"type": "string", "pattern": format!("^{PATTERN}$")});
     let staleness = "1ms to 1h, in place of a level: the read sees every quorum write that is older. Lists take it only in exact buckets";
-    let level = "How many replicas answer. Default: the bucket's, else quorum";
+    let level = "How many replicas answer. Default: the bucket's, otherwise quorum";
     let asked = [
         (
             "Consistency",
@@ -223,7 +223,7 @@ pub fn shared_parameters() -> Value {
                 "sloppy",
                 "Starling-Sloppy",
                 "Whether other nodes may stand in for replicas that are down. Default: the \
-                 bucket's, else false",
+                 bucket's, otherwise false",
                 json!({"enum": ["true", "false"]}),
             ),
         ),
@@ -418,7 +418,7 @@ pub fn shared_headers() -> Value {
         ("ETag", "\"<set>\" for a value, \"<set>.j\" and \"<set>.m\" for the forms of siblings"),
         (
             "Last-Modified",
-            "When the key was changed last. A change within the second of the one before is dated a second later",
+            "When the key was changed last. A write in the same second as the previous one is dated a second later",
         ),
         ("Content-Encoding", "As stored"),
         ("Retry-After", "Whole seconds"),

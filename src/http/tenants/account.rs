@@ -18,7 +18,8 @@ pub struct RequestCost {
 #[derive(Debug)]
 pub(super) struct TenantAccount {
     limits: Limits,
-    /// A balance for each of [`RATES`]. It may be negative, or a value larger than the rate could never pass.
+    /// A balance for each of [`RATES`]. It may go negative, because otherwise a value larger than the rate could never
+    /// pass.
     balances: [f64; 2],
     refilled: Instant,
     pub open_requests: u64,

@@ -24,7 +24,8 @@ use starling_protocol::causality::Content;
 use starling_protocol::cluster::Holder;
 use starling_types::{AuthMode, Bucket, Limit, Limits};
 
-/// No limit counts the type and encoding of a value, so a tenant could keep its data there.
+/// The size limit of a value's content type and encoding. Byte limits don't count them, so a tenant could otherwise
+/// store data in them for free.
 const MAX_TYPE_BYTES: usize = 512;
 
 /// Idle accounts are removed whenever the number of accounts reaches a multiple of this.
