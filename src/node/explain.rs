@@ -154,8 +154,8 @@ impl Node {
         Ok(self.replica.accept_loss().await? + self.hint_store.drop_damaged().await?)
     }
 
-    /// A table, partition by partition: a present one, or one that the running transition leads to. `None`: no such
-    /// table is in use.
+    /// The ring for replication factor `n`; with `next`, the ring after the running transition. `None` if there is no
+    /// such table.
     pub(super) fn ring_view(
         &self,
         n: Option<u8>,

@@ -8,8 +8,8 @@
 //! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
 //! - `peers`: responses on their way to other nodes.
 //!
-//! This can't deadlock. A request holds no share of a room while it waits for that room. The exception is a batch,
-//! whose reads give up after [`PATIENCE`]. Releasing a share of `writes` depends only on disks and peers. Releasing a
+//! This can't deadlock: a request holds no share of a room while it waits for that room. Batches are the exception, and
+//! their reads give up after [`PATIENCE`]. Releasing a share of `writes` depends only on disks and peers. Releasing a
 //! share of `peers` depends only on sockets that other nodes always read. So slow clients delay only other clients with
 //! large values.
 

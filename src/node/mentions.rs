@@ -17,7 +17,7 @@ pub fn another_cluster(settings: &Settings, state: &ClusterState) {
     {
         tracing::info!(
             members = members.join(", "),
-            "this node goes on in the cluster of its data directory, where `join` and \
+            "this node stays in the cluster of its data directory, although `join` and \
              `initial_nodes` name no member; a node of another cluster needs another `data_dir`"
         );
     }
@@ -47,7 +47,7 @@ pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
             setting = address,
             cluster = %node.peer,
             "the other nodes go on reaching this one at the address that the cluster has for it. If that leads elsewhere \
-             now, give this node its address back, or have the name lead here. Nodes can move once the upgrade is finished"
+             now, give this node its address back, or point the host name here. Nodes can move once the upgrade is finished"
         );
     }
     let (given, present) = (settings.replication_factor, state.replication_factor);

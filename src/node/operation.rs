@@ -94,8 +94,8 @@ impl Freshness {
         self.session.is_none() && self.max_staleness_ms.is_none()
     }
 
-    /// Whether a list in an ordinary bucket, which offers neither guarantee, accepts these options. It ignores the
-    /// token of a dropped exact bucket with the same name.
+    /// Whether a list in an ordinary bucket accepts these options. Such a list offers neither guarantee, but tolerates
+    /// the token of a dropped exact bucket with the same name.
     pub(crate) fn fits_ordinary_list(&self) -> bool {
         self.max_staleness_ms.is_none()
             && matches!(self.session.as_deref(), None | Some(Session::OfBucket(..)))
@@ -387,8 +387,8 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(self.cluster()))
     }
 
-    /// The table for the cluster's N, or for another one in use; with `next` the one that the running transition leads
-    /// to. `Ok(None)`: no such table.
+    /// The ring for replication factor `n` (default: the cluster's); with `next`, the ring after the running
+    /// transition. `Ok(None)` if there is no such table.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -515,7 +515,8 @@ pub trait Service: Send + Sync + 'static {
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
 
-    /// Drops a bucket. Returns its properties when that is done, or after a few seconds with `dropping`.
+    /// Drops a bucket, and returns its properties. If the drop takes more than a few seconds, returns early with
+    /// `dropping` set.
     fn drop_bucket(&self, _: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
             "a bucket can be dropped".into(),

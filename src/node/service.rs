@@ -30,7 +30,8 @@ use starling_types::{
     SiteName, TokenId,
 };
 
-/// Does the operations in exact buckets one by one, and all others together. The results have the order of the operations.
+/// Runs each operation in an exact bucket separately, and all others as one batch. The results are in the order of the
+/// operations.
 async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
     operations: Vec<T>,
     is_exact: impl Fn(&T) -> bool,
@@ -61,8 +62,8 @@ fn only_in_exact_lists(bucket: &Bucket) -> OperationError {
 }
 
 impl Node {
-    /// Replaces the outcome with an error if the bucket became exact during the request. Such a request has read and
-    /// written no record, regardless of the bucket's content.
+    /// Replaces the outcome with an error if the bucket became exact during the request. The request used ordinary
+    /// records, so it has not seen the bucket's real content.
     fn unless_exact<T>(
         &self,
         bucket: &Bucket,

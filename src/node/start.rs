@@ -314,7 +314,8 @@ impl Node {
         }
     }
 
-    /// The directory may be a snapshot of the last second before a crash (correctness, section 11, rule 5).
+    /// Marks the vnodes as uncompared. The directory may be a snapshot that lacks the last second before a crash
+    /// (correctness, section 11, rule 5).
     fn distrust_until_compared(&self) {
         if self.peers.starts.is_enforced() {
             let layout = self.layout.get().expect("the layout is set before greetings begin");

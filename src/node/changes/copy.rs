@@ -79,8 +79,8 @@ impl Asking<'_> {
         Ok(Some(digests))
     }
 
-    /// A replica whose clock is ahead may have listed the expiry of a value that the copy still shows. The reader has to
-    /// get that entry.
+    /// Moves the stamps back to before the expiry marks of copied values. A replica whose clock is ahead may have
+    /// listed the expiry of a value that the copy still shows, and the reader has to get that entry.
     async fn go_back_before_marks(
         &self,
         shown: &[ListedKey],

@@ -51,7 +51,7 @@ const CALL_AGAIN: Duration = Duration::from_millis(250);
 /// How long the other replicas get to commit a write that the first one has reported.
 const SETTLE: Duration = Duration::from_millis(5);
 
-/// How long a hub stays without readers. Readers of pages come back with their next request.
+/// How long a hub lives without readers, so that a paging client finds it again on its next request.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// One reader's request for the next round.
@@ -105,7 +105,7 @@ impl Hub {
         hub
     }
 
-    /// Waits for the next round. `None` if it was cut off.
+    /// Waits for the next round. `None` if the round was cancelled.
     pub async fn round(&self, ask: RoundAsk) -> Option<RoundOutcome> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.change(|waiting| {

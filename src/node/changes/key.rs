@@ -1,7 +1,7 @@
 //! Waits for one key to change, by long-polling each of its live replicas.
 //!
-//! A call names the versions that its replica had, so a change between the read and the call is not missed.
-//! In an exact bucket, the wait follows the bucket's changes instead, and so shares the rounds of its readers.
+//! Each call carries the versions that the replica last had, so a change between the read and the call is not missed.
+//! In an exact bucket, the wait follows the bucket's changes instead, and shares rounds with the other readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const CALL_AGAIN: Duration = Duration::from_millis(500);
 /// The timeout of a read that must include a specific replica.
 const READ_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// How long a round in an exact bucket may take. The key is read again after one that has failed.
+/// The timeout of a round in an exact bucket. After a failed round, the key is read again.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct KeyWait {
@@ -99,7 +99,7 @@ impl KeyWait {
         }
     }
 
-    /// Resolves when the key has changed, or when a new reader has begun: the key may have changed before that.
+    /// Resolves when the key changes. Also resolves after starting a new reader, which can't see earlier changes.
     async fn follow_log(&mut self, patience: &Patience) {
         let Some(reader) = &mut self.reader else {
             self.reader = self.new_reader(patience).await.ok();

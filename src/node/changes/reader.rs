@@ -69,7 +69,7 @@ impl Stride {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
     Client,
-    /// A wait for a key in an exact bucket, which needs no `changes`.
+    /// A wait for a key in an exact bucket. It works even if the bucket's `changes` setting is off.
     KeyWait,
     /// Another site. It gets digests, and its copy includes deleted keys.
     Site,
@@ -83,7 +83,7 @@ pub(super) struct FeedReader {
     resume: Resume,
     /// A round that has more for this reader than the last page took.
     rest: Option<SharedRound>,
-    /// Whether the request has had a page. A stream takes larger rounds from then on.
+    /// Whether the request has already returned a page. If so, it is a stream, and uses larger rounds.
     is_stream: bool,
     audience: Audience,
 }

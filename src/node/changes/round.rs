@@ -67,7 +67,7 @@ pub(super) struct FinishedRound {
 
 impl Asking<'_> {
     pub async fn round(&self, plan: &RoundPlan, origin: FeedOrigin, news: u64) -> FinishedRound {
-        // Most entries may be left out, so a small page does not make the lists short.
+        // Fetch long lists even for a small page, because most entries may be filtered out.
         let most =
             plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;
         let (bucket, prefix) = (self.bucket, plan.common_prefix());

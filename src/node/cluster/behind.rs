@@ -176,7 +176,7 @@ impl Restoration {
         Ok(false)
     }
 
-    /// Asks the peers that have stored this start. Adopts a later state if one of them has it.
+    /// Fetches the purge numbers of the peers that have stored this start. Adopts a later state if a peer has one.
     async fn ask_all<'a>(&self, layout: &'a Layout) -> ToldPurges<'a> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let mut asked = Vec::new();

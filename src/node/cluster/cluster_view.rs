@@ -257,7 +257,7 @@ fn seconds_to_go(all: &[&Progress]) -> Option<u64> {
         let seconds = if left == 0 { 0 } else { bytes.checked_div(progress.bytes_per_second)? };
         longest = longest.max(Some(seconds));
     }
-    // The two later phases move little, and each ends when the nodes are next asked.
+    // The two later phases move little data, so each takes one polling interval.
     Some(longest? + 2 * LOOK_EVERY.as_secs())
 }
 

@@ -41,7 +41,7 @@ const ANSWER_WAITS: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// How long other nodes leave the next state to the first voter, so that proposals seldom collide.
+/// The first voter's head start in proposing the next state, so that proposals seldom collide.
 const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
 /// An upper bound on the unapplied writes in the log of an exact bucket.
@@ -224,7 +224,7 @@ impl BucketDrops {
             return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
         }
         let applied = self.exact.last_revision(layout, bucket).await?;
-        // An era that is not applied yet takes its revisions from a clock, in µs.
+        // The log may hold an unapplied entry that starts a new era, whose revisions begin at the clock's time in µs.
         let revision = applied.map_or(0, |applied| {
             applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
         });

@@ -124,8 +124,8 @@ impl Greetings {
     /// Makes sure that no other process runs on a copy of this directory, and counts this start.
     ///
     /// # Errors
-    /// [`StartError::Duplicate`] if one does. Nothing was changed then, here or anywhere.
-    /// [`StartError::Write`].
+    /// [`StartError::Duplicate`] if such a process runs; no node has changed anything in that case.
+    /// [`StartError::Write`] if the start can't be stored.
     pub async fn claim_directory(&self) -> Result<(), StartError> {
         let has_to_ask =
             !self.runtime.opened.is_new && !self.runtime.instruments.has(PlantedBug::CopyLetIn);

@@ -74,7 +74,7 @@ pub enum AdoptError {
     Forked,
     #[error("it belongs to another cluster")]
     Foreign,
-    #[error("a forced recovery is kept here, and not confirmed yet")]
+    #[error("a forced recovery is stored here, and not confirmed yet")]
     Overruled,
     #[error("{0}")]
     Layout(#[from] LayoutError),

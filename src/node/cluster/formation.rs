@@ -117,7 +117,7 @@ impl FirstState {
             if let Err(error) = formation.take(offer) {
                 // Without a list, nodes agree on their founders only after a while.
                 if !self.runtime.settings.initial_nodes.is_empty() {
-                    tracing::error!(from = %offer.from, %error, "a founding node does not fit");
+                    tracing::error!(from = %offer.from, %error, "rejected the offer of a founding node");
                 }
             }
             return Ok(Answer::Offer(Box::new(formation.offer())));

@@ -130,7 +130,7 @@ impl FirstState {
                 let names: Vec<&str> = found.keys().map(NodeId::as_str).collect();
                 let names = names.join(", ");
                 self.runtime.say(&format!(
-                    "the cluster forms of {expected} nodes (expected_nodes); found {names}"
+                    "forming the cluster takes {expected} nodes (expected_nodes); found {names}"
                 ));
             } else if founders.iter().any(|founder| founder.id == settings.id) {
                 let terms =

@@ -4,8 +4,9 @@
 //! compares that with its notes, stores the start, and responds with its opinion and its own report. If a greeting to a
 //! new address gets a response with the right proof, the peer's address is updated.
 //!
-//! A clean stop counts only if a majority of the other nodes confirms exactly that start as the last one. Any later
-//! start with the same actors was told to one of them. So one peer that was away can't vouch for an earlier copy.
+//! A clean stop is trusted only if a majority of the other nodes confirms that the stopped start was the last one. At
+//! least one of them would know of any later start with the same actors. So a single peer that was away can't vouch for
+//! an older copy of the directory.
 //!
 //! Releases up to 0.2.0 send the starts alone ([`Request::Hello`]).
 
@@ -83,7 +84,7 @@ impl Greetings {
         }
     }
 
-    /// Handles the greeting of a release up to 0.2.0. At feature level 2 it only asks who is there.
+    /// Handles the greeting of a release up to 0.2.0. From feature level 2 on, the response only identifies this node.
     pub async fn answer_hello(&self, envelope: &Envelope, hello: &Hello) -> Reply {
         self.refuse_if_ended()?;
         let mut answer = self.hello_answer(&envelope.from);
@@ -149,7 +150,8 @@ impl Greetings {
         layout.others().find(|peer| peer.id == *node && peer.incarnation == incarnation).cloned()
     }
 
-    /// Registers a peer's start in memory. Returns whether it is refused as rolled back, as below feature level 2.
+    /// Registers a peer's start in memory. Returns true if the start is rejected as rolled back (only below feature
+    /// level 2).
     fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> bool {
         let (node, starts) = (&peer.id, &self.peers.starts);
         let claimed = starts.claimed_address(peer);
@@ -234,7 +236,7 @@ impl Greetings {
         let is_ahead = layout.stamp.standing_of(&theirs) == Standing::Ahead;
         let node = answer.node.clone();
         let Some(peer) = self.listed(&answer.node, answer.incarnation) else {
-            // It may have joined since this node's state, or have got a new disk.
+            // The peer may have joined, or got a new disk, in a state that this node does not have yet.
             return Ok(if is_ahead {
                 GreetingEnd::Answered { node, confirms: false, is_ahead }
             } else {

@@ -144,8 +144,8 @@ impl Greetings {
         targets[place].is_some() || initial.any(|node| node.peer == *place)
     }
 
-    /// A node of another cluster answered. If no node of this cluster did, this directory is in the
-    /// wrong place. Otherwise a foreign node stands at a peer's address.
+    /// Handles a response from another cluster's node. If no node of this cluster responded, this directory is in the
+    /// wrong cluster, and the start fails. Otherwise the foreign node only raises an alarm.
     fn refuse_foreign(
         &self,
         foreign: Option<(NodeId, ClusterId)>,

@@ -118,7 +118,7 @@ impl Groups {
             refuse_other_kind(&layout.state, bucket, &wanted)?;
             if wanted.is_exact && wanted.has_documents {
                 return Err(TopologyError::Wrong(
-                    "a bucket is exact or holds documents, not both; an exact bucket takes edits as it is. Set the other \
+                    "a bucket is exact or holds documents, not both; an exact bucket already accepts edits. Set the other \
                      property to false"
                         .into(),
                 ));
@@ -176,7 +176,7 @@ impl Groups {
             self.open(bucket).await;
         }
         if changed.is_ok() && wanted.is_exact {
-            // If this fails, the members do it in a moment.
+            // If this fails, the `exact-founding` task retries in a moment.
             self.founder.found(bucket, false).await;
         }
         changed
@@ -194,7 +194,7 @@ impl Groups {
         }
         self.refuse_held(&layout, bucket).await?;
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
-            // Another node may have changed it, and opened it again.
+            // Another node may have updated and reopened the bucket.
             true => regrouped(state, bucket, wanted.clone()).map_err(|_| ChangeError::EpochChanged),
             false => Err(ChangeError::EpochChanged),
         });
@@ -278,7 +278,7 @@ impl Groups {
         }
     }
 
-    /// The error message for a bucket that is not empty. It explains when the bucket will be.
+    /// The error message for a bucket that is not empty. It says when the bucket will be empty.
     fn not_empty(&self, bucket: &Bucket, held: &Holdings) -> String {
         let grace = self.layout.grace_ms(bucket).div_ceil(60_000);
         let until = if held.has_values {

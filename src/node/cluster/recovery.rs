@@ -37,7 +37,7 @@ pub const RECOVERING: &str = "a forced recovery is under way: waiting for all su
                            too, run `starling cluster recover` again, and name it as lost";
 
 /// The reason for not serving if the nodes that were declared lost are back.
-const REFUTED: &str = "a forced recovery is under way, but a majority of the nodes answers, with those that were called \
+const REFUTED: &str = "a forced recovery is under way, but a majority of the nodes answers, including nodes declared \
                        lost. To go on with them, start this node with --rebuild; to give them up, stop them for good";
 
 /// How long a survivor has to answer.
@@ -65,10 +65,10 @@ pub enum RecoverError {
          lost nodes with `starling cluster apply`"
     )]
     HasMajority,
-    #[error("{0} was given up by an earlier recovery; name it as lost")]
+    #[error("{0} was declared lost in an earlier recovery; name it as lost")]
     GivenUp(NodeId),
     #[error(
-        "{0} answers, and the recovery that is under way waits for it. If it is to be given up, stop its process for \
+        "{0} answers, and the recovery that is under way waits for it. To declare it lost, stop its process for \
          good first"
     )]
     Alive(NodeId),

@@ -126,7 +126,8 @@ impl Topology {
             }
             begun => (begun?, true),
         };
-        // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
+        // Wait for all nodes: one without this state would reject the client's next request. The update stands even if
+        // a node does not confirm in time.
         if patch.as_ref().is_some_and(|patch| patch.changes.is_some() || patch.sites.is_some())
             || state.features.is_declared_only()
             || state.features.indexes(&bucket) != layout.state.features.indexes(&bucket)
@@ -220,7 +221,7 @@ impl Topology {
             .collect();
         let taking_places: BTreeSet<&NodeId> = request.replace.values().collect();
         let (mut join, mut named) = (Vec::new(), BTreeMap::new());
-        // A node of the cluster is no candidate, and must not be told to empty its directory.
+        // Report an existing member as such. The usual error would tell the operator to empty its directory.
         let unreached = |id: &NodeId| match layout.state.node(id) {
             Some(_) if !taking_places.contains(id) => ChangeError::AlreadyThere(id.clone()).into(),
             _ => TopologyError::unreached(id),
@@ -266,7 +267,7 @@ impl Topology {
         })
     }
 
-    /// A node that replaces itself is looked for at its last address.
+    /// Finds a node that replaces itself, at its last known address.
     async fn come_back(
         self: &Arc<Self>,
         layout: &Layout,
@@ -479,7 +480,8 @@ fn check_min_revision(
     }
 }
 
-/// Whether a patch names none of the properties that change only once a bucket has moved.
+/// Whether a patch leaves `n`, `r`, `w`, `resolve` and `sloppy` alone. These can't change while the bucket's data
+/// moves.
 fn keeps_own(patch: &BucketPatch) -> bool {
     let BucketPatch {
         n,

@@ -441,8 +441,8 @@ pub enum Unfit {
     #[error("{0} answers: it is not dead. Stop its process for good first")]
     Alive(NodeId),
     #[error(
-        "{0} partitions have too few other replicas that are whole: some still lack data, and perhaps only the nodes \
-         that are given up have it. Bring these back, or accept that acknowledged writes may be lost, with \
+        "{0} partitions have too few other replicas that are complete: some still lack data, and perhaps only the nodes \
+         declared dead have it. Bring those nodes back, or accept that acknowledged writes may be lost, with \
          --accept-loss (\"accept_loss\": true)"
     )]
     MayLose(usize),
@@ -467,7 +467,7 @@ pub(super) fn is_first_voter(layout: &Layout) -> bool {
     first.is_some_and(|first| Arc::ptr_eq(first, me))
 }
 
-/// Whether there is anything to wait for.
+/// Whether a transition, or the cleanup after one, is still running.
 fn has_to_wait(state: &ClusterState) -> bool {
     state.transition.is_some()
         || !state.former.is_empty()

@@ -45,7 +45,7 @@ const SET_UP_WITHIN: Duration = Duration::from_secs(10);
 /// The delay between a new cluster's attempts to raise its level.
 const SET_UP_EVERY: Duration = Duration::from_millis(50);
 
-/// The most epochs in which an operator's request tries to raise the level.
+/// How often `finish` tries if the epoch keeps changing.
 const FINISH_ATTEMPTS: usize = 8;
 
 /// A node's response to the request for its supported level.
@@ -208,7 +208,7 @@ impl Upgrades {
     /// Raises the level now, which rules out a downgrade.
     ///
     /// # Errors
-    /// Any other obstacle to raising the level.
+    /// Any obstacle except `Hold`.
     pub async fn finish(self: &Arc<Self>) -> Result<(), Obstacle> {
         let present = || self.layout.get().expect("only a serving node takes requests");
         for _ in 0..FINISH_ATTEMPTS {
@@ -254,7 +254,8 @@ impl Upgrades {
         }
     }
 
-    /// The level that all nodes support, or this node's level if the common one is not above the current one.
+    /// The next level to aim for: the highest that all nodes support or, if the cluster already has that, this
+    /// release's level.
     fn next_level(&self, reported: &BTreeMap<NodeId, ReportedSupport>) -> FeatureLevel {
         let supported = reported.values().map(|reported| match reported {
             ReportedSupport::Supports(abilities) => abilities.level,

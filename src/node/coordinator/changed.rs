@@ -19,7 +19,7 @@ use starling_types::{KeyPath, Level};
 /// A record that a majority holds.
 pub struct ChangedRecord {
     pub record: Record,
-    /// The time by which to judge what has expired, in ms since 1970.
+    /// The time for expiry checks, in ms since 1970.
     pub time_ms: u64,
     /// The memory reserved for its values.
     pub share: Option<Share>,

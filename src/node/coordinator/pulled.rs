@@ -1,7 +1,7 @@
 //! Writes the records of another site to a quorum, unchanged.
 //!
-//! No hints and no fallbacks are used: a hint passes the fence of a purge, and the record may be older than that purge.
-//! Anti-entropy fills the replicas that were missed.
+//! Uses no hints or fallbacks: hints bypass the fence of a purge, so they could bring back a purged record.
+//! Anti-entropy repairs the replicas that were missed.
 
 use std::collections::BTreeMap;
 

@@ -260,7 +260,7 @@ impl<'a> Directory<'a> {
         }
     }
 
-    /// Records that every vnode which may lack acknowledged data is marked now; fsynced.
+    /// Records that all vnodes that may lack acknowledged writes have been marked as incomplete; fsynced.
     pub(crate) async fn note_marked(self, boot: &Boot) -> Result<(), CommitError> {
         self.write(MetaKey::Boot, &Boot { may_lack_writes: false, ..boot.clone() }).await
     }

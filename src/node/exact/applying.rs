@@ -105,7 +105,8 @@ impl ApplyRound {
         Ok(command)
     }
 
-    /// The log is on enough disks, so the response need not wait for the state.
+    /// Responds to an entry's proposer without waiting for the state to be stored. Returns the transaction instead if
+    /// too few disks have its log entry.
     fn respond(
         &mut self,
         at: LogPosition,

@@ -13,7 +13,7 @@ use starling_storage::{Batch, BoxFuture, Syncing};
 /// A disk hangs if one small read or write takes this long.
 const STUCK_AFTER: Duration = Duration::from_millis(200);
 
-/// Even a slow disk, or a slow link, takes this many bytes a millisecond.
+/// The assumed minimum throughput of a disk or a link.
 const LEAST_BYTES_PER_MS: usize = 10_000;
 
 /// How long to wait before a failed read or write is tried again.

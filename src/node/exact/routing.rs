@@ -76,7 +76,7 @@ struct LeaderSearch<'a> {
     outcomes: BTreeMap<DiskTag, ReplicaOutcome>,
     next_call: Instant,
     may_be_applied: bool,
-    /// The error to return if no member serves the request, if a member gave a reason.
+    /// A member's reason for rejecting the request. It is returned if no other member serves.
     refusal: Option<OperationError>,
 }
 
@@ -219,7 +219,7 @@ pub(super) fn reached(
 }
 
 impl<'a> LeaderSearch<'a> {
-    /// A large request is given more time: sending it again would only slow the leader down.
+    /// Gives a large request more time per member: resending it would only slow the leader down.
     fn new(exact: &'a Exact, bucket: &'a Bucket, hint: Option<DiskTag>, bytes: usize) -> Self {
         Self {
             exact,

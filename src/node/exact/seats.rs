@@ -22,7 +22,7 @@ use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
 use starling_types::{Bucket, ERAS_SINCE, GroupId};
 
-/// A seat is stored in the node's own metadata, where damage is always detected.
+/// Stored in `Space::Meta`, where damage is always detected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Seat {
     pub generation: u32,

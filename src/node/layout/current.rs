@@ -57,7 +57,7 @@ impl Layout {
     }
 }
 
-/// The settings of a document bucket. The nodes' own settings may have values that it can't use.
+/// Adapts settings to a document bucket, which supports neither `lww`, `sloppy` nor the level `any`.
 pub(crate) fn of_documents(settings: BucketSettings) -> BucketSettings {
     let w = if settings.w == Level::Any { Level::One } else { settings.w };
     BucketSettings { w, resolve: Resolve::Siblings, sloppy: false, ..settings }

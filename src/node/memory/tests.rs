@@ -41,14 +41,14 @@ async fn large_requests_do_not_starve() {
     });
     tokio::task::yield_now().await;
     assert!(room.is_wanted());
-    assert!(room.try_take(MIB).is_none(), "it would hold up who came before");
+    assert!(room.try_take(MIB).is_none(), "it must not overtake the waiting request");
     drop(first);
     let all = waiting.await.expect("no panic").expect("its turn");
     assert!(!room.is_wanted());
     assert_eq!(room.held_bytes(), 4 * MIB);
     assert!(room.take(1, soon()).await.is_none(), "nobody waits for ever");
     drop(all);
-    assert_eq!(room.held_bytes(), 0, "who gave up has taken nothing");
+    assert_eq!(room.held_bytes(), 0, "a timed-out request holds no memory");
 }
 
 #[test]
@@ -98,7 +98,7 @@ async fn a_request_releases_its_memory_while_it_waits_for_more() {
         }
     });
     tokio::task::yield_now().await;
-    assert_eq!(room.held_bytes(), 4 * MIB, "what is free is kept for it");
+    assert_eq!(room.held_bytes(), 4 * MIB, "the free memory is reserved for the waiting request");
     drop(other);
     assert!(waiting.await.expect("no panic").is_some());
     assert_eq!(room.held_bytes(), 0);

@@ -57,11 +57,11 @@ pub enum CallerError {
     #[error("token {0} is not known: it was revoked, or belongs to another cluster")]
     Unknown(TokenId),
     /// The token expired at this time.
-    #[error("token {0} expired at {1}; have a new one made")]
+    #[error("token {0} expired at {1}; create a new one")]
     Expired(TokenId, String),
     /// No token has this certificate.
     #[error(
-        "no token stands for the certificate {0:?}; make one with `starling token create --certificate`"
+        "no token is mapped to the certificate {0:?}; make one with `starling token create --certificate`"
     )]
     Certificate(String),
     /// This node has no cluster state yet.

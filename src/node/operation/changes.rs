@@ -112,7 +112,7 @@ pub enum FollowError {
     LevelTooLow,
     /// A reader can't begin without the lists of a majority.
     #[error(
-        "too few replicas of the bucket answer to tell its changes; retry after a pause, or through another node"
+        "the bucket's changes can't be listed, because too few replicas respond; retry after a pause, or through another node"
     )]
     NoMajority,
     /// The keys could not be read.

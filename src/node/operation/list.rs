@@ -62,7 +62,7 @@ pub enum ListError {
     Cursor(#[from] CursorError),
     /// `reverse` was requested, but the keys are not sorted.
     #[error(
-        "reverse goes only with the keys of one group: prefix has to contain the group_by of the bucket"
+        "reverse works only with the keys of one group: prefix has to contain the group_by of the bucket"
     )]
     Unsorted,
     /// Nodes of release 0.1.0, which can't list keys, are still in the cluster.

@@ -180,7 +180,8 @@ impl Look<'_> {
         targets.into_iter().filter(is_up).collect()
     }
 
-    /// A node that has shown an expired certificate lately may be down for the others, and still run.
+    /// The certificates that expire soon, with the seconds left. Includes down nodes, because an expired certificate
+    /// makes a running node look down.
     fn certificates(&self, now_ms: u64) -> Vec<(NodeId, i64)> {
         let now = (now_ms / 1_000).cast_signed();
         let ends = self.said.iter().filter_map(|(id, said)| {

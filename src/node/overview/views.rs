@@ -108,7 +108,7 @@ fn task_view(Task { name, state, since, detail }: Task) -> TaskView<String> {
     TaskView { name, state, since_seconds: since, detail }
 }
 
-/// Whether a node of the view is the one that requests are sent to. One that has lost its disk is listed twice.
+/// Whether this entry is the node's current data directory. A node that has lost its disk has two entries.
 fn is_live(layout: &Layout, node: &NodeView) -> bool {
     let Some(peer) = layout.peer(&node.id) else { return false };
     let listed = layout.state.node(&node.id).map(|listed| listed.incarnation);

@@ -80,8 +80,8 @@ pub struct Starts {
     /// The cluster is at feature level 2 or above.
     is_enforced: AtomicBool,
     known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
-    /// Sequence numbers that were used only to store notes on peers. All are reported as the first one. Otherwise two
-    /// idle nodes would store each other's positions forever.
+    /// Sequence numbers that were used only to store notes on peers. The reported position does not advance over them.
+    /// Otherwise two idle nodes would store each other's positions forever.
     untold: Mutex<RangeInclusive<u64>>,
     /// Notified when a peer has to be greeted.
     pub greeting_due: Notify,

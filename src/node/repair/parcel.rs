@@ -23,8 +23,8 @@ use starling_protocol::merkle::LeafIndex;
 use starling_storage::Syncing;
 use starling_types::{KeyPath, VnodeId};
 
-/// How many more messages one comparison may send about the leaves of a vnode, beyond the first
-/// ones. The next comparison does the rest. This bounds what a faulty peer can ask for.
+/// The limit of follow-up messages per vnode in one comparison, which bounds the work that a faulty peer can cause. The
+/// next comparison does the rest.
 const ROUNDS: usize = 256;
 
 /// The maximum number of attempts to send records that purges overtake.

@@ -49,7 +49,7 @@ impl Edit for StripTombstones {
 }
 
 /// The time from which a record may be purged, in ms since 1970; 0 means any time. `None` if the digest differs, or the
-/// record never expires.
+/// record is a husk or never expires.
 fn may_go(tree_entry: TreeEntry, digest: u64) -> Option<u64> {
     match tree_entry {
         TreeEntry::Tombstones(held) if held == digest => Some(0),

@@ -35,7 +35,7 @@ const RESPONSE_BYTES: usize = 4 << 20;
 /// read so far.
 const STEP_GROWTH: usize = 4;
 
-/// A site that is further behind confirms no purge, because the purge would reset its position.
+/// A site that lags by more than this confirms no purge, because the purge would reset its pull position.
 const MOST_BEHIND_MS: u64 = 60 * 60 * 1_000;
 
 impl Sharing {

@@ -142,7 +142,7 @@ async fn is_incomplete(world: &World, key: &KeyPath, i: usize) -> Option<bool> {
 async fn a_join_is_reported_from_the_candidate_to_the_end_of_the_transition() {
     let keys = keys(50);
     let world = three_and_a_candidate(&keys).await;
-    says(&world, 1, "All data is safe. node-4 waits to be taken in.").await;
+    says(&world, 1, "All data is safe. node-4 waits to be added.").await;
     let ring = |next| world.member(1).node.ring(None, next).expect("it serves");
     let before = ring(false).expect("there is always one");
     assert!(ring(true).is_none());
@@ -172,7 +172,7 @@ async fn a_transition_reports_that_it_waits_for_a_dead_joiner() {
     world.crash(4);
     let has_begun = |world: &World| world.state(1).transition.is_some();
     assert!(has_begun(&world));
-    says(&world, 1, "All data is safe. The change waits for node-4.").await;
+    says(&world, 1, "All data is safe. The transition waits for node-4.").await;
     let transition = look(&world, 1).await.transition.expect("it is stuck");
     assert_ne!(transition.phase, PhaseView::Finish);
 }

@@ -235,7 +235,7 @@ async fn a_recovery_whose_other_survivor_is_lost_too_is_followed_by_another_one(
             RecoverRequest { survivors: [id(1), id(3)].into(), lost: [2, 4, 5].map(id).into() };
         let refused = recover(&world, &given_up).await;
         assert!(
-            matches!(&refused, Err(TopologyError::Wrong(why)) if why.contains("given up")),
+            matches!(&refused, Err(TopologyError::Wrong(why)) if why.contains("declared lost in an earlier recovery")),
             "{refused:?}"
         );
         let again = recover(&world, &two).await;

@@ -73,8 +73,8 @@ impl Responses {
 }
 
 impl Finding<'_> {
-    /// Reads rows until the page can end at a key with the range's prefix. A cursor shows the key and the term at which its
-    /// page has ended.
+    /// Reads rows until the page can end at a key with the range's prefix. Ending elsewhere would leak another key and
+    /// its term through the cursor.
     pub(super) async fn read_own_rows(&self) -> Result<RowPage, FindError> {
         let mut range = self.range.clone();
         loop {

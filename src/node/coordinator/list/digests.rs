@@ -32,7 +32,8 @@ impl Coordinator {
     ) -> Result<(KeyDigests, Option<CopyPoint>), OperationError> {
         let end = layout.state.partitions.get();
         let mut listed = KeyDigests::new();
-        // The rest of one partition, and then whole ones: a request has one range for all its partitions.
+        // First finish the current partition, then read whole partitions. That takes two requests, because a request
+        // has one key range.
         for count in [u32::from(!at.start.is_empty()), MOST_PARTITIONS] {
             let job = PageJob {
                 bucket: bucket.clone(),

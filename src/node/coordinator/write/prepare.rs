@@ -35,7 +35,7 @@ const REFUSAL_TIME: Duration = Duration::from_millis(100);
 type TurnCalls = Calls<(usize, ReplicaIndex)>;
 
 impl WriteBundle {
-    /// The terms for a step that leaves half of the time to the steps after it.
+    /// Call terms with half of the remaining time, which leaves the other half to later steps.
     pub(super) fn half_time(&self) -> CallTerms {
         let now = Instant::now();
         let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;

@@ -39,7 +39,7 @@ impl WriteBundle {
         let (path, table) = (writing.path().clone(), set.vnode.table);
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
         calls.ask(minter, (), Request::Read { path, table, part: Part::Digest, hinted: false });
-        // A minter that is slow but live keeps the write. Otherwise two conditional writes might not meet.
+        // Keep a minter that is slow but live. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;
         while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {
             if !is_live() {

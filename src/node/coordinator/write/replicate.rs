@@ -302,7 +302,7 @@ impl<'a> Sends<'a> {
         });
     }
 
-    /// Records the result of a send. After the client has its response, the result no longer affects it.
+    /// Records the result of a send, and responds to the client once the outcome is decided.
     fn count(&mut self, write: usize, replica: ReplicaIndex, sent: Result<(), PeerFailure>) {
         let Copies { put, reports, .. } = &mut self.copies[write];
         reports

@@ -38,8 +38,8 @@ const MOST_LEFT_ROUNDS: u8 = 2;
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A round uses the earliest deadline of its writes. So a follower's deadline may differ from the leader's by at most
-/// the leader's remaining time divided by this number.
+/// A follower's deadline may differ from the leader's by 1/`DEADLINES_WITHIN` of the leader's remaining time. The limit
+/// is tight because a round uses the earliest deadline of its writes.
 const DEADLINES_WITHIN: u32 = 100;
 
 /// The writes that have joined a leader.

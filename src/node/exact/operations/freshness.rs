@@ -46,8 +46,8 @@ impl BucketCall<'_> {
         Ok(page)
     }
 
-    /// A session sees an expiry only once the expiry has a revision. Otherwise a node with a slower clock could show
-    /// the value again.
+    /// Whether a follower's page is fresh enough. With a session, the page must also have no expired value that the log
+    /// has not removed yet: a node with a slower clock could show that value again.
     fn may_show(&self, page: &ExactPage, proven: u64) -> bool {
         let has_expired = || page.keys.iter().any(|(_, state)| self.has_expired(state));
         page.revision >= proven.max(self.seen_revision())

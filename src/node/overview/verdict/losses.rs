@@ -120,8 +120,8 @@ pub fn writes_blocked(facts: &Facts) -> Option<Finding> {
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
     let named = [&change.waits_for, &change.joining, &down].into_iter().find(|ids| !ids.is_empty());
     let act = match named {
-        Some(ids) => format!("The change waits for {}: start it, or abort.", list(ids, "and")),
-        None => "The change waits for a node that is down: start it, or abort.".into(),
+        Some(ids) => format!("The transition waits for {}: start it, or abort.", list(ids, "and")),
+        None => "The transition waits for a node that is down: start it, or abort.".into(),
     };
     let finding = Finding::new(Severity::Bad, "writes-blocked", "Writes are refused.", act);
     let why = format!(

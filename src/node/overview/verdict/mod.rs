@@ -112,7 +112,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
         let open = words::list(&facts.open, "and");
         let serve = if facts.open.len() == 1 { "serves" } else { "serve" };
         also.push(format!(
-            "{open} {serve} whoever can connect, and ask for no token: see the setting auth."
+            "{open} {serve} anyone who can connect, without a token: see the setting auth."
         ));
     }
     if let Some((one, other)) = &facts.at_odds {

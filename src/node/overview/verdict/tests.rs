@@ -138,7 +138,7 @@ fn a_transition_that_blocks_writes_is_reported() {
     let stuck = Change { waits_for: ids([2]), ..change([2, 3]) };
     let mut facts = Facts { change: Some(stuck), ..well(1) };
     facts.copies.blocked = 7;
-    let sentence = "Writes are refused. The change waits for node-2: start it, or abort.";
+    let sentence = "Writes are refused. The transition waits for node-2: start it, or abort.";
     let said = check(&facts, Severity::Bad, "writes-blocked", sentence);
     assert_eq!(said.advice[0].command.as_deref(), Some("starling cluster abort"));
 }
@@ -190,7 +190,7 @@ fn a_restart_is_advised_for_a_down_node() {
     // The transition waits for that node as well.
     let stuck = Change { waits_for: ids([4]), ..change([6]) };
     let said = verdict(&Facts { change: Some(stuck), ..facts });
-    assert_eq!(said.also, ["The change waits for node-4."]);
+    assert_eq!(said.also, ["The transition waits for node-4."]);
 }
 
 #[test]
@@ -221,14 +221,14 @@ fn replacement_is_advised_for_a_lost_node() {
         check(&Facts { emptied: ids([4]), ..well(5) }, Severity::Warn, "node-lost", sentence);
     let command = "starling cluster apply --replace node-4=node-4 --yes";
     assert_eq!(said.advice[0].command.as_deref(), Some(command));
-    let sentence = "All data is safe. Send node-4 and node-5 away: they are lost.";
+    let sentence = "All data is safe. Remove node-4 and node-5: they are lost.";
     check(&Facts { given_up: ids([4, 5]), ..well(3) }, Severity::Warn, "node-lost", sentence);
 }
 
 #[test]
 fn a_stuck_transition_names_the_blocking_node() {
     let mut stuck = Change { waits_for: ids([6]), ..change([6]) };
-    let sentence = "All data is safe. The change waits for node-6.";
+    let sentence = "All data is safe. The transition waits for node-6.";
     for (is_ending, command) in
         [(false, "starling cluster abort"), (true, "starling cluster apply --dead node-6 --yes")]
     {
@@ -241,7 +241,7 @@ fn a_stuck_transition_names_the_blocking_node() {
 }
 
 #[test]
-fn while_a_node_is_filled_no_other_may_stop() {
+fn no_other_node_may_stop_while_one_is_refilled() {
     let mut facts = Facts { filling: ids([4]), change: Some(change([4])), ..well(5) };
     facts.copies.fewest = (2, 3);
     let sentence = "All data is safe. node-4 is being filled: stop no other node.";
@@ -269,7 +269,7 @@ fn a_running_transition_needs_no_action() {
     check(&facts, Severity::Info, code, sentence);
     let ending = Change { is_ending: true, ..change([]) };
     let facts = Facts { change: Some(ending), ..well(5) };
-    let sentence = "All data is safe. A change is ending, nothing to do.";
+    let sentence = "All data is safe. A transition is ending, nothing to do.";
     check(&facts, Severity::Info, code, sentence);
 }
 
@@ -329,7 +329,7 @@ fn an_overloaded_node_is_named() {
 
 #[test]
 fn transient_situations_have_low_severity() {
-    let sentence = "All data is safe. node-6 waits to be taken in.";
+    let sentence = "All data is safe. node-6 waits to be added.";
     let said =
         check(&Facts { candidates: ids([6]), ..well(5) }, Severity::Info, "candidate", sentence);
     let command = "starling cluster apply --join node-6 --yes";
@@ -351,11 +351,11 @@ fn secondary_findings_are_listed_worst_first() {
     };
     let said = verdict(&facts);
     assert_eq!(said.sentence, "All data is safe. Start node-4 again.");
-    assert_eq!(said.also[..2], ["node-6 waits to be taken in.", "node-3 is catching up."]);
+    assert_eq!(said.also[..2], ["node-6 waits to be added.", "node-3 is catching up."]);
     assert!(said.also[2].contains("node-2"), "{said:?}");
     // A secondary finding does not claim that the data is safe.
     let facts = Facts { candidates: ids([6]), ..without_quorum(5, [2, 4], &[2, 4]) };
-    assert_eq!(verdict(&facts).also, ["node-6 waits to be taken in."]);
+    assert_eq!(verdict(&facts).also, ["node-6 waits to be added."]);
 }
 
 #[test]

@@ -27,14 +27,14 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     let change = facts.change.as_ref().filter(|change| !change.waits_for.is_empty())?;
     let names = list(&change.waits_for, "and");
     let id = change.waits_for.first()?;
-    let act = format!("The change waits for {names}.");
+    let act = format!("The transition waits for {names}.");
     let finding = Finding::new(Severity::Warn, "change-stuck", facts.data(), act);
     let why = format!(
         "{names} {} down. Requests are still served.",
         are(change.waits_for.len())
     );
     let finding =
-        finding.because(why).advise("It will come back", "Start it, and the change goes on.", None);
+        finding.because(why).advise("It will come back", "Start it, and the transition continues.", None);
     Some(match change.is_ending {
         true => finding.advise(
             "It never will",
@@ -75,7 +75,7 @@ pub fn running(facts: &Facts) -> Option<Finding> {
     let act = match (&joining[..], &change.leaving[..]) {
         // Another finding already reports this transition.
         ([], []) if !change.joining.is_empty() => return None,
-        _ if change.is_ending => "A change is ending".into(),
+        _ if change.is_ending => "A transition is ending".into(),
         ([], []) => "Data is moving".into(),
         ([], leaving) => format!("{} {} leaving", list(leaving, "and"), are(leaving.len())),
         (joining, _) => format!("{} {} joining", list(joining, "and"), are(joining.len())),
@@ -117,7 +117,7 @@ pub fn candidate(facts: &Facts) -> Option<Finding> {
         list(&facts.candidates, "and"),
         if facts.candidates.len() == 1 { "waits" } else { "wait" },
     );
-    let act = format!("{names} {wait} to be taken in.");
+    let act = format!("{names} {wait} to be added.");
     let finding = Finding::new(Severity::Info, "candidate", facts.data(), act);
     let command = format!("starling cluster apply --join {id} --yes");
     let finding = finding.because("It holds nothing until then.");

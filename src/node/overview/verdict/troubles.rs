@@ -98,7 +98,7 @@ pub fn same_name(facts: &Facts) -> Option<Finding> {
     let act = format!("A second node calls itself {id}: start it with an --id of its own.");
     let finding = Finding::new(Severity::Warn, "same-name", facts.data(), act);
     let why = format!(
-        "{id} is up, and keeps its data. The second one holds nothing, and waits to be taken in."
+        "{id} is up, and keeps its data. The second one holds nothing, and waits to be added."
     );
     Some(finding.because(why))
 }
@@ -141,7 +141,7 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let act = format!(
-        "Send {} away: {} lost.",
+        "Remove {}: {} lost.",
         list(given_up, "and"),
         if given_up.len() == 1 { "it is" } else { "they are" }
     );
