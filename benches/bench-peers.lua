@@ -37,8 +37,8 @@ local function sign(method, path)
     return url
 end
 
--- A token that has seen all that is written until now: a checksum, then each node's id and a time, in
--- words of 64 bits. Garage's times are milliseconds, and count writes; microseconds are ahead of them.
+-- A causality token that covers all writes so far: a checksum, then each node's id and a time, in 64-bit words.
+-- Garage's times are milliseconds that also count writes, so a time in microseconds is always ahead.
 for id in (env("GARAGE_IDS") or ""):gmatch("%x+") do
     ids[#ids + 1] = bit.bswap(loadstring("return 0x" .. id .. "ULL")())
 end

@@ -1,4 +1,4 @@
-//! What one request costs in records, contexts and tokens: values of 1 KiB, three actors.
+//! The cost of records, contexts and tokens in one request, with 1 KiB values and three actors.
 
 use std::hint::black_box;
 
@@ -36,7 +36,7 @@ fn record() -> Record {
     record
 }
 
-/// The same one write later.
+/// The same record after one more write.
 fn newer() -> Record {
     let mut newer = record();
     let seen = newer.context().clone();

@@ -3,10 +3,10 @@
 
 The clusters differ in their binaries, in TLS, or in the audit log.
 
-Both clusters have three nodes. They get the same load at the same time, as a machine may be faster in one
-second than in the next, through one node and on connections that are kept. The time is that of all nodes'
-processes. These share one processor, and what sends the requests has another. A few percent show only over
-several starts.
+Both clusters have three nodes. They get the same load at the same time, because a machine's speed varies from
+second to second. Requests go through one node, on keep-alive connections. The measured time covers all node
+processes. The nodes share one processor, and the load generator has another. A difference of a few percent
+shows only over several starts.
 """
 
 import argparse
@@ -25,9 +25,9 @@ from statistics import median
 ROOT = Path(__file__).resolve().parent.parent
 NODES = 3
 KEYS = 10_000
-# Of a second: what nodes take that have no requests.
+# Nodes count as idle below this share of one processor.
 IDLE_SHARE = 0.15
-# Those of `starling bench`, and what they send.
+# The workloads of `starling bench`, and their HTTP methods.
 WORKLOADS = {"write": "PUT", "read": "GET"}
 
 
@@ -91,9 +91,9 @@ class Cluster:
 
 @contextmanager
 def apart(clusters: list[Cluster]) -> Iterator[None]:
-    """Gives all nodes one processor, and this script another, with what it starts.
+    """Pins all nodes to one processor, and this script and its children to another.
 
-    The system leaves them where it first puts them, which changes what a request takes by up to a half.
+    Otherwise the scheduler's initial placement changes a request's cost by up to a half.
     """
     usable = os.sched_getaffinity(0)
     for cluster in clusters:
@@ -119,7 +119,7 @@ def settle(clusters: list[Cluster]) -> None:
 
 
 def compare(one: Cluster, other: Cluster, generator: Path, rounds: int, count: int) -> dict[str, float]:
-    """Prints what each kind of request costs in either cluster, and returns how much more in the other."""
+    """Prints each workload's cost in both clusters. Returns the relative overhead of `other`."""
     print(f"{'µs of the processor':20} {one.name:>12} {other.name:>12} {'more':>8}")
     more = {}
     for workload, name in WORKLOADS.items():
@@ -165,7 +165,7 @@ def compare_fresh(options: argparse.Namespace) -> dict[str, float]:
 
 
 def main() -> None:
-    """Compares as often as asked, and prints what the starts say together."""
+    """Repeats the comparison, and prints a summary over all starts."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -33,8 +33,8 @@ ROUNDS = 3
 FURTHER_ROUNDS = 5
 IDLE_SECONDS = 2
 READY_SECONDS = 300
-# Counted nodes are many times slower, and must not take one another for down. A flush or a repair would fall
-# into one round by chance.
+# Nodes under callgrind are many times slower, and must not declare each other dead. A flush or a repair would
+# distort a random round.
 SETTINGS = """
 repair.interval = "1h"
 membership.probe_period = "5s"
@@ -124,7 +124,7 @@ class Cluster:
         self.bench("mixed", "--no-load", "--count", "300", "--connections", "1")
 
     def measure_idle(self) -> None:
-        """Measures the work of idle nodes. The least sample counts, as others have work left from before."""
+        """Measures the work of idle nodes. Takes the minimum, as samples may include leftover work."""
         with self.counting() as idle:
             time.sleep(IDLE_SECONDS)
         self.idle_per_second = min(self.idle_per_second, idle.instructions / idle.seconds)
@@ -210,7 +210,7 @@ def main() -> None:
     options = parser.parse_args()
     recorded = json.loads(RECORDED.read_text())
     limits = {name: count * (1 + SLACK) for name, count in recorded.items() if options.check}
-    # The nodes inherit this, and so have as many threads on every machine.
+    # The nodes inherit the affinity, so they start the same number of threads on every machine.
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(options.binary.resolve(), Path(folder))

@@ -65,7 +65,7 @@ class Cluster:
         return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
     def load(self, bucket: str, keys: int, value_bytes: int) -> None:
-        """Stores so many keys."""
+        """Fills a bucket with `keys` keys."""
         options = f"--keys {keys} --value-bytes {value_bytes} --connections 8 --warm-up 0 --count 1"
         self.bench("read", bucket, options).communicate()
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const CALLS: usize = 1024;
 const BYTES: usize = 1024;
 
-/// Answers with the request: at once, or from a task that had to be woken.
+/// Echoes the request, either at once or after the task has yielded.
 #[derive(Clone, Copy)]
 enum Echo {
     AtOnce,
@@ -38,7 +38,7 @@ impl Handler for Echo {
     fn receive(self: Arc<Self>, _: &Caller, _: Bytes) {}
 }
 
-/// `in_flight` callers, each one call after the other.
+/// Runs `in_flight` callers, each of which makes its calls in sequence.
 async fn round(transport: &Arc<HttpTransport>, to: &PeerAddress, in_flight: usize) {
     let callers = (0..in_flight).map(|_| {
         let (transport, to) = (Arc::clone(transport), to.clone());

@@ -1,6 +1,6 @@
-//! What one node's store costs: a get from memory, and commits of 1 KiB by 1, 16 and 64 tasks at
-//! once, fsynced in groups. `limit` is the bare disk under them: compare with that, measured in the
-//! same run. The store in memory shows how much of a commit is the `Store` trait and the runtime.
+//! The cost of one node's store: a get from memory, and group commits of 1 KiB by 1, 16 and 64 concurrent tasks.
+//! Compare them with `limit`, the bare disk in the same run. The in-memory store shows the overhead of the `Store`
+//! trait and the runtime.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime")
 }
 
-/// `total` commits, spread over `tasks` that each wait for one before the next.
+/// Spreads `total` commits over `tasks`, each of which commits sequentially.
 async fn commit_from_tasks(store: &Arc<dyn Store>, tasks: u64, total: u64) -> Duration {
     let started = Instant::now();
     let running: Vec<_> = (0..tasks)
@@ -71,7 +71,7 @@ fn bench_store(criterion: &mut Criterion, name: &str, store: &Arc<dyn Store>) {
     group.finish();
 }
 
-/// Appends 1 KiB to a file and fsyncs it: what no commit of a single task can beat.
+/// Appends 1 KiB to a file and fsyncs it. This is the lower bound for a single task's commit.
 fn limit(criterion: &mut Criterion) {
     let mut file = tempfile::tempfile().expect("room for a file");
     criterion.bench_function("limit/fdatasync_1KiB", |bencher| {

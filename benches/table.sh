@@ -37,7 +37,7 @@ if [[ -z "${HOP_BINARY:-}" ]]; then
         sed -n 's/.*"executable":"\([^"]*\/http-[^"]*\)".*/\1/p')"
 fi
 
-# Not the system's folder for temporary files, which may be memory: fsync must cost.
+# The system's temporary folder may be in memory, where fsync is free.
 mkdir -p "$ROOT/.starling"
 PEERS="$(mktemp -d "$ROOT/.starling/bench-XXXXXX")"
 BASE="${CLUSTER_BASE_PORT:-7570}"

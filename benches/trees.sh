@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What keeping the hash trees adds to the instructions of a quorum PUT: once as shipped, once built
-# without trees. Takes about 15 minutes.
+# Counts the instructions that hash trees add to a quorum PUT, by comparing builds with and without them. Takes about 15
+# minutes.
 set -euo pipefail
 shopt -s inherit_errexit
 # shellcheck source=scripts/lib.sh
@@ -28,7 +28,7 @@ grep -q 'if true {' "$TREE_ENTRY" || die "tree_entry.rs has changed: adjust this
 # replace the real one in the target folder.
 (cd "$WORK/source" && cargo build --locked --release --bin starling --config profile.release.package.starling-node.debug=1)
 without="$(count "$BINARY")"
-# The same path names the real binary again.
+# Put the real binary back at its path.
 build release
 say "a quorum PUT on all three nodes: $with instructions"
 say "the same without trees: $without"

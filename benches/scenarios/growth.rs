@@ -23,7 +23,7 @@ use super::stored::{put_into, settle};
 
 const WARM_UP: Duration = Duration::from_secs(2);
 const MEASURED: Duration = Duration::from_secs(6);
-/// The number of keys where something else grows.
+/// The number of keys while another parameter grows.
 const KEYS: u64 = 10_000;
 
 pub fn main() -> anyhow::Result<()> {
@@ -67,8 +67,7 @@ async fn keys() -> anyhow::Result<()> {
         let begun = tokio::time::Instant::now();
         cluster.start_nodes(&[0, 1, 2]).await?;
         let ready = begun.elapsed();
-        // Restarts settled nodes: measured is a cluster that has held these keys for long, not what
-        // a start has left to do.
+        // Compact and restart, to measure the steady state and not work left over from startup.
         for node in 0..3 {
             cluster.stop_node(node).await?;
             settle(&cluster.data_of(node)).await?;
@@ -96,9 +95,8 @@ async fn keys() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// More nodes on the same machine: what an operation costs all of them together. Measured once at
-/// full speed with the same clients, so that each node has fewer, and once at a fixed rate for each
-/// node, as when clients grow with the cluster.
+/// More nodes on the same machine: the total cost of an operation over all nodes. Measured once at full speed with a
+/// fixed number of clients, and once at a fixed rate per node, as when the load grows with the cluster.
 async fn nodes() -> anyhow::Result<()> {
     const EACH_PER_SECOND: f64 = 300.0;
     println!(
@@ -140,7 +138,7 @@ async fn nodes() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// More connections to three nodes. Beyond what a node takes at once it refuses the rest.
+/// More connections to three nodes. A node rejects the load beyond its concurrency limit.
 async fn connections() -> anyhow::Result<()> {
     println!(
         "\n{:>10} {:>8} {:>8} {:>8} {:>8}",
@@ -209,7 +207,7 @@ async fn run(plan: Plan) -> anyhow::Result<Measured> {
     Ok(measured)
 }
 
-/// The machine's limit of one HTTP hop, half reads and half writes, over so many connections.
+/// Measures the machine's limit for one HTTP hop, with half reads and half writes.
 async fn limit(connections: u32) -> anyhow::Result<f64> {
     let server = Server::start()?;
     let workload = Workload { name: "limit", mix: Mix::Half, query: "" };

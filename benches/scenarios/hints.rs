@@ -16,7 +16,7 @@ use super::{number_or, show};
 
 /// How long the clients are measured alone.
 const ALONE: Duration = Duration::from_secs(15);
-/// Long enough for the other nodes to be sure that one is down, and for what was written to settle.
+/// Long enough for the peers to declare a node dead, and for the writes to settle.
 const SETTLE: Duration = Duration::from_secs(6);
 /// Clients write keys that no hint is kept for.
 const CLIENTS: Pacing =
@@ -53,7 +53,7 @@ async fn bring() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Has the others keep so many hints for the third node, which is left down.
+/// Stops the third node, and writes until its peers hold `hints` hints for it.
 async fn keep(cluster: &mut Cluster, live: &[SocketAddr], hints: u64) -> anyhow::Result<()> {
     cluster.stop_node(2).await?;
     sleep(SETTLE).await;

@@ -1,4 +1,4 @@
-//! A fourth node joins: without clients, beside clients at a fixed rate, and beside clients that take all they can get.
+//! A fourth node joins: without clients, with clients at a fixed rate, and with clients at full speed.
 //!
 //! `STARLING_BENCH_KEYS` replaces 150,000 keys of 1 KiB, and `STARLING_BENCH_RATE` 1,500 requests a second.
 

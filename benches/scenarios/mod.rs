@@ -51,8 +51,8 @@ fn show(what: &str, figure: impl std::fmt::Display) {
     println!("{what:<62} {figure}");
 }
 
-/// The number in a variable of the environment.
+/// Reads a number from an environment variable.
 fn number_or(variable: &str, default: u64) -> anyhow::Result<u64> {
     let Ok(text) = std::env::var(variable) else { return Ok(default) };
-    text.parse().with_context(|| format!("{variable} is no number: {text}"))
+    text.parse().with_context(|| format!("{variable} is not a number: {text}"))
 }

@@ -1,5 +1,5 @@
-//! Nodes as processes of their own, on loopback, with RocksDB: the binary that cargo has built, or the one
-//! that `STARLING_BENCH_BINARY` names.
+//! Runs nodes as separate processes, on loopback, with RocksDB. Uses the binary that cargo has built, or
+//! `STARLING_BENCH_BINARY`.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -19,15 +19,15 @@ use super::load::limit::measure_limits;
 use super::load::plan::{Plan, Workload, rows};
 use super::load::table::Table;
 
-/// How long a cluster may take to get ready, including what it first has to build from its data.
+/// How long a cluster may take to get ready, including any rebuild from its data.
 const READY_TIMEOUT: Duration = Duration::from_secs(600);
 /// A node promises to end within 10 s of SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Measures these workloads, and the limit before them, on a new cluster of so many nodes.
+/// Measures the machine's limit, and then the workloads on a new cluster.
 ///
 /// # Errors
-/// What keeps the nodes from running, and any request that was answered with an error.
+/// If a node can't run, or a request fails.
 pub async fn bench(title: &str, nodes: usize, workloads: &[Workload]) -> anyhow::Result<()> {
     let plan = Plan::from_environment()?;
     let rows = rows(workloads, &plan);
@@ -44,11 +44,11 @@ pub async fn bench(title: &str, nodes: usize, workloads: &[Workload]) -> anyhow:
 
 /// The processes. They are killed when this is dropped, and when this process ends.
 pub struct Cluster {
-    /// Where clients reach them.
+    /// The nodes' client addresses.
     pub addresses: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     nodes: Vec<Node>,
-    /// Last, so that it is deleted when they have ended.
+    /// The last field, so that the folder is deleted after the nodes are killed.
     folder: TempDir,
 }
 
@@ -58,12 +58,12 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts so many founders, and waits until all are ready.
+    /// Starts `count` founding nodes, and waits until all are ready.
     ///
     /// # Errors
-    /// A node that does not come to serve, with its log.
+    /// If a node does not get ready. The error includes its log.
     pub async fn start(count: usize) -> anyhow::Result<Self> {
-        // Not the system's folder for temporary files, which may be memory: fsync must cost.
+        // The system's temporary folder may be in memory, where fsync is free.
         let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
         let ports = free_ports(2 * count)?;
         let (clients, peers) = ports.split_at(count);
@@ -81,7 +81,7 @@ impl Cluster {
     /// Starts a node that waits to join; returns its name, and the address where peers reach it.
     ///
     /// # Errors
-    /// What keeps its process from starting.
+    /// If the process can't start.
     pub fn add_candidate(&mut self) -> anyhow::Result<(String, SocketAddr)> {
         let ports = free_ports(2)?;
         let index = self.nodes.len();
@@ -123,26 +123,26 @@ impl Cluster {
         self.folder.path().join(format!("node-{index}/data"))
     }
 
-    /// Deletes what a node has on disk.
+    /// Deletes a node's data directory.
     ///
     /// # Errors
-    /// What can't be deleted.
+    /// If the deletion fails.
     pub fn wipe_node(&self, index: usize) -> anyhow::Result<()> {
         Ok(std::fs::remove_dir_all(self.data_of(index))?)
     }
 
-    /// Starts a node again that was stopped, and waits until it is ready.
+    /// Restarts a stopped node, and waits until it is ready.
     ///
     /// # Errors
-    /// A node that does not come to serve, with its log.
+    /// If the node does not get ready. The error includes its log.
     pub async fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
         self.start_nodes(&[index]).await
     }
 
-    /// Starts nodes again that were stopped, together, and waits until all are ready.
+    /// Restarts stopped nodes together, and waits until all are ready.
     ///
     /// # Errors
-    /// A node that does not come to serve, with its log.
+    /// If a node does not get ready. The error includes its log.
     pub async fn start_nodes(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         for index in indexes {
             self.nodes[*index] = run(&self.folder.path().join(format!("node-{index}")))?;
@@ -165,11 +165,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops all nodes. One that failed during the measurement, or fails to stop, fails the
-    /// benchmark.
+    /// Stops all nodes.
     ///
     /// # Errors
-    /// Which, and how.
+    /// If a node failed during the measurement, or fails to stop.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.nodes.iter().try_for_each(end)?;
         for index in 0..self.nodes.len() {
@@ -239,13 +238,13 @@ fn run(home: &Path) -> anyhow::Result<Node> {
     let output = File::options().create(true).append(true).open(&log)?;
     let binary = std::env::var_os("STARLING_BENCH_BINARY");
     let binary = binary.unwrap_or(env!("CARGO_BIN_EXE_starling").into());
-    // The node runs in a folder of its own.
+    // The path must be absolute, because the node runs in its own folder.
     let binary =
         std::fs::canonicalize(&binary).with_context(|| format!("no program: {binary:?}"))?;
     let mut command = Command::new(binary);
     command.args(["server", "--config", "starling.toml", "--parent-pid"]);
     command.arg(std::process::id().to_string());
-    // No setting from the environment may reach all nodes.
+    // An inherited environment variable would override the settings of all nodes.
     command.env_clear().current_dir(home).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     let process = command.spawn().context("can't start a node")?;

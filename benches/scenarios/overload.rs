@@ -1,5 +1,5 @@
-//! Twice as many requests as three nodes can take, in an open loop: how many are still answered and
-//! how fast, what happens to the rest and to memory, and how the cluster does afterwards.
+//! Loads three nodes at twice their capacity, in an open loop. Reports throughput, latency, rejections, memory and the
+//! recovery afterwards.
 //!
 //! The nodes have one half of the processors and the clients the other, so that sending too many
 //! requests, and reading refusals, takes no time from the nodes.
@@ -18,7 +18,7 @@ use super::nodes::{Cluster, metric};
 
 const KEYS: u64 = 10_000;
 const LASTS: Duration = Duration::from_secs(15);
-/// So many that none of the requests has to wait for a connection.
+/// Enough that no request has to wait for a connection.
 const CONNECTIONS: NonZeroU32 = NonZeroU32::new(2_000).expect("some");
 
 pub fn main() -> anyhow::Result<()> {
@@ -79,7 +79,7 @@ async fn overload(cluster: Cluster) -> anyhow::Result<()> {
     run("and the second", plan).await?;
     memory(&cluster).await?;
 
-    // "Quick": within twice the p99 of what the cluster can take.
+    // "Quick" means within twice the p99 at full capacity.
     let p99 = |measured: &Measured| measured.latency.value_at_quantile(0.99);
     let quick = over.per_second * over.latency.quantile_below(2 * p99(&all));
     println!(

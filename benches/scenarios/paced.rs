@@ -1,4 +1,4 @@
-//! Clients beside other work. At a fixed rate, each latency counts from when its request was due.
+//! Client load that runs during other work. At a fixed rate, each latency counts from when its request was due.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -16,30 +16,27 @@ use super::load::plan::Mix;
 /// How many connections share the work.
 const CONNECTIONS: NonZeroU32 = NonZeroU32::new(64).expect("some");
 
-/// What the clients do.
+/// The clients' workload and rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Pacing {
-    /// Reads, writes or both.
     pub mix: Mix,
-    /// The first of the keys.
     pub first_key: u64,
-    /// How many keys.
     pub keys: u64,
-    /// Requests of all clients together; `None`: as many as the cluster takes.
+    /// The total request rate of all clients. `None` for full speed.
     pub per_second: Option<f64>,
 }
 
-/// What clients felt: latencies in nanoseconds.
+/// The clients' latencies, in nanoseconds.
 #[derive(Debug)]
 pub struct Felt {
-    /// Of all requests.
+    /// Covers all requests.
     latency: Histogram<u64>,
     /// The p99 of each second, in ascending order.
     seconds: Vec<u64>,
 }
 
 impl Felt {
-    /// The p99 in proportion to that of before, in words.
+    /// Formats the ratio of this p99 to the p99 of `before`.
     pub fn compared(&self, before: &Self) -> String {
         let all = self.p99() as f64 / before.p99() as f64;
         let typical = self.typical_p99() as f64 / before.typical_p99() as f64;
@@ -50,9 +47,8 @@ impl Felt {
         self.latency.value_at_quantile(0.99)
     }
 
-    /// The p99 of a typical second: the median over all seconds. A disk shared with other machines
-    /// now and then takes many milliseconds for an fsync, of each node at once. Whether the p99 of
-    /// a minute shows that is chance.
+    /// The median of the per-second p99s. A shared disk occasionally stalls the fsyncs of all nodes for many
+    /// milliseconds, so the p99 of a whole minute is noisy.
     fn typical_p99(&self) -> u64 {
         self.seconds.get(self.seconds.len() / 2).copied().unwrap_or_default()
     }

@@ -1,9 +1,8 @@
-//! The cost of anti-entropy: two nodes with the same million keys compare their hash trees, equal
-//! and with keys missing; and one is killed and started again.
+//! The cost of anti-entropy on two nodes with a million keys: with equal hash trees, with keys missing, and after a
+//! kill and restart.
 //!
-//! Set `STARLING_BENCH_REPAIR_KEYS` for another number of keys. The nodes run in this process, on
-//! loopback and RocksDB, so that the processor's time is that of both sides together; the node that
-//! is killed is a process of its own.
+//! `STARLING_BENCH_REPAIR_KEYS` overrides the number of keys. The nodes run in this process, on loopback and RocksDB,
+//! so the processor time covers both. The node that is killed runs as a separate process.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -36,7 +35,7 @@ pub fn main() -> anyhow::Result<()> {
     })
 }
 
-/// Deletes so many keys from a directory, with their digests.
+/// Deletes `lost` keys and their digests from a data directory.
 async fn lose(directory: &Path, keys: u32, lost: u32) -> anyhow::Result<()> {
     let store = RocksStore::open(directory, &RocksOptions::default())?;
     let shape = Shape::of(PartitionCount::new(PARTITIONS).expect("a power of two"));
@@ -111,7 +110,7 @@ async fn anti_entropy(keys: u32) -> anyhow::Result<()> {
 /// Measures comparisons while all replicas are equal.
 async fn equal(cluster: &Cluster) -> anyhow::Result<()> {
     let address = cluster.places[0].http;
-    // Lets the work end that the start itself has begun.
+    // Let the startup work finish.
     sleep(Duration::from_secs(3)).await;
     let calls = |label: &'static str| metric(address, "starling_replica_calls_total", label);
     let (_, bytes, _) = repair(address).await?;
@@ -195,7 +194,7 @@ async fn killed(cluster: &Cluster) -> anyhow::Result<()> {
         ready(cluster.places[0].http).await?;
         took = begun.elapsed();
         if round == 0 {
-            // Something to replay.
+            // Give the next start a log to replay.
             put(&[cluster.places[0].http], 0, 5_000).await?;
         }
         process.kill().await?;

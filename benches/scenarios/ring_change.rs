@@ -18,22 +18,22 @@ pub fn leave(nodes: &[&(String, SocketAddr)]) -> Value {
     json!({"leave": nodes.iter().map(|(id, _)| id).collect::<Vec<_>>()})
 }
 
-/// How a change of the ring went.
+/// The measurements of one transition.
 pub struct Changed {
-    /// Until only the new replica sets are read.
+    /// The time until only the new replica sets are read.
     switched: Duration,
-    /// Until former holders have dropped all that they held.
+    /// The time until the former holders have dropped their data.
     settled: Duration,
     /// The size of the moved records.
     bytes: u64,
-    /// How long they took to move.
+    /// The time spent moving records.
     moving: Duration,
-    /// When the cluster told a remaining time, and which, in seconds.
+    /// The cluster's estimates: when each was reported, and the remaining seconds.
     told: Vec<(Duration, u64)>,
 }
 
 impl Changed {
-    /// The remaining times that were told at each fifth of the change, beside the true ones.
+    /// Formats the estimated and the actual remaining time at each fifth of the transition.
     pub fn forecasts(&self) -> String {
         let at_fifth = |fifth: u32| {
             let found = self.told.iter().find(|(at, _)| *at >= self.settled * fifth / 5);
@@ -111,7 +111,7 @@ pub async fn change(address: SocketAddr, change: Value) -> anyhow::Result<Change
             changed.settled = begun.elapsed();
             return Ok(changed);
         }
-        ensure!(begun.elapsed() < Duration::from_secs(1_800), "it does not end: {transition}");
+        ensure!(begun.elapsed() < Duration::from_secs(1_800), "the transition timed out: {transition}");
         sleep(Duration::from_millis(100)).await;
     }
 }

@@ -13,7 +13,7 @@ use starling::types::{
 };
 use tokio::time::sleep;
 
-/// How many partitions a ring has where nothing else is asked for.
+/// The default number of partitions.
 pub const PARTITIONS: u32 = 1_024;
 
 /// The names that the load generator gives keys.
@@ -22,18 +22,18 @@ pub fn path(key: u32) -> KeyPath {
     KeyPath { bucket, key: Key::new(format!("key-{key:08}").into_bytes()).expect("valid") }
 }
 
-/// Where a node keeps a key, if every key has so many replicas.
+/// Returns a key's vnode for the given replication factor.
 pub fn vnode(path: &KeyPath, replicas: u8) -> VnodeId {
     let partitions = PartitionCount::new(PARTITIONS).expect("a power of two");
     let table = ReplicationFactor::new(replicas).expect("1 to 16");
     VnodeId { table, partition: partitions.partition_of(token_of(path)) }
 }
 
-/// Puts the same records into a directory of a node that holds all keys, as if written long ago; the
-/// digests are made at the next start.
+/// Writes records with old timestamps into the data directory of a node that holds all keys. Every call writes the same
+/// records. The node computes the digests at its next start.
 ///
 /// # Errors
-/// What the store says.
+/// If the store fails.
 pub async fn put_into(
     directory: &Path,
     replicas: u8,
@@ -59,11 +59,10 @@ pub async fn put_into(
     Ok(store.close().await?)
 }
 
-/// Waits until a directory's files are compacted: else that would go on during the measurement, on
-/// the same processors.
+/// Waits until a directory's files are compacted, so that compaction does not compete with the measurement.
 ///
 /// # Errors
-/// What the store says.
+/// If the store fails.
 pub async fn settle(directory: &Path) -> anyhow::Result<()> {
     const QUIET_FOR: u32 = 10;
     let store = RocksStore::open(directory, &RocksOptions::default())?;

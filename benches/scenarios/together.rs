@@ -1,5 +1,5 @@
-//! Nodes that run in the benchmark's own process, on loopback and RocksDB: what is counted for the
-//! process is the work of all of them together.
+//! Runs nodes in the benchmark's own process, on loopback and RocksDB. The process's counters therefore cover all
+//! nodes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -14,11 +14,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// A node's place.
+/// A node's folder and addresses.
 pub struct Place {
-    /// The folder of its settings and its data.
+    /// Holds the settings and the data.
     pub folder: PathBuf,
-    /// Where clients reach it.
     pub http: SocketAddr,
     peer: SocketAddr,
 }
@@ -37,12 +36,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Founders that don't run yet; `further` goes into the settings of each.
+    /// Configures the founding nodes without starting them. `further` is added to each node's settings.
     ///
     /// # Errors
     /// No free ports, or no folders.
     pub fn new(nodes: usize, further: &str) -> anyhow::Result<Self> {
-        // Not the system's folder for temporary files, which may be memory: fsync must cost.
+        // The system's temporary folder may be in memory, where fsync is free.
         let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
         let listeners: Vec<TcpListener> = (0..2 * nodes)
             .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
@@ -76,7 +75,7 @@ impl Cluster {
         Ok(Self { places, _folder: folder })
     }
 
-    /// Starts one.
+    /// Starts node `i`.
     ///
     /// # Errors
     /// Wrong settings.
@@ -107,20 +106,20 @@ impl Cluster {
 }
 
 impl Running {
-    /// Stops it, and waits until it has.
+    /// Stops the node, and waits for it.
     ///
     /// # Errors
-    /// The node's own.
+    /// If the node has failed.
     pub async fn stop(self) -> anyhow::Result<()> {
         drop(self.stop);
         self.ended.await?
     }
 }
 
-/// A client that is made once: making one costs more than a request.
+/// Returns a shared client, because building one costs more than a request.
 ///
 /// # Errors
-/// What keeps it from being made.
+/// If the client can't be built.
 pub fn client() -> anyhow::Result<reqwest::Client> {
     static CLIENT: OnceLock<reqwest::Client> = OnceLock::new();
     if let Some(client) = CLIENT.get() {
@@ -133,10 +132,10 @@ pub fn client() -> anyhow::Result<reqwest::Client> {
     Ok(CLIENT.get_or_init(|| client).clone())
 }
 
-/// What a node answers.
+/// Sends a GET, and returns the response body.
 ///
 /// # Errors
-/// No answer, or one that is an error.
+/// If there is no response, or it has an error status.
 pub async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
     let answer = client()?.get(format!("http://{address}{path}")).send().await?;
     Ok(answer.error_for_status()?.text().await?)
@@ -145,7 +144,7 @@ pub async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
 /// Waits until a node is ready.
 ///
 /// # Errors
-/// It does not get ready.
+/// If the node is not ready in time.
 pub async fn ready(address: SocketAddr) -> anyhow::Result<()> {
     let begun = Instant::now();
     while get(address, "/readyz").await.is_err() {

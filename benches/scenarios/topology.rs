@@ -1,6 +1,5 @@
-//! A ring that changes while it holds many keys: how long it takes, how fast it streams, and what
-//! clients notice. They run at a fifth of what the cluster can take right before: nodes that share
-//! a few processors take less the more of them there are.
+//! Ring transitions with many keys: duration, streaming rate and client latency. Clients run at a fifth of the
+//! capacity. It is measured just before the transition, because it falls as more nodes share the same processors.
 //!
 //! Nodes are processes of their own, on loopback, with RocksDB. `STARLING_BENCH_KEYS` replaces
 //! 1,000,000 keys of 1 KiB.
@@ -22,12 +21,12 @@ use super::ring_change::{change, join, leave};
 use super::{number_or, show};
 
 const VALUE_BYTES: usize = 1_024;
-/// How long the clients are measured alone: about as long as a change takes. The disk of a shared machine
-/// now and then takes 10 ms for an fsync, which a shorter look may miss.
+/// The duration of the baseline, about as long as a transition. A shorter one may miss the occasional 10 ms fsync of a
+/// shared disk.
 const ALONE: Duration = Duration::from_secs(60);
-/// How long what was written is left to settle.
+/// The pause in which writes settle.
 const SETTLES: Duration = Duration::from_secs(10);
-/// How many keys are written to find out what the cluster takes.
+/// How many keys are written to measure the cluster's capacity.
 const MEASURED_KEYS: u64 = 30_000;
 
 pub fn main() -> anyhow::Result<()> {
@@ -81,16 +80,16 @@ async fn grow() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The clients that run beside the changes.
+/// The clients that run during the transitions.
 struct Scene {
     clients_ask: Vec<SocketAddr>,
     pacing: Pacing,
-    /// Their latencies before the present change.
+    /// The latencies before the current transition.
     before: Option<Felt>,
 }
 
 impl Scene {
-    /// Measures clients alone, at a fifth of what the cluster takes as it is now.
+    /// Measures the baseline: only clients, at a fifth of the cluster's current capacity.
     async fn alone(&mut self, when: &str) -> anyhow::Result<()> {
         let capacity = fill(&self.clients_ask, 0, self.pacing.keys.min(MEASURED_KEYS)).await?;
         show(&format!("quorum PUTs over 64 connections, {when}"), format!("{capacity:.0}/s"));
@@ -108,13 +107,13 @@ impl Scene {
         let felt = clients(&self.clients_ask, self.pacing, changing).await?;
         show(&format!("{what}, beside them"), changed.context("it has ended")??.to_string());
         show("their requests meanwhile", felt.to_string());
-        let before = self.before.as_ref().context("the clients were alone before")?;
+        let before = self.before.as_ref().context("no baseline was measured")?;
         show("their p99 to that of before", felt.compared(before));
         Ok(())
     }
 }
 
-/// How fast one store takes records, in bytes a second.
+/// Measures the write throughput of one store, in bytes per second.
 async fn store_limit() -> anyhow::Result<f64> {
     const BATCHES: u32 = 300;
     let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;

@@ -25,13 +25,13 @@ pub const VALUE_BYTES: u32 = 1_024;
 /// The results of one row.
 #[derive(Debug)]
 pub struct Measured {
-    /// Requests answered as they should be, a second.
+    /// Successful requests per second.
     pub per_second: f64,
-    /// Nanoseconds from sending a request, or from when it was due, to having its answer.
+    /// Nanoseconds until the response, counted from when the request was sent or was due.
     pub latency: Histogram<u64>,
-    /// Answers with siblings, which concurrent writes may leave.
+    /// Responses with siblings, which concurrent writes may leave.
     pub siblings: u64,
-    /// What failed, by kind.
+    /// Failure counts, by kind.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -73,7 +73,7 @@ pub fn running(mix: Mix, addresses: &[SocketAddr], keys: (u64, u64)) -> Running 
     }
 }
 
-/// Runs it to its end, or until it is told to stop.
+/// Runs the plan until it ends or `stop` is cancelled.
 ///
 /// # Errors
 /// Nodes that can't be reached.
@@ -96,10 +96,10 @@ pub async fn measure(row: &Row, addresses: &[SocketAddr], plan: &Plan) -> anyhow
     Ok(finish(run, CancellationToken::new()).await?.into())
 }
 
-/// Stores a value under each of so many keys from the first one on; how many a second.
+/// Writes `count` keys, starting at `first`. Returns the writes per second.
 ///
 /// # Errors
-/// What could not be stored.
+/// If a write fails.
 pub async fn fill(addresses: &[SocketAddr], first: u64, count: u64) -> anyhow::Result<f64> {
     let plan = running(Mix::Put, addresses, (first, count)).to_load(first, count);
     let stored: Measured = finish(plan, CancellationToken::new()).await?.into();

@@ -1,4 +1,4 @@
-//! The machine's limit of one HTTP hop: axum, which takes and gives 1 KiB and stores nothing.
+//! The machine's limit for one HTTP hop: an axum server that accepts and returns 1 KiB, and stores nothing.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -14,12 +14,12 @@ use tokio::runtime::Runtime;
 use super::generator::{Measured, measure};
 use super::plan::{Mix, Plan, Row, Workload};
 
-/// What the limit was, by row.
+/// The measured limit for each row.
 #[derive(Debug, Default)]
 pub struct Limits(Vec<(Row, Measured)>);
 
 impl Limits {
-    /// The limit for requests of this kind over as many connections.
+    /// Returns the limit for the row's request mix and number of connections.
     pub fn of(&self, row: &Row) -> Option<&Measured> {
         let is_same = |limit: &Row| {
             (limit.workload.mix, limit.connections) == (row.workload.mix, row.connections)
@@ -27,7 +27,7 @@ impl Limits {
         self.0.iter().find(|(limit, _)| is_same(limit)).map(|(_, measured)| measured)
     }
 
-    /// All of them, in the order they were measured in.
+    /// Iterates in the order of measurement.
     pub fn iter(&self) -> impl Iterator<Item = (&Row, &Measured)> {
         self.0.iter().map(|(row, measured)| (row, measured))
     }
@@ -36,7 +36,7 @@ impl Limits {
 /// Measures the limits that these rows are to be compared with.
 ///
 /// # Errors
-/// What keeps the server from running or the generator from reaching it.
+/// If the server can't start, or the generator can't reach it.
 pub async fn measure_limits(rows: &[Row], plan: &Plan) -> anyhow::Result<Limits> {
     let server = Server::start()?;
     let mut limits = Limits::default();
@@ -58,16 +58,15 @@ fn limit_of(row: &Row) -> Row {
     Row { workload: Workload { name, query: "", ..row.workload }, ..*row }
 }
 
-/// The server of the limit, on threads of its own, one for each processor.
+/// The server that stores nothing. It has its own threads, one per processor.
 #[derive(Debug)]
 pub struct Server {
-    /// Where it listens: a free port.
     pub address: SocketAddr,
     runtime: Option<Runtime>,
 }
 
 impl Server {
-    /// Starts it.
+    /// Starts the server on a free port.
     ///
     /// # Errors
     /// No free port, or no threads.

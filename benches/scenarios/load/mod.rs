@@ -1,6 +1,6 @@
-//! What the benchmarks of HTTP have in common: the load generator of `starling bench`, the machine's
-//! limit measured with it in the same run, and the table that sets both side by side. Absolute
-//! figures differ from machine to machine; the ratios to the limit are what to compare.
+//! Shared parts of the HTTP benchmarks: the load generator of `starling bench`, the machine's limit measured in the
+//! same run, and the table that shows both. Absolute figures differ between machines, so compare the ratios to the
+//! limit.
 
 pub mod generator;
 pub mod limit;
@@ -10,7 +10,7 @@ pub mod table;
 /// Runs a benchmark on the one thread of the generator.
 ///
 /// # Errors
-/// The benchmark's own.
+/// If the benchmark fails.
 pub fn run(benchmark: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(benchmark)
 }

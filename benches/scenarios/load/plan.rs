@@ -1,31 +1,27 @@
-//! What is measured, and for how long.
+//! The workloads and the duration of a benchmark.
 
 use std::time::Duration;
 
 use anyhow::Context;
 
-/// Keys, of which each request takes any one with equal probability.
+/// The number of keys. Each request picks one uniformly at random.
 const KEYS: u32 = 10_000;
 /// The numbers of connections that each workload is measured with.
 const CONNECTIONS: [u32; 3] = [1, 16, 64];
 
-/// What the requests are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mix {
-    /// Only writes.
     Put,
-    /// Only reads.
     Get,
-    /// Either, with equal probability.
+    /// Reads and writes, with equal probability.
     Half,
 }
 
 /// Requests of one kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
-    /// Its name in the table.
+    /// The label in the table.
     pub name: &'static str,
-    /// Reads or writes.
     pub mix: Mix,
     /// The query of each request, without `?`; empty for the server's defaults.
     pub query: &'static str,
@@ -34,32 +30,29 @@ pub struct Workload {
 /// One measurement: a line of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// What is sent.
     pub workload: Workload,
-    /// Over how many connections.
     pub connections: u32,
 }
 
-/// How long, how much, and which rows.
+/// The duration, size and rows of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Load before the measurement begins.
     pub warm_up: Duration,
-    /// The measurement.
+    /// The duration of the measurement.
     pub measured: Duration,
-    /// How many keys there are.
     pub keys: u32,
     connections: Vec<u32>,
     filter: Option<String>,
 }
 
 impl Plan {
-    /// The plan of `cargo bench`: an argument that is no option selects the rows that contain it,
-    /// `BENCH_WARM_UP_SECONDS` and `BENCH_SECONDS` replace 2 s and 5 s. Anything else, `cargo test`
-    /// above all, gets a plan that only shows that the benchmark works.
+    /// Reads the plan from the arguments and the environment. Under `cargo bench`, a positional argument selects the
+    /// rows that contain it, and `BENCH_WARM_UP_SECONDS` and `BENCH_SECONDS` override 2 s and 5 s. Other callers, such
+    /// as `cargo test`, get a short smoke test.
     ///
     /// # Errors
-    /// A variable that is no number of seconds.
+    /// If a variable is not a number of seconds.
     pub fn from_environment() -> anyhow::Result<Self> {
         let arguments: Vec<String> = std::env::args().skip(1).collect();
         let is_given = |name: &str| arguments.iter().any(|argument| argument == name);
@@ -93,7 +86,7 @@ fn seconds(variable: &str, default: f64) -> anyhow::Result<Duration> {
     };
     let parsed = text.to_str().and_then(|text| text.parse().ok());
     let duration = parsed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.with_context(|| format!("{variable} is no number of seconds: {text:?}"))
+    duration.with_context(|| format!("{variable} is not a number of seconds: {text:?}"))
 }
 
 /// The rows of these workloads that the plan selects.

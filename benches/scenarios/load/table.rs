@@ -8,7 +8,6 @@ use super::generator::Measured;
 use super::limit::Limits;
 use super::plan::Row;
 
-/// What was measured so far.
 #[derive(Debug)]
 pub struct Table {
     limits: Limits,
@@ -16,7 +15,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Begins with the limits.
+    /// Prints the title, the header and the limits.
     pub fn begin(title: &str, limits: Limits) -> Self {
         println!("\n{title}\n");
         println!(
@@ -61,12 +60,12 @@ impl Table {
 fn errors(measured: &Measured) -> String {
     let mut text = measured.errors.values().sum::<u64>().to_string();
     for (kind, count) in &measured.errors {
-        write!(text, " ({kind}: {count})").expect("a string takes all");
+        write!(text, " ({kind}: {count})").expect("writing to a string can't fail");
     }
     text
 }
 
-/// Requests a second, and microseconds.
+/// Throughput in requests per second, latencies in microseconds.
 struct Figures {
     throughput: f64,
     p50: f64,
