@@ -1,4 +1,4 @@
-//! What a node has said, and what that means for the request.
+//! A node's response, and its meaning for the request.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use serde::de::DeserializeOwned;
 
 use crate::Error;
 
-/// A node that says so is to be left alone for a while.
+/// Error codes after which the client pauses the node.
 const BUSY: [&str; 3] = ["overloaded", "not-ready", "too-many-connections"];
 
 pub(crate) const NOT_UNIQUE: &str = "not-unique";
 pub(crate) const INDEX_BUILDING: &str = "index-building";
 
-/// Nodes ask for seconds. Whoever asks for more than this is no node.
+/// Caps `Retry-After`. Nodes only ever send a few seconds.
 const LONGEST_RETRY_AFTER_SECONDS: u64 = 86_400;
 
-/// An answer of a node, read to its end.
+/// A node's response, with its whole body.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Answer {
-    /// The status.
+    /// The HTTP status.
     pub status: StatusCode,
     /// All headers.
     pub headers: HeaderMap,
-    /// The body as it came.
+    /// The body as received.
     pub body: Bytes,
 }
 
-/// What nodes say of an error (RFC 9457).
+/// A problem document (RFC 9457).
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Problem {
     pub(crate) code: Option<String>,
@@ -42,47 +42,48 @@ pub(crate) struct Problem {
 }
 
 impl Answer {
-    /// A header as text; `None` if it is missing, or none.
+    /// Returns a header's value, or `None` if it is missing or is not text.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Reads a body of JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if it is something else.
+    /// [`Error::Invalid`] if the body is not JSON of this type.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| {
             Error::Invalid(format!("the answer ({}) can't be read: {error}", self.status.as_u16()))
         })
     }
 
-    /// The problem document; `None` if the answer is none. Proxies have JSON of their own, and know nothing of writes.
+    /// Returns the node's problem document, if any. A proxy's JSON is ignored, because a proxy does not know the
+    /// outcome of a write.
     pub(crate) fn problem(&self) -> Option<Problem> {
         self.header("starling-error")?;
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// In whole seconds. A date, which only others than nodes send, counts as none.
+    /// Parses `Retry-After` as whole seconds. Ignores a date, which nodes never send.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let seconds: u64 = self.header("retry-after")?.trim().parse().ok()?;
         Some(Duration::from_secs(seconds.min(LONGEST_RETRY_AFTER_SECONDS)))
     }
 
-    /// Whether the key holds nothing, as the store and nobody else has said.
+    /// Whether a node reports a missing key. A proxy's 404 does not count.
     pub(crate) fn is_missing(&self) -> bool {
         self.status == StatusCode::NOT_FOUND && self.header("starling-error") == Some("not-found")
     }
 
-    /// Whether the request was done. Siblings and a key that holds nothing are no errors.
+    /// Whether the request succeeded. Siblings and a missing key count as success.
     pub(crate) fn is_success(&self) -> bool {
         let is_done =
             [StatusCode::MULTIPLE_CHOICES, StatusCode::NOT_MODIFIED].contains(&self.status);
         self.status.is_success() || is_done || self.is_missing()
     }
 
-    /// Whether the node wants to be left alone for a while.
+    /// Whether the client should pause the node.
     pub(crate) fn is_busy(&self) -> bool {
         let code = self.header("starling-error").map(str::to_owned);
         let code = || code.or_else(|| self.problem()?.code);
@@ -90,14 +91,14 @@ impl Answer {
     }
 }
 
-/// Without the body and the headers, which may have values.
+/// Omits the body and the headers, which may contain user data.
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answer").field("status", &self.status).finish_non_exhaustive()
     }
 }
 
-/// Whether another node, or the same one a little later, may do what was answered so.
+/// Whether the status is transient, so that a retry may succeed later or on another node.
 pub(crate) fn is_for_now(status: u16) -> bool {
     matches!(status, 408 | 429 | 500 | 502 | 503 | 504 | 507)
 }

@@ -16,7 +16,7 @@ use crate::{
     Increment, Key, Keys, List, PageOf, Put, Request, Touch, Ttl, Update, Wait, WriteMany,
 };
 
-/// All nodes have to agree on a change of properties, so it has at least this much time.
+/// The minimum timeout of `configure`, which needs the agreement of all nodes.
 const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A bucket whose values are of one kind. [`Client::json`], `text` and `bytes` open it.
@@ -36,8 +36,8 @@ impl<F: Format> Bucket<F> {
     call_options!();
     ttl_option!();
 
-    /// Makes one value of two that were written at the same time. It has to give the same in any order, as nobody knows
-    /// which was first.
+    /// Sets the function that merges two concurrently written values. Siblings have no order, so the result must not
+    /// depend on the order.
     pub fn merge<M>(mut self, merge: M) -> Self
     where
         M: Fn(F::Value, F::Value) -> F::Value + Send + Sync + 'static,
@@ -46,23 +46,23 @@ impl<F: Format> Bucket<F> {
         self
     }
 
-    /// The value of a missing key, in place of `None`.
+    /// Sets the value that a missing key has instead of `None`.
     pub fn default(mut self, value: F::Value) -> Self {
         self.values.default = Some(F::encode(value.borrow()));
         self
     }
 
-    /// Reads a key. A missing one is no error: its value is `None`.
+    /// Reads a key. A missing key is not an error: its value is `None`.
     pub fn get(&self, key: impl Into<Key>) -> Get<F> {
         Get { scope: self.scope.clone(), values: self.values.clone(), key: key.into() }
     }
 
-    /// Reads a key, has the function change its value, and writes it if nobody else has meanwhile. Else it begins anew, so
-    /// the function may run several times.
+    /// Reads a key, lets the function modify the value, and writes it back if the key is unchanged. Retries on a
+    /// conflict, so the function may run several times.
     ///
-    /// `None` stands for a missing key, and deletes the key if the function leaves it there. If the function changes
-    /// nothing, nothing is written. Change the value in place. If the function returns a new value instead, the call fails
-    /// with [`Error::Invalid`]. The value keeps its content type and its metadata.
+    /// The function gets `None` for a missing key, and sets `None` to delete the key. If it changes nothing, nothing is
+    /// written. Modify the value in place: if the function returns a new value instead, the call fails with
+    /// [`Error::Invalid`]. The value keeps its content type and its metadata.
     pub fn update<'a, R: 'static>(
         &self,
         key: impl Into<Key>,
@@ -71,8 +71,8 @@ impl<F: Format> Bucket<F> {
         Update::new(self.scope.clone(), self.values.clone(), key.into(), change)
     }
 
-    /// Has the server change fields of a JSON value, and returns the incremented numbers. The bucket must hold documents, or be
-    /// exact. An edit is an object such as `json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}})`.
+    /// Edits fields of a JSON value on the server, and returns the incremented numbers. The bucket must hold documents,
+    /// or be exact. An edit is an object such as `json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}})`.
     ///
     /// If the result is outside `at_least` or `at_most`, it fails with [`Error::Conflict`].
     pub fn edit(&self, key: impl Into<Key>, edit: &impl Serialize) -> Edit {
@@ -84,13 +84,13 @@ impl<F: Format> Bucket<F> {
         Increment::new(self.scope.clone(), key.into(), path, by)
     }
 
-    /// Replaces whatever is there. With `.replaces(&entry)` only what that entry has seen, else it fails with
-    /// [`Error::Conflict`].
+    /// Overwrites a key. With `.replaces(&entry)` it fails with [`Error::Conflict`] if the key has changed since that
+    /// entry.
     pub fn put(&self, key: impl Into<Key>, value: &F::Given) -> Put {
         Put::new::<F>(self.scope.clone(), key.into(), value)
     }
 
-    /// Writes a key that holds nothing, else fails with [`Error::Conflict`].
+    /// Writes a new key. Fails with [`Error::Conflict`] if the key exists.
     pub fn create(&self, key: impl Into<Key>, value: &F::Given) -> Put {
         self.put(key, value).if_absent()
     }
@@ -101,8 +101,8 @@ impl<F: Format> Bucket<F> {
         Touch::new(self.scope.clone(), self.values.clone(), key.into(), ttl.into())
     }
 
-    /// Deletes whatever is there. With `.replaces(&entry)` only what that entry has seen, else it fails with
-    /// [`Error::Conflict`].
+    /// Deletes a key. With `.replaces(&entry)` it fails with [`Error::Conflict`] if the key has changed since that
+    /// entry.
     pub fn delete(&self, key: impl Into<Key>) -> Delete {
         Delete::new(self.scope.clone(), key.into())
     }
@@ -115,7 +115,7 @@ impl<F: Format> Bucket<F> {
         GetMany::new(self.scope.clone(), self.values.clone(), keys)
     }
 
-    /// Replaces many keys. They are written in their order, but not all or none. Fails with [`Error::SomeFailed`].
+    /// Overwrites many keys, in order but not atomically. Fails with [`Error::SomeFailed`].
     pub fn put_many<'a, K: Into<Key>, V: Borrow<F::Given>>(
         &self,
         items: impl IntoIterator<Item = (K, V), IntoIter: Send + 'a>,
@@ -199,7 +199,7 @@ impl<F: Format> Bucket<F> {
     /// Continues from a [`token`](Self::token) of the key. `new` begins again.
     ///
     /// # Errors
-    /// As for `token`, and [`Error::Invalid`] if the text can't be a token.
+    /// As for `token`, and [`Error::Invalid`] if the token is malformed.
     pub fn resume(&self, key: impl Into<Key>, token: &str) -> Result<(), Error> {
         let (session, name) = self.in_session(&key.into())?;
         session.tokens().resume(&name, token)
@@ -212,7 +212,7 @@ impl<F: Format> Bucket<F> {
         Ok((session, self.scope.name_of(key)))
     }
 
-    /// Reads an entry that an error or a write has given.
+    /// Decodes the value of an entry that an error or a write has returned.
     ///
     /// # Errors
     /// As [`Bucket::get`], but no request is sent.
@@ -220,10 +220,10 @@ impl<F: Format> Bucket<F> {
         self.values.read(entry)
     }
 
-    /// All values of an entry that stand beside one another: one as a rule, none for a missing key.
+    /// Returns all concurrent values of an entry: usually one, and none for a missing key.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if one of them is no value of this bucket.
+    /// [`Error::Invalid`] if a value is not in this bucket's format.
     pub fn siblings<V>(&self, entry: &Entry<V>) -> Result<Vec<F::Value>, Error> {
         Values::<F>::siblings(entry)
     }

@@ -20,8 +20,8 @@ use crate::sending::nodes::Nodes;
 use crate::session::ClientSession;
 use crate::{Bucket, Bytes, Error, Format, Json, Level, Request, Stream, Text};
 
-/// Knows the nodes of a cluster. One for the whole program is best; clones share its connections. It opens at
-/// most 32, and one more for each running `wait` or `changes`.
+/// The client of a cluster. Use one for the whole program: clones share its connections. It opens at most 32
+/// connections, plus one for each running `wait` or `changes`.
 #[derive(Clone)]
 pub struct Client {
     sender: Arc<Sender>,
@@ -30,10 +30,10 @@ pub struct Client {
 }
 
 impl Client {
-    /// Takes the URLs of nodes, with commas between them. Connects with the first call.
+    /// Takes comma-separated node URLs. Connects on the first call.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if they are none.
+    /// [`Error::Invalid`] if there is no URL, or one is invalid.
     pub fn new(nodes: impl AsRef<str>) -> Result<Self, Error> {
         Self::builder(nodes).build()
     }
@@ -117,47 +117,46 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Proves to the cluster who asks. A line break at its end is dropped: tokens that are read from files have one.
+    /// Sets the access token. Drops a trailing line break, which tokens read from files often have.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
         self
     }
 
-    /// The time for a whole call, with all its tries and waits, where buckets and calls say nothing else: 5 s.
+    /// The timeout of a whole call, including retries and waits: 5 s by default. Buckets and calls can override it.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
         self
     }
 
-    /// How many replicas have to answer, where buckets and calls say nothing else.
+    /// How many replicas have to respond. Buckets and calls can override it.
     pub fn consistency(mut self, level: Level) -> Self {
         self.options.level = Some(level);
         self
     }
 
-    /// Asks the first node as long as it answers, the second one while it does not, and so on. Without this calls take the
-    /// nodes in turn.
+    /// Always uses the first node of the list that responds. The default is round robin.
     pub fn in_order(mut self) -> Self {
         self.is_in_order = true;
         self
     }
 
-    /// Trusts the certificate authorities of a file (PEM), and no others. Without it those of the system are trusted.
+    /// Trusts only the certificate authorities in a PEM file, instead of the system's.
     #[cfg(feature = "tls")]
     pub fn ca_file(mut self, file: impl AsRef<std::path::Path>) -> Self {
         self.trust = Trust::read(file.as_ref());
         self
     }
 
-    /// Takes a ready configuration for `https://` addresses, for instance with a certificate of the client.
+    /// Uses a custom TLS configuration for `https://` addresses, for instance with a client certificate.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, config: impl Into<Arc<rustls::ClientConfig>>) -> Self {
         self.trust = Ok(Trust::Config(config.into()));
         self
     }
 
-    /// Opens connections in a way of your own, such as through a proxy: the function gets the host and the port of a node.
-    /// TLS comes on top.
+    /// Opens connections with a custom function, for instance through a proxy. The function gets a node's host and
+    /// port. The client adds TLS on top.
     pub fn connect_with<F, C, S>(mut self, open: F) -> Self
     where
         F: Fn(&str, u16) -> C + Send + Sync + 'static,
@@ -171,7 +170,7 @@ impl Builder {
         self
     }
 
-    /// The client. It connects with the first call.
+    /// Builds the client. It connects on the first call.
     ///
     /// # Errors
     /// [`Error::Invalid`] if a setting is wrong.
@@ -191,7 +190,7 @@ impl Builder {
         }
         let connector = Connector {
             open: self.open,
-            // Reading the authorities takes longer than many a call.
+            // Loading certificate authorities is slow, so skip it without TLS.
             #[cfg(feature = "tls")]
             tls: if has_tls { Some(self.trust?.connector()?) } else { None },
         };
@@ -206,7 +205,7 @@ fn bearer(token: &str) -> Result<HeaderValue, Error> {
     let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     let header = HeaderValue::try_from(format!("Bearer {token}"));
     let Some(mut header) = header.ok().filter(|_| is_token) else {
-        let why = "the token is empty, or has characters that no token has, such as spaces";
+        let why = "the token is empty, or has invalid characters, such as spaces";
         return Err(Error::Invalid(why.into()));
     };
     header.set_sensitive(true);

@@ -52,7 +52,7 @@ impl Content {
         Ok(())
     }
 
-    /// The version that a write of it has made.
+    /// Returns the version that a write of this content has created.
     pub(crate) fn into_version(self, id: Option<String>) -> Version {
         let Self { data, content_type, meta, .. } = self;
         let content_type = Some(content_type.into_owned());

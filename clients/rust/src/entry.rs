@@ -1,4 +1,4 @@
-//! Entries: values, with what was seen beside them.
+//! Entries: values with their version information.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::content::{Content, META_PREFIX};
 use crate::{Answer, Counters, Error, Key};
 
-/// A key's value, with what was seen beside it. Where there is no value, such as after a write, `V` is `()`.
+/// A key's value with its version, expiry and siblings. `V` is `()` if the call returns no value, as for a write.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Entry<V = ()> {
@@ -24,9 +24,9 @@ pub struct Entry<V = ()> {
     pub value: V,
     /// Whether the key holds a value.
     pub exists: bool,
-    /// Names the version, where there is exactly one.
+    /// The id of the version, if there is exactly one.
     pub version: Option<String>,
-    /// From when on the key reads as deleted; `None`: never.
+    /// When the value expires. `None` if it never does.
     pub expires: Option<SystemTime>,
     /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
     pub revision: Option<u64>,
@@ -34,19 +34,19 @@ pub struct Entry<V = ()> {
     pub staleness: Option<Duration>,
     /// After an edit in an atomic batch: the incremented numbers.
     pub counters: Counters,
-    /// What the node said of the key.
+    /// The key's versions, ETag and context.
     pub seen: Seen,
 }
 
-/// What a node has said of a key.
+/// The state of a key as a node reported it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Seen {
-    /// All versions that stand beside one another, deleted ones too: one as a rule.
+    /// All concurrent versions, including tombstones. Usually there is one.
     pub versions: Vec<Version>,
-    /// Names what the key held then, for `If-Match`.
+    /// The ETag, for `If-Match`.
     pub etag: Option<String>,
-    /// Stands for all that was seen, for `Starling-Context`.
+    /// The causal context, for `Starling-Context`.
     pub context: Option<String>,
 }
 
@@ -54,10 +54,10 @@ pub struct Seen {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[non_exhaustive]
 pub struct Version {
-    /// Its name.
+    /// The id of the version.
     #[serde(rename = "version")]
     pub id: Option<String>,
-    /// What the value is.
+    /// The media type of the value.
     pub content_type: Option<String>,
     /// How the value is compressed.
     pub content_encoding: Option<String>,
@@ -66,7 +66,7 @@ pub struct Version {
     pub meta: BTreeMap<String, String>,
     /// When a sibling was written, in RFC 3339.
     pub(crate) modified: Option<String>,
-    /// The bytes; `None`: it is a deletion.
+    /// The stored bytes. `None` for a tombstone.
     #[serde(default, deserialize_with = "from_base64")]
     pub value: Option<Bytes>,
 }
@@ -96,14 +96,14 @@ impl<V> Entry<V> {
         Entry { key, value, exists, version, expires, revision, staleness, counters, seen }
     }
 
-    /// The values that stand beside one another; deleted versions have none.
+    /// Iterates over the versions that are not tombstones.
     pub(crate) fn live(&self) -> impl Iterator<Item = &Version> {
         self.seen.versions.iter().filter(|version| version.value.is_some())
     }
 }
 
 impl Entry {
-    /// A key of which an answer says that it has these versions.
+    /// Builds an entry from a response's headers and the given versions.
     pub(crate) fn new(key: Key, answer: &Answer, versions: Vec<Version>) -> Self {
         let own = |name| answer.header(name).map(str::to_owned);
         let number = |name| answer.header(name)?.parse::<u64>().ok();
@@ -120,7 +120,7 @@ impl Entry {
         }
     }
 
-    /// What a GET has found.
+    /// Parses the response to a GET.
     pub(crate) fn found(key: Key, answer: &Answer) -> Result<Self, Error> {
         let versions = if answer.is_missing() {
             Vec::new()
@@ -147,7 +147,7 @@ struct Siblings {
     siblings: Vec<Version>,
 }
 
-/// A key as lists and batches show it. Batches also say what has become of the operation.
+/// One key in a list or batch response. In a batch it also has the operation's outcome.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Listed {
     #[serde(default)]
@@ -180,7 +180,7 @@ pub(crate) struct Listed {
 }
 
 impl Listed {
-    /// The key, as a list names it.
+    /// Decodes the key from `key` or `key64`.
     pub(crate) fn key(&self) -> Result<Key, Error> {
         let text = || self.key.as_ref().map(Key::from);
         let key = self.key64.clone().map(Key::from).or_else(text);
@@ -192,7 +192,6 @@ impl Listed {
         Self { versions: Some(vec![content.into_version(self.version.clone())]), ..self }
     }
 
-    /// The entry of that key.
     pub(crate) fn into_entry(self, key: Key) -> Entry {
         let (content_type, content_encoding) = (self.content_type, self.content_encoding);
         let only = self.value.map(|value| Version {
@@ -217,7 +216,7 @@ impl Listed {
         }
     }
 
-    /// The entry of a key that was edited; `None` if this is no result of an edit.
+    /// Returns the entry of an edited key, or `None` if this is not the result of an edit.
     pub(crate) fn into_edited<V>(self, key: Key) -> Option<Entry<Option<V>>> {
         self.counters.as_ref()?;
         Some(Entry { exists: true, ..self.into_entry(key).with(None) })

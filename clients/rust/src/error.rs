@@ -10,7 +10,7 @@ use crate::{Answer, Entry, Key};
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The key holds something else than the write asks for: another writer was faster.
+    /// The write's condition failed, because another writer was faster.
     #[error("{0}")]
     Conflict(Failure),
     /// A node refuses the request as it is, or no node has a trusted certificate. Sending it again does not help.
@@ -19,10 +19,10 @@ pub enum Error {
     /// Another key has the same values in a unique index. Nothing was written, and a retry does not help.
     #[error("{0}")]
     NotUnique(Box<NotUnique>),
-    /// No node did it in time. A write was surely not done, and can be repeated.
+    /// No node completed the request in time. A write was certainly not applied, and can be retried.
     #[error("{0}")]
     Unavailable(Failure),
-    /// Time is up, and nobody knows whether the write was done. It may still be done after this.
+    /// The call timed out, and the outcome of the write is unknown. The write may still be applied later.
     #[error("{0}")]
     MaybeWritten(Failure),
     /// The key holds several values that were written at the same time, and the bucket can't merge them.
@@ -33,17 +33,16 @@ pub enum Error {
         .0.key
     )]
     Siblings(Box<Entry>),
-    /// Some keys of a call with many keys have failed. All others are done.
+    /// Some keys of a multi-key call failed. All others succeeded.
     #[error("{0}")]
     SomeFailed(SomeFailed),
-    /// An argument is wrong, or a value is none that the bucket can hold.
+    /// An argument is invalid, or a value does not fit the bucket's format.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl Error {
-    /// Names the error for programs, as the last answer did; `None` where no node answered. Each node says at
-    /// `/errors/CODE` what it means.
+    /// The error code of the last response, or `None` if no node responded. Every node explains it at `/errors/CODE`.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.failure()?.code.as_deref()
@@ -55,7 +54,7 @@ impl Error {
         self.failure()?.request_id.as_deref()
     }
 
-    /// Whether a write may be stored all the same.
+    /// Whether the write may have been applied despite the error.
     #[must_use]
     pub fn maybe_applied(&self) -> bool {
         match self {
@@ -64,13 +63,13 @@ impl Error {
         }
     }
 
-    /// The last answer of a node, for what the error leaves out; `None` where no node answered.
+    /// The last response, for further details. `None` if no node responded.
     #[must_use]
     pub fn answer(&self) -> Option<&Answer> {
         self.failure()?.answer.as_deref()
     }
 
-    /// The addresses of the nodes that gave no answer when they were asked last, and why.
+    /// The addresses of the nodes that did not respond to their last attempt, with the reasons.
     pub fn silent(&self) -> impl Iterator<Item = (&str, &Silence)> {
         let silent = self.failure().into_iter().flat_map(|failure| failure.silent.iter());
         silent.map(|(node, silence)| (node.as_str(), silence))
@@ -93,7 +92,7 @@ impl Error {
         }
     }
 
-    /// The refusal is certain also after a lost response: nodes remember the result of an earlier try.
+    /// This rejection is certain even after a lost response, because nodes remember the result of an earlier attempt.
     pub(crate) fn not_unique(index: Option<String>, failure: Failure) -> Self {
         let failure = Failure { maybe_applied: false, ..failure };
         Self::NotUnique(Box::new(NotUnique { index: index.unwrap_or_default(), failure }))
@@ -114,7 +113,7 @@ impl fmt::Display for NotUnique {
     }
 }
 
-/// What is known of a request that has failed. It reads as a sentence; [`Error`] has its parts.
+/// The details of a failed request. It displays as a sentence, and the methods of [`Error`] return its parts.
 #[derive(Clone, Debug, Default)]
 pub struct Failure {
     pub(crate) message: String,
@@ -133,20 +132,20 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Why a node gave no answer.
+/// The reason why a node did not respond.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Silence {
-    /// Whether there was a connection to it.
+    /// Whether a connection to the node was established.
     pub was_reached: bool,
-    /// What the system says, or TLS; `None`: the time was up.
+    /// The error from the operating system or TLS. `None` for a timeout.
     pub reason: Option<String>,
     /// Whether the client has rejected the node's certificate.
     pub is_untrusted: bool,
 }
 
 impl Silence {
-    /// The time was up.
+    /// The attempt timed out.
     pub(crate) fn late(was_reached: bool) -> Self {
         Self { was_reached, reason: None, is_untrusted: false }
     }
@@ -176,9 +175,9 @@ const NAMED_KEYS: usize = 10;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SomeFailed {
-    /// What went wrong with each key that has failed.
+    /// The error of each failed key.
     pub errors: BTreeMap<Key, Error>,
-    /// What `get_many` could read; [`Bucket::read`](crate::Bucket::read) gives the values.
+    /// The entries that `get_many` could read. [`Bucket::read`](crate::Bucket::read) decodes their values.
     pub done: Vec<Entry>,
 }
 

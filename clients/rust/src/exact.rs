@@ -1,5 +1,5 @@
-//! Refuses JSON values that would come back as others: `NaN` and infinities, which `serde_json` writes as `null`, and
-//! integers that it rounds when it reads them.
+//! Rejects JSON values that would not round-trip: `NaN` and infinities, which `serde_json` writes as `null`, and
+//! integers that it rounds when parsing.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -11,12 +11,12 @@ use crate::Error;
 /// Fewer digits always fit a 64-bit float.
 const FEWEST_ROUNDED_DIGITS: usize = 16;
 
-/// Fails if a value has a number that JSON lacks.
+/// Fails if a value contains `NaN` or an infinity.
 pub(crate) fn refuse_non_finite<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
     value.serialize(Finite).map_err(|Unfit(why)| Error::Invalid(why))
 }
 
-/// Fails if a value that was read has a rounded number in place of an integer of its JSON.
+/// Fails if parsing `data` into `value` has rounded an integer.
 pub(crate) fn refuse_rounded<T: Serialize>(data: &[u8], value: &T) -> Result<(), Error> {
     let at_risk: Vec<_> =
         numbers(data).filter_map(|text| Some((text, rounding_of(text)?))).collect();
@@ -33,7 +33,7 @@ pub(crate) fn refuse_rounded<T: Serialize>(data: &[u8], value: &T) -> Result<(),
     }
 }
 
-/// What `serde_json` makes of an integer that no 64-bit float holds; `None` for all others.
+/// Returns the number that `serde_json` rounds an integer to, or `None` unless the integer is too precise for an `f64`.
 fn rounding_of(text: &str) -> Option<String> {
     let digits = text.trim_start_matches('-');
     let is_long = digits.len() >= FEWEST_ROUNDED_DIGITS;
@@ -66,7 +66,7 @@ fn numbers(json: &[u8]) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Where a string ends that begins here, with its quotes.
+/// Returns the length of the JSON string at the start of `text`, including its quotes.
 fn end_of_string(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -78,7 +78,7 @@ fn end_of_string(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// Walks through a value, and fails at the first number that is none.
+/// Walks through a value, and fails at the first non-finite number.
 struct Finite;
 
 #[derive(Debug)]
@@ -109,7 +109,7 @@ macro_rules! fine {
     };
 }
 
-/// Methods for values that have others within.
+/// Methods for compound values.
 macro_rules! compound {
     ($($method:ident($($kind:ty),*)),* $(,)?) => {
         $(fn $method(self, $(_: $kind),*) -> Result<Self, Unfit> {
@@ -207,7 +207,7 @@ impl Serializer for Finite {
     }
 }
 
-/// The methods for what is within lists, or within structures.
+/// Methods for the elements of sequences and the fields of structs.
 macro_rules! within {
     ($($kind:ident::$method:ident($($name:ty)?)),* $(,)?) => {
         $(impl ser::$kind for Finite {
@@ -238,7 +238,7 @@ impl ser::SerializeMap for Finite {
     type Ok = ();
     type Error = Unfit;
 
-    /// `serde_json` refuses wrong ones by itself.
+    /// `serde_json` itself rejects invalid keys.
     fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Checked {
         Ok(())
     }

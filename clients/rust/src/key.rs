@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::Error;
 
-/// All but the unreserved characters, which nothing on the way rewrites (RFC 3986, section 2.3).
+/// Percent-encodes everything except the unreserved characters, which no proxy rewrites (RFC 3986, section 2.3).
 pub(crate) const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const ENCODED_IN_PATHS: &AsciiSet = &ENCODED.remove(b'/');
@@ -27,17 +27,17 @@ impl Key {
         &self.0
     }
 
-    /// The key as a text; `None` if its bytes are no UTF-8.
+    /// Returns the key as text, or `None` if it is not UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }
 
-    /// The path of a call for this key, encoded so that nothing on the way changes it: for [`Client::request`]
-    /// and calls such as `kv` and `explain`.
+    /// Returns this key's path for [`Client::request`], encoded so that no proxy changes it. `call` is an endpoint such
+    /// as `kv` or `explain`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the key or the bucket's name can't be one.
+    /// [`Error::Invalid`] if the key or the bucket name is invalid.
     ///
     /// [`Client::request`]: crate::Client::request
     pub fn path(&self, call: &str, bucket: &str) -> Result<String, Error> {
@@ -61,7 +61,6 @@ impl Key {
     }
 }
 
-/// Fails unless that can be the name of a bucket.
 pub(crate) fn check_bucket(name: &str) -> Result<(), Error> {
     check_name("bucket", name)
 }
@@ -74,12 +73,12 @@ pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "{name:?} names no {kind}: use 1 to {MOST_BYTES_OF_A_BUCKET} of A-Z a-z 0-9 . _ - and begin \
+        "{name:?} is not a valid {kind} name: use 1 to {MOST_BYTES_OF_A_BUCKET} of A-Z a-z 0-9 . _ - and begin \
          with a letter or digit"
     )))
 }
 
-/// Text as it is; other bytes as the replacement character.
+/// Shows invalid UTF-8 as the replacement character.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&String::from_utf8_lossy(&self.0))
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_key_or_bucket_is_refused() {
+    fn invalid_keys_and_bucket_names_are_rejected() {
         for (key, bucket) in [("", "b"), ("k", ""), ("k", "-b"), ("k", "a/b"), ("k", "é")] {
             assert!(matches!(Key::from(key).path("kv", bucket), Err(Error::Invalid(_))));
         }

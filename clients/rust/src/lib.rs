@@ -19,8 +19,8 @@
 //! A [`Client`] holds the connections to the nodes. A [`Bucket`] is a group of keys with one value type. An [`Entry`] is a key's
 //! value with its version, expiry and siblings. [`Bucket::update`] is the way to change something.
 //!
-//! Calls run on tokio. Their options are named before `.await`: `carts.get("ada").timeout(Duration::from_secs(1)).await`.
-//! A call that is dropped before it ends may have written all the same.
+//! Calls run on tokio. Set their options before `.await`: `carts.get("ada").timeout(Duration::from_secs(1)).await`. A
+//! write may still be applied if its call is dropped early.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! What a call can ask for.
+//! The options of a call.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,24 +11,24 @@ use crate::Error;
 use crate::sending::deadline::Deadline;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Whoever asks for more wants no limit.
+/// Longer timeouts are capped to this, which is unlimited in practice.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 const STALENESS_MS: RangeInclusive<u128> = 1..=3_600_000;
 
 /// How many replicas have to answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
-    /// The first one that answers: a read may be old, and a write is lost with that node's disk.
+    /// One replica. A read may be stale, and a write is lost if that node loses its disk.
     One,
-    /// Two of them.
+    /// Two replicas.
     Two,
-    /// Three of them.
+    /// Three replicas.
     Three,
-    /// More than half: each read sees all writes before it.
+    /// A majority of the replicas. Each read sees all writes before it.
     Quorum,
-    /// Every one: fails while any is down.
+    /// All replicas. Fails while any is down.
     All,
-    /// For writes: one durable copy, on whatever node. Reads ask for `One`.
+    /// For writes: one durable copy, on any node. Reads use `One`.
     Any,
 }
 
@@ -57,7 +57,7 @@ impl FromStr for Level {
         let found = Self::ALL.iter().find(|(_, name)| *name == text);
         found.map(|(level, _)| *level).ok_or_else(|| {
             let names = Self::ALL.map(|(_, name)| name).join(", ");
-            Error::Invalid(format!("{text:?} is no level: use one of {names}"))
+            Error::Invalid(format!("{text:?} is not a consistency level: use one of {names}"))
         })
     }
 }
@@ -65,11 +65,11 @@ impl FromStr for Level {
 /// How long a value lives. From then on its key reads as deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ttl {
-    /// So long after the write, in whole milliseconds.
+    /// Expires this long after the write, in whole milliseconds.
     After(Duration),
-    /// Without end, even if the properties of the bucket say something else.
+    /// Never expires, even if the bucket has a default `ttl`.
     Never,
-    /// As long as what the write replaces.
+    /// Keeps the expiry of the replaced value.
     Keep,
 }
 
@@ -79,7 +79,7 @@ impl From<Duration> for Ttl {
     }
 }
 
-/// As nodes take it: in the largest unit that needs no fraction.
+/// Formats the `ttl` parameter, in the largest unit that needs no fraction.
 impl fmt::Display for Ttl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let life = match self {
@@ -94,7 +94,6 @@ impl fmt::Display for Ttl {
     }
 }
 
-/// What holds for a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub(crate) timeout: Duration,
@@ -110,7 +109,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The time of a call that begins now.
+    /// Returns the deadline of a call that begins now.
     pub(crate) fn deadline(&self) -> Result<Deadline, Error> {
         if self.timeout.is_zero() {
             return Err(Error::Invalid("the timeout is 0: give the call some time".into()));
@@ -118,7 +117,7 @@ impl Options {
         Ok(Deadline::new(self.timeout.min(LONGEST_TIMEOUT), Instant::now()))
     }
 
-    /// The parameters of a read. No read can ask for `any`: one replica is the least.
+    /// The query parameters of a read. `any` becomes `one`, because a read needs a replica.
     pub(crate) fn for_reads(&self) -> Result<String, Error> {
         if let Some(bound) = self.max_staleness {
             if !STALENESS_MS.contains(&bound.as_millis()) {
@@ -130,7 +129,7 @@ impl Options {
         Ok(level.map_or_else(String::new, |level| format!("&consistency={level}")))
     }
 
-    /// The parameters of a write, but for `ttl`.
+    /// The query parameters of a write, except `ttl`.
     pub(crate) fn for_writes(&self) -> String {
         self.level.map_or_else(String::new, |level| format!("&consistency={level}"))
     }
@@ -139,7 +138,7 @@ impl Options {
 /// The options that all calls of a bucket have; for the `impl` of a type whose options are in `scope`.
 macro_rules! call_options {
     () => {
-        /// The time for the whole call, with all its tries and waits.
+        /// The timeout of the whole call, including retries and waits.
         pub fn timeout(mut self, timeout: std::time::Duration) -> Self {
             self.scope.options.timeout = timeout;
             self
@@ -183,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lives_are_written_in_the_largest_unit_that_fits() {
+    fn a_ttl_is_formatted_in_the_largest_whole_unit() {
         let written = |seconds| Ttl::After(Duration::from_millis(seconds)).to_string();
         assert_eq!(written(1_800_000), "30m");
         assert_eq!(written(604_800_000), "7d");
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_read_as_they_are_written() {
+    fn consistency_levels_round_trip_as_text() {
         for (level, name) in Level::ALL {
             assert_eq!(level.to_string(), name);
             assert_eq!(name.parse::<Level>().unwrap(), level);

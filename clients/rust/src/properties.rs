@@ -48,7 +48,7 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
         ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))
         }
-        // The defaults of the others are settings of the nodes, so `null` may be a change.
+        // Other properties default to node settings, so `null` may change them.
         (_, value) => !value.is_null() && value == wanted,
     };
     // A drop removes all properties.

@@ -1,4 +1,4 @@
-//! What the values of a bucket are: how they become bytes, and how siblings become one.
+//! Value formats: encoding, decoding and the merging of siblings.
 
 use std::borrow::Borrow;
 use std::marker::PhantomData;
@@ -12,32 +12,32 @@ use crate::{Entry, Error, Version};
 
 pub(crate) const JSON: &str = "application/json";
 
-/// Turns values into bytes and back. What would not come back as it was is refused.
+/// Converts values to bytes and back. Rejects values that would not round-trip.
 ///
-/// [`Json`], [`Text`] and [`Bytes`] are there; implement it for another one, and open such a bucket with
+/// [`Json`], [`Text`] and [`Bytes`] are built in. For another format, implement this trait and open the bucket with
 /// [`Client::bucket`](crate::Client::bucket).
 pub trait Format: Send + Sync + 'static {
-    /// A value that was read.
+    /// The type that reads return.
     type Value: Borrow<Self::Given> + Send + 'static;
-    /// What is given to be written, behind a reference: `str` for `String`.
+    /// The borrowed type that writes take, such as `str` for `String`.
     type Given: ?Sized;
 
-    /// What the values are, stored with each.
+    /// The content type that is stored with each value.
     const CONTENT_TYPE: &'static str;
 
     /// Whether [`Format::decode`] takes compressed values, too.
     const TAKES_COMPRESSED: bool = false;
 
-    /// The bytes of a value.
+    /// Encodes a value.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a value that would not come back exactly.
     fn encode(value: &Self::Given) -> Result<Vec<u8>, Error>;
 
-    /// The value of bytes.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for bytes that are no such value.
+    /// [`Error::Invalid`] if the bytes are not in this format.
     fn decode(data: &[u8]) -> Result<Self::Value, Error>;
 }
 
@@ -64,7 +64,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Format for Json<T> {
     }
 }
 
-/// Texts.
+/// Values as UTF-8 text.
 #[derive(Debug)]
 pub struct Text(());
 
@@ -79,11 +79,11 @@ impl Format for Text {
     }
 
     fn decode(data: &[u8]) -> Result<String, Error> {
-        String::from_utf8(data.into()).map_err(|_| Error::Invalid("it is no UTF-8".into()))
+        String::from_utf8(data.into()).map_err(|_| Error::Invalid("it is not UTF-8".into()))
     }
 }
 
-/// Bytes as they are.
+/// Values as raw bytes.
 #[derive(Debug)]
 pub struct Bytes(());
 
@@ -103,18 +103,18 @@ impl Format for Bytes {
     }
 }
 
-/// Makes one value of two.
+/// Merges two siblings.
 pub(crate) type Merge<V> = Arc<dyn Fn(V, V) -> V + Send + Sync>;
 
-/// What a bucket makes of what is stored.
+/// A bucket's merge function and default value.
 pub(crate) struct Values<F: Format> {
     pub(crate) merge: Option<Merge<F::Value>>,
-    /// What a missing key has, encoded.
+    /// The encoded value of a missing key.
     pub(crate) default: Option<Result<Vec<u8>, Error>>,
 }
 
 impl<F: Format> Values<F> {
-    /// The value of an entry: that of the bucket's default where there is none; siblings as the bucket merges them.
+    /// Decodes an entry's value. Merges siblings, and uses the default for a missing key.
     pub(crate) fn read(&self, entry: Entry) -> Result<Entry<Option<F::Value>>, Error> {
         if !entry.exists {
             let default = self.default.clone().transpose()?;
@@ -132,11 +132,11 @@ impl<F: Format> Values<F> {
         Ok(entry.with(merged))
     }
 
-    /// All values that stand beside one another.
+    /// Decodes all concurrent values.
     pub(crate) fn siblings<V>(entry: &Entry<V>) -> Result<Vec<F::Value>, Error> {
         let values = entry.live().map(|version| decode::<F>(version));
         values.collect::<Result<_, _>>().map_err(|error| {
-            let why = format!("what {:?} holds can't be read in this bucket: {error}", entry.key);
+            let why = format!("the value of {:?} can't be read in this bucket: {error}", entry.key);
             Error::Invalid(why)
         })
     }

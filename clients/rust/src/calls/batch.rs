@@ -22,7 +22,7 @@ const MOST_BYTES: usize = 16 << 20;
 const HEAD: &[u8] = b"{\"operations\":[";
 const TAIL: &[u8] = b"]}";
 
-/// What is to be done with one key, and what has come of it so far.
+/// An operation on one key, and its latest result.
 pub(super) struct Operation {
     pub(super) key: Key,
     body: Vec<u8>,
@@ -31,7 +31,7 @@ pub(super) struct Operation {
     pub(super) error: Option<Error>,
 }
 
-/// What a batch does with each of its keys.
+/// The kind of an operation in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Get,
@@ -54,7 +54,7 @@ impl Operation {
         Ok(Self { key, body, is_in_doubt: false, result: Listed::default(), error: None })
     }
 
-    /// Takes a result. Returns whether that is the last one, and no other try is needed.
+    /// Records a result. Returns whether it is final, so that no retry is needed.
     fn take(&mut self, result: Listed) -> bool {
         self.is_in_doubt |= result.maybe_applied.unwrap_or(false);
         let is_open = is_for_now(result.status);
@@ -70,12 +70,13 @@ impl Operation {
         !is_open
     }
 
-    /// Whether a node has refused it because of the size of its value.
+    /// Whether a node has rejected the operation because its value is too large.
     pub(super) fn is_too_large(&self) -> bool {
         self.result.status == StatusCode::PAYLOAD_TOO_LARGE
     }
 
-    /// Ends it with the error of its request, which says less of it than its own last result.
+    /// Fails the operation with its request's error. The operation's own last result is more specific, and takes
+    /// precedence.
     pub(super) fn give_up(&mut self, error: &Error) {
         let of_request = match error {
             Error::Unavailable(failure) | Error::MaybeWritten(failure) => failure.clone(),
@@ -103,7 +104,7 @@ impl Operation {
     }
 }
 
-/// An operation as a request has it. `fields` are its further members with a text.
+/// Encodes an operation as JSON. `fields` are additional string members.
 pub(super) fn operation_json(
     action: Action,
     bucket: &str,
@@ -164,7 +165,7 @@ pub(super) fn joined<'a>(
     json
 }
 
-/// The request of some operations.
+/// Builds the batch request.
 pub(super) fn request_of(
     operations: &[Operation],
     query: &str,
@@ -179,7 +180,7 @@ pub(super) fn request_of(
     Ok(request)
 }
 
-/// What a node answers.
+/// The body of a batch response.
 #[derive(Deserialize)]
 struct Results {
     results: Vec<Listed>,
@@ -190,8 +191,8 @@ pub(super) fn results_of(answer: &Answer) -> Vec<Listed> {
     answer.json().map_or_else(|_| Vec::new(), |Results { results }| results)
 }
 
-/// Takes the results of operations, which an earlier try may have done if it is in doubt. If none is the last one, it says
-/// why the request settles nothing.
+/// Records the results of a response. `is_in_doubt` means that an earlier attempt may have been applied. If no result
+/// is final, returns the reason for a retry.
 pub(super) fn take_results(
     operations: &mut [Operation],
     answer: &Answer,
@@ -215,7 +216,7 @@ pub(super) fn take_results(
     let detail = first.and_then(|result| result.detail.clone()).unwrap_or_default();
     Some(Refusal {
         reason: format!("{}, {detail}", first.map_or(0, |result| result.status)),
-        // Each operation knows by itself.
+        // Each operation tracks its own doubt.
         maybe_applied: false,
         retry_after: waits.min().map(|seconds| Duration::from_secs(seconds.into())),
         answer: None,
@@ -234,11 +235,11 @@ pub(super) fn still_open(operations: Vec<Operation>, done: &mut Vec<Operation>) 
 
 /// Divides operations so that each request is within the limits and has no key twice.
 ///
-/// Of two operations on one key, only the later one might have to be repeated, or the earlier one.
+/// If two operations on one key shared a request, retrying only one could reorder them.
 pub(super) struct Chunks<I> {
     operations: I,
     most_bytes: usize,
-    /// The first one of the next chunk.
+    /// The first operation of the next chunk.
     carried: Option<Operation>,
 }
 

@@ -54,7 +54,8 @@ pub(super) async fn until_built(
     }
 }
 
-/// Only a query names the two keys. It needs the right `read`, so it may fail for another reason.
+/// Builds the error for a failed index. Only a query reveals the two duplicate keys. The query needs the right `read`,
+/// so it may fail for another reason.
 async fn failed(scope: &Scope, index: &str, deadline: Deadline) -> Error {
     let path = format!("/v1/index/{}/{index}", scope.bucket);
     let mut query = Outgoing::new(Method::GET, path, "&limit=1".into());

@@ -33,7 +33,7 @@ pub struct ChangePage<E> {
     pub entries: Vec<E>,
     /// The position after this page. Store it once the page is handled, and pass it to [`Changes::since`].
     pub next: String,
-    /// A copy of all keys begins. Once `caught_up` is true, keys that have not come since are gone.
+    /// A full copy of all keys begins. Any key that has not arrived by the time `caught_up` is true no longer exists.
     pub reset: bool,
     /// No further change is waiting.
     pub caught_up: bool,
@@ -64,15 +64,15 @@ impl<F: Format> Changes<F> {
         self
     }
 
-    /// The time for each request, beside the time for which it waits for a change.
+    /// The timeout of each request, not counting its wait for a change.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.scope.options.timeout = timeout;
         self
     }
 
-    /// The next page. If nodes fail, it tries others without end. Dropping the future loses no change.
+    /// Returns the next page. If nodes fail, it retries on others indefinitely. Dropping the future loses no change.
     ///
-    /// A deleted key does not exist in its entry. An error stands for an entry whose value can't be read.
+    /// The entry of a deleted key has `exists == false`. An entry whose value can't be decoded appears as an error.
     ///
     /// # Errors
     /// [`Error::Refused`] if the bucket lacks the property `changes`, the position is invalid, or a right is missing.
@@ -88,7 +88,7 @@ impl<F: Format> Changes<F> {
     /// For tools: the next page with each change as the HTTP API has it, with or without its value.
     ///
     /// # Errors
-    /// Those of [`Self::next`].
+    /// As for [`Self::next`].
     pub async fn next_as<E: DeserializeOwned>(
         &mut self,
         with_values: bool,
@@ -106,7 +106,7 @@ impl<F: Format> Changes<F> {
             match self.scope.sender.send(&mut request, deadline).await {
                 Err(Error::Unavailable(why)) => {
                     tracing::warn!(
-                        "the changes of {} are asked for again: {why}",
+                        "the changes of {} are requested again: {why}",
                         self.scope.bucket
                     );
                     sleep(PAUSE).await;
@@ -162,7 +162,7 @@ impl<F: Format> Wait<F> {
         if let Some(etag) = &etag {
             request.set("if-none-match", etag)?;
         }
-        // Without an ETag, another value stood beside the one that was written: the key differs already.
+        // A missing ETag means that the write created a sibling, so the key differs already.
         let time = if exists && etag.is_none() { Duration::ZERO } else { time };
         let begun = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! `edit` and `increment`: changes of a JSON value that the server makes.
+//! `edit` and `increment`: server-side edits of a JSON value.
 
 use std::collections::BTreeMap;
 

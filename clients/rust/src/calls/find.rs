@@ -87,7 +87,7 @@ impl<F: Format> Find<F> {
     /// The next entry; `None` after the last one.
     ///
     /// # Errors
-    /// Those of [`List::next`]. [`Error::Unavailable`] has the code `index-building` if the index was not built in time.
+    /// As for [`List::next`]. [`Error::Unavailable`] has the code `index-building` if the index was not built in time.
     pub async fn next(&mut self) -> Result<Option<Entry<F::Value>>, Error> {
         self.0.next().await
     }
@@ -115,7 +115,7 @@ impl<F: Format> FindKeys<F> {
     /// The next key; `None` after the last one.
     ///
     /// # Errors
-    /// Those of [`Find::next`].
+    /// As for [`Find::next`].
     pub async fn next(&mut self) -> Result<Option<Key>, Error> {
         self.0.next().await
     }
@@ -135,7 +135,7 @@ impl<F: Format> FindPage<F> {
         Self(page)
     }
 
-    /// The most entries of the page: 1 to 1,000, and 100 by default.
+    /// The maximum number of entries: 1 to 1,000, and 100 by default.
     pub fn limit(self, entries: usize) -> Self {
         Self(self.0.limit(entries))
     }
@@ -168,33 +168,34 @@ macro_rules! query_options {
                 self
             }
 
-            /// The least value of the field after the equal ones. Only values of its type match.
+            /// The inclusive lower bound of the field after the `equal` fields. Only values of the same type match.
             pub fn start(mut self, value: impl Serialize) -> Self {
                 let json = self.query().encode("start", &value);
                 self.query().start = Some(json);
                 self
             }
 
-            /// The first value of that field that is left out. Only values of its type match.
+            /// The exclusive upper bound of the field after the `equal` fields. Only values of the same type match.
             pub fn end(mut self, value: impl Serialize) -> Self {
                 let json = self.query().encode("end", &value);
                 self.query().end = Some(json);
                 self
             }
 
-            /// Instead of `start` and `end`: that field is a string that begins with this text.
+            /// Matches strings with this prefix in the field after the `equal` fields. Use it instead of `start` and
+            /// `end`.
             pub fn prefix(mut self, text: impl Into<String>) -> Self {
                 self.query().prefix = Some(text.into());
                 self
             }
 
-            /// The greatest values first.
+            /// Sorts in descending order.
             pub fn reverse(mut self) -> Self {
                 self.page().selection.is_reverse = true;
                 self
             }
 
-            /// The time for each page, with all its tries and waits.
+            /// The timeout of each page, including retries and waits.
             pub fn timeout(mut self, timeout: Duration) -> Self {
                 self.page().scope.options.timeout = timeout;
                 self

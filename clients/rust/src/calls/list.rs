@@ -19,16 +19,16 @@ use crate::session::ClientSession;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key};
 
-/// As many keys as a page can have. Nodes end it earlier if the values are large.
+/// The largest page size. Nodes return fewer keys if the values are large.
 const MOST_KEYS: usize = 1_000;
 const DEFAULT_KEYS: usize = 100;
 
-/// Some keys of a list.
+/// One page of a list.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Page<T> {
-    /// The entries of this page; an error stands for one whose value can't be read, such as [`Error::Siblings`]. There may
-    /// be none though more follow.
+    /// The entries of this page. An unreadable value appears as an error, such as [`Error::Siblings`]. A page may be
+    /// empty even if more follow.
     pub entries: Vec<Result<Entry<T>, Error>>,
     /// The cursor of the next page; `None` after the last one.
     pub next: Option<String>,
@@ -54,7 +54,7 @@ pub(super) struct Selection {
     pub(super) is_reverse: bool,
 }
 
-/// What a node answers.
+/// The body of a list response.
 #[derive(Deserialize)]
 struct Found {
     keys: Vec<Listed>,
@@ -70,31 +70,31 @@ impl<F: Format> PageOf<F> {
     call_options!();
     staleness_option!();
 
-    /// How many keys it has at most: 1 to 1,000, and 100 if nothing is said.
+    /// The maximum number of keys: 1 to 1,000, and 100 by default.
     pub fn limit(mut self, keys: usize) -> Self {
         self.limit = keys;
         self
     }
 
-    /// Goes on where another page has ended: takes its `next`.
+    /// Continues after another page. Pass that page's `next`.
     pub fn cursor(mut self, cursor: impl Into<Option<String>>) -> Self {
         self.cursor = cursor.into();
         self
     }
 
-    /// The least key.
+    /// The inclusive lower bound of the keys.
     pub fn start(mut self, key: impl Into<Key>) -> Self {
         self.selection.start = Some(key.into());
         self
     }
 
-    /// The first key that is left out.
+    /// The exclusive upper bound of the keys.
     pub fn end(mut self, key: impl Into<Key>) -> Self {
         self.selection.end = Some(key.into());
         self
     }
 
-    /// The greatest key first; only where keys are sorted.
+    /// Lists in descending order. Only for buckets with sorted keys.
     pub fn reverse(mut self) -> Self {
         self.selection.is_reverse = true;
         self
@@ -139,7 +139,7 @@ impl<F: Format> PageOf<F> {
         Ok((properties["exact"] == true).then_some(session))
     }
 
-    /// The entry of a listed key; `None` if it holds nothing any more.
+    /// Decodes the entry of a listed key. Returns `None` if the key no longer exists.
     fn read(&self, listed: Listed) -> Result<Option<Entry<F::Value>>, Error> {
         let key = listed.key()?;
         let entry = listed.into_entry(key);
@@ -174,7 +174,7 @@ impl<F: Format> PageOf<F> {
 
 awaited!([F: Format] PageOf<F> => 'static Page<F::Value>);
 
-/// All keys that begin with something, page after page; see [`Bucket::list`](crate::Bucket::list).
+/// All keys with a prefix, page after page; see [`Bucket::list`](crate::Bucket::list).
 #[must_use = "it begins with `next`"]
 pub struct List<F: Format> {
     pub(super) page: PageOf<F>,
@@ -190,8 +190,8 @@ impl<F: Format> List<F> {
     /// The next key; `None` after the last one.
     ///
     /// # Errors
-    /// Those of [`Bucket::get`](crate::Bucket::get). The next call goes on behind a key whose value can't be read, and asks
-    /// again where no node could answer.
+    /// As for [`Bucket::get`](crate::Bucket::get). The next call skips a key with an unreadable value, and retries a
+    /// failed request.
     pub async fn next(&mut self) -> Result<Option<Entry<F::Value>>, Error> {
         loop {
             if let Some(entry) = self.entries.pop_front() {
@@ -263,16 +263,16 @@ macro_rules! page_options {
 }
 
 of_pages! {
-    /// The time for each page, with all its tries and waits.
+    /// The timeout of each page, including retries and waits.
     timeout(timeout: std::time::Duration);
     /// How many replicas have to answer.
     consistency(level: crate::Level);
     /// Replaces the consistency level in an exact bucket: a page may miss the writes of this last period.
     max_staleness(bound: std::time::Duration);
-    /// The least key.
+    /// The inclusive lower bound of the keys.
     start(key: impl Into<Key>);
-    /// The first key that is left out.
+    /// The exclusive upper bound of the keys.
     end(key: impl Into<Key>);
-    /// The greatest key first; only where keys are sorted.
+    /// Lists in descending order. Only for buckets with sorted keys.
     reverse();
 }

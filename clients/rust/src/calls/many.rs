@@ -124,7 +124,7 @@ fn bare<'a, K: Into<Key>>(keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>
 
 type Done = (Vec<Operation>, BTreeMap<Key, Error>);
 
-/// Does all operations. Returns those of reads that are done, and what went wrong with others.
+/// Runs all operations. Returns the completed reads, and the errors of failed operations.
 async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Error> {
     check_bucket(&scope.bucket)?;
     let ttl = scope.options.ttl.filter(|_| action == Action::Put);
@@ -165,8 +165,8 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
 
 /// Sends operations until each of them has ended.
 ///
-/// If no node did any, returns the error of those that follow: they are not tried, as each request of them would take all of
-/// its time, too.
+/// If no operation succeeded, returns the error for all later chunks. They are not sent, because each would also use up
+/// its whole timeout.
 async fn run_chunk(
     scope: &Scope,
     action: Action,
@@ -221,8 +221,8 @@ async fn send(
     sent.map(drop)
 }
 
-/// The error of operations that follow a request of which nothing could be done. `None`: the next request may fare better,
-/// as something was wrong with that one.
+/// Returns the error for the operations after a request that failed entirely. Returns `None` if the failure was
+/// specific to that request, so that the next may succeed.
 fn not_tried(error: &Error) -> Option<Error> {
     let of_one_request = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
     match error {
@@ -233,7 +233,7 @@ fn not_tried(error: &Error) -> Option<Error> {
         }
         Error::Refused(_) | Error::Invalid(_) => Some(error.clone()),
         _ => Some(Error::Unavailable(Failure {
-            message: format!("not tried after this: {error}"),
+            message: format!("not tried, because: {error}"),
             ..Failure::default()
         })),
     }

@@ -22,7 +22,7 @@ use crate::Error;
 /// A call under way.
 pub(crate) type Running<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// Has a call begin with `.await`, by its method `run`.
+/// Implements `IntoFuture` for a call through its `run` method.
 macro_rules! awaited {
     ([$($generics:tt)*] $call:ty => $life:lifetime $output:ty) => {
         impl<$($generics)*> std::future::IntoFuture for $call {

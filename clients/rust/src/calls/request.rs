@@ -24,8 +24,8 @@ const OF_KEYS: [&str; 2] = ["/v1/kv/", "/v1/kv64/"];
 
 /// A request; see [`Client::request`](crate::Client::request).
 ///
-/// Siblings (300) and a key that holds nothing (404 `not-found`) are answers, not errors. Other errors have theirs in
-/// [`Error::answer`].
+/// Siblings (300) and a missing key (404 `not-found`) are returned as responses, not errors. For an error status,
+/// [`Error::answer`] has the response.
 #[must_use = "it begins with `.await`"]
 pub struct Request {
     scope: Scope,
@@ -68,7 +68,7 @@ impl Request {
         })
     }
 
-    /// Sends bytes; `.header("content-type", …)` says what they are.
+    /// Sends raw bytes. Set their type with `.header("content-type", …)`.
     pub fn body(self, body: impl Into<Bytes>) -> Self {
         self.with(|request| {
             request.body = body.into();
@@ -76,12 +76,12 @@ impl Request {
         })
     }
 
-    /// Sends a header, in place of one of that name.
+    /// Sets a header, replacing any earlier value.
     pub fn header(self, name: &str, value: &str) -> Self {
         self.with(|request| request.set(name, value))
     }
 
-    /// Says that a POST has no second effect when it is sent again. Without it one whose answer is lost is not repeated.
+    /// Marks a POST as idempotent. Otherwise a POST whose response is lost is not retried.
     pub fn repeatable(self) -> Self {
         self.with(|request| {
             request.is_repeatable = true;
@@ -89,8 +89,8 @@ impl Request {
         })
     }
 
-    /// Gives up when each node was asked once, and not only when the time is up. A write whose answer is lost still goes
-    /// to them a few times more.
+    /// Gives up after trying each node once, instead of retrying until the timeout. A write whose response is lost is
+    /// still retried a few times.
     pub fn once(self) -> Self {
         self.with(|request| {
             request.goes_once = true;
@@ -98,7 +98,8 @@ impl Request {
         })
     }
 
-    /// The time for the whole call, with all its tries and waits. What all nodes have to agree on may want more than 5 s.
+    /// The timeout of the whole call, including retries and waits. A request that all nodes must agree on may need more
+    /// than the default 5 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.scope.options.timeout = timeout;
         self
@@ -144,7 +145,7 @@ awaited!([] Request => 'static Answer);
 
 fn outgoing(method: &str, target: &str) -> Result<Outgoing, Error> {
     let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes())
-        .map_err(|_| Error::Invalid(format!("{method:?} is no HTTP method")))?;
+        .map_err(|_| Error::Invalid(format!("{method:?} is not an HTTP method")))?;
     if !target.starts_with('/') || target.contains('#') {
         return Err(Error::Invalid(format!(
             "a path begins with a slash and has no #, such as /v1/cluster, not {target:?}"

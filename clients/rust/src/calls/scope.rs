@@ -1,4 +1,4 @@
-//! What the calls of a bucket have in common: how they read and write one key.
+//! Reads and writes of one key, shared by all calls of a bucket.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::sending::{Outgoing, Sender};
 use crate::session::{ClientSession, KeyName, SessionTurn};
 use crate::{Answer, Entry, Error, Failure, Key, Ttl};
 
-/// Where a call goes, and what it asks for.
+/// The bucket, session and options of a call.
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub(crate) sender: Arc<Sender>,
@@ -20,7 +20,7 @@ pub(crate) struct Scope {
     pub(crate) options: Options,
 }
 
-/// What a write asks for.
+/// The content and the conditions of a write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
     /// `None` deletes.
@@ -30,23 +30,23 @@ pub(crate) struct Change {
     pub(crate) context: Option<String>,
 }
 
-/// What has to hold for a write.
+/// The precondition of a write.
 #[derive(Clone, Debug)]
 pub(crate) enum Condition {
     /// The key holds nothing.
     IfAbsent,
-    /// The key still holds what has this ETag.
+    /// The key still has this ETag.
     IfMatch(String),
 }
 
 impl Condition {
-    /// A key still holds what an entry has seen.
+    /// Returns the condition that the key has not changed since `entry`.
     pub(crate) fn unchanged<V>(entry: &Entry<V>) -> Result<Self, Error> {
         if !entry.exists {
             return Ok(Self::IfAbsent);
         }
         entry.seen.etag.clone().map(Self::IfMatch).ok_or_else(|| {
-            let why = "another value stood beside this one when it was written";
+            let why = "the write of this entry created a sibling";
             let message = format!("{:?} has changed: {why}", entry.key);
             Error::Conflict(Failure { message, ..Failure::default() })
         })
@@ -126,7 +126,7 @@ impl Scope {
         refuse_stranger(&request, &answer).map(|()| true)
     }
 
-    /// A write without its content.
+    /// Builds a write request without a body.
     pub(super) fn writing(
         &self,
         method: Method,
@@ -152,7 +152,7 @@ impl Scope {
     }
 }
 
-/// Refuses a success that no node has sent: nobody knows what became of the write.
+/// Rejects a success status that nodes never send, because the outcome of the write is then unknown.
 fn refuse_stranger(request: &Outgoing, answer: &Answer) -> Result<(), Error> {
     if answer.status == StatusCode::NO_CONTENT { Ok(()) } else { Err(stranger(request, answer)) }
 }
@@ -160,7 +160,7 @@ fn refuse_stranger(request: &Outgoing, answer: &Answer) -> Result<(), Error> {
 pub(super) fn stranger(request: &Outgoing, answer: &Answer) -> Error {
     let status = answer.status.as_u16();
     let message =
-        format!("{status}, which comes from no node: is there a proxy, or another server?");
+        format!("{status}, which is not from a node: is there a proxy, or another server?");
     let (maybe_applied, request_id) = (true, request.write_id.clone());
     Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() })
 }

@@ -1,4 +1,4 @@
-//! `touch`: a new `ttl` for the value that is there.
+//! `touch`: sets a new `ttl` on an existing value.
 
 use std::borrow::Borrow as _;
 
@@ -13,7 +13,7 @@ use crate::options::call_options;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key, Ttl};
 
-/// How nodes refuse to touch several values.
+/// The error code for a touch of a key with siblings.
 const HAS_SIBLINGS: &str = "has-siblings";
 
 /// A new `ttl` for a value; see [`Bucket::touch`](crate::Bucket::touch).

@@ -1,4 +1,4 @@
-//! `update`: reads, has a function change the value, and writes it if nobody else has meanwhile.
+//! `update`: read, modify and conditionally write, with retries on conflicts.
 
 use std::any::Any;
 use std::borrow::Borrow as _;
@@ -13,10 +13,10 @@ use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{Entry, Error, Failure, Format, Key, Ttl};
 
-/// Changes a value. Returns whether it gave a new value back in place of that.
+/// Modifies a value in place. Returns whether the caller's function returned a new value instead.
 type Changing<'a, V> = Box<dyn FnMut(&mut Option<V>) -> bool + Send + 'a>;
 
-/// A change under way; see [`Bucket::update`](crate::Bucket::update).
+/// A read-modify-write; see [`Bucket::update`](crate::Bucket::update).
 #[must_use = "it begins with `.await`"]
 pub struct Update<'a, F: Format> {
     scope: Scope,
@@ -58,14 +58,14 @@ impl<'a, F: Format> Update<'a, F> {
             let before = encoded::<F>(&entry)?;
             let began = Instant::now();
             let gave_value_back = change(&mut entry.value);
-            // The function's own time is not the store's.
+            // Time spent in the caller's function does not count towards the timeout.
             deadline.extend(began.elapsed());
             let after = encoded::<F>(&entry)?;
             let is_changed = before != after;
             if gave_value_back && !is_changed {
                 return Err(Error::Invalid(GAVE_BACK.into()));
             }
-            // What was merged is stored even if the function leaves it as it is.
+            // Merged siblings are written back even if the function changes nothing.
             let is_merged = entry.seen.versions.len() > 1;
             if !(is_changed || is_merged) || (after.is_none() && !entry.exists) {
                 return Ok(entry);
@@ -87,16 +87,16 @@ impl<'a, F: Format> Update<'a, F> {
 }
 
 const GAVE_BACK: &str =
-    "the function returned a value and changed nothing: it has to change the one that it gets";
+    "the function returned a value and changed nothing: it has to modify its argument in place";
 
-/// Writes what has become of an entry, if the key still holds what was read.
+/// Builds the write of the new value, on the condition that the key is unchanged.
 fn write_of<F: Format, V>(
     entry: &Entry<V>,
     data: Option<Vec<u8>>,
     ttl: Option<Ttl>,
 ) -> Result<Change, Error> {
     let content = data.map(|data| Content::new::<F>(data).replacing(entry));
-    // What expires keeps its date, unless the bucket or the call says how long its values live.
+    // The value keeps its expiry, unless the bucket or the call sets a `ttl`.
     let ttl = ttl.or(entry.exists.then_some(Ttl::Keep)).filter(|_| content.is_some());
     Ok(Change { content, ttl, condition: Some(Condition::unchanged(entry)?), context: None })
 }
@@ -106,7 +106,7 @@ pub(crate) fn beaten(key: &Key, time: Duration, failure: Failure) -> Error {
     Error::Unavailable(Failure { message, maybe_applied: false, ..failure })
 }
 
-/// The value as it would be stored; `None`: there is none.
+/// Encodes the entry's value, if it has one.
 fn encoded<F: Format>(entry: &Entry<Option<F::Value>>) -> Result<Option<Vec<u8>>, Error> {
     entry.value.as_ref().map(|value| F::encode(value.borrow())).transpose()
 }

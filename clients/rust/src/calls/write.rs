@@ -9,7 +9,7 @@ use crate::{Entry, Error, Failure, Format, Key};
 /// The condition of a write.
 macro_rules! condition {
     ($($check_key:path)?) => {
-        /// Writes only if nothing has changed since that entry was read or written, else fails with
+        /// Writes only if the key has not changed since `entry` was read or written. Otherwise fails with
         /// [`Error::Conflict`].
         pub fn replaces<V>(mut self, entry: &Entry<V>) -> Self {
             self.change = self.change.and_then(|mut change| {
@@ -26,11 +26,12 @@ macro_rules! condition {
     };
 }
 
-/// What a write replaces.
+/// Defines the `context` option of a write.
 macro_rules! context {
     () => {
-        /// Replaces just what a `Starling-Context` stands for, such as [`Seen::context`](crate::Seen::context); with
-        /// `none` it writes beside what is there. Only for tools that show contexts: else use `replaces`.
+        /// Replaces exactly the versions that a `Starling-Context` names, such as
+        /// [`Seen::context`](crate::Seen::context). With `none`, existing values stay as siblings. This is for tools
+        /// that show contexts. Applications use `replaces`.
         pub fn context(mut self, context: impl Into<String>) -> Self {
             if let Ok(change) = &mut self.change {
                 change.context = Some(context.into());

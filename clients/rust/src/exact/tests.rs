@@ -22,7 +22,7 @@ fn is_refused(shape: &Shape) -> bool {
 }
 
 #[test]
-fn numbers_that_json_lacks_are_refused_wherever_they_are() {
+fn non_finite_numbers_are_rejected_at_any_depth() {
     assert!(is_refused(&Shape::Circle(f64::NAN)));
     assert!(is_refused(&Shape::Line(f32::INFINITY, None)));
     assert!(is_refused(&Shape::Line(1.0, Some(f64::NEG_INFINITY))));
@@ -31,13 +31,13 @@ fn numbers_that_json_lacks_are_refused_wherever_they_are() {
 }
 
 #[test]
-fn values_come_back_as_they_were() {
+fn json_values_round_trip() {
     for shape in
         [Shape::Point, Shape::Circle(0.1), Shape::Line(0.1, Some(1e300)), box_of(-0.0, 5e-324)]
     {
         assert_eq!(Json::<Shape>::decode(&Json::encode(&shape).unwrap()).unwrap(), shape);
     }
-    // What a reader that rounds twice gets wrong.
+    // A parser that rounds twice gets these numbers wrong.
     for number in [
         0.000_399_999_999_999_999_97_f64,
         8.41e21,

@@ -1,4 +1,4 @@
-//! Where a node is.
+//! The URL of a node.
 
 use std::fmt;
 
@@ -6,20 +6,19 @@ use http::{HeaderValue, Uri};
 
 use crate::Error;
 
-/// See the module's head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) is_tls: bool,
     /// An IPv6 address has no brackets here.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// What comes before each path, without a slash at its end.
+    /// The prefix of all request paths, without a trailing slash.
     pub(crate) path: String,
     pub(crate) host_header: HeaderValue,
 }
 
 impl Address {
-    /// Reads URLs with commas between them.
+    /// Parses comma-separated URLs.
     pub(crate) fn parse_all(text: &str) -> Result<Vec<Self>, Error> {
         let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
         let addresses: Vec<_> = texts.map(Self::parse).collect::<Result<_, _>>()?;
@@ -33,7 +32,7 @@ impl Address {
     fn parse(text: &str) -> Result<Self, Error> {
         let wrong = || {
             let right = "write it as http://localhost:7070";
-            Error::Invalid(format!("{text:?} is no address of a node: {right}"))
+            Error::Invalid(format!("{text:?} is not a node's address: {right}"))
         };
         let uri: Uri = text.parse().map_err(|_| wrong())?;
         let is_tls = match uri.scheme_str() {
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_they_are_meant() {
+    fn node_urls_are_parsed() {
         let read = |text| Address::parse_all(text).map(|all| all[0].clone());
         assert_eq!(read("http://a:7070").unwrap().to_string(), "http://a:7070");
         assert_eq!(read("https://a/").unwrap().to_string(), "https://a:443");

@@ -1,7 +1,7 @@
 //! One connection to a node.
 //!
-//! No task drives it: it moves on only while a request is sent on it. So it is closed as soon as it is dropped, and it needs
-//! nothing of a runtime but that its sockets work.
+//! The connection has no background task, and is polled only during a request. So dropping it closes it at once, and it
+//! needs only working sockets from the runtime.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -17,14 +17,13 @@ use crate::{Answer, Silence};
 
 type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>;
 
-/// See the module's head.
 pub(crate) struct Connection {
     requests: http1::SendRequest<Full<Bytes>>,
     /// `None` once it is closed.
     driver: Option<Driver>,
 }
 
-/// Why there is no answer.
+/// The failure of a request that got no response.
 pub(crate) struct Broken {
     pub(crate) silence: Silence,
     /// Whether the node may have got the request.
@@ -50,7 +49,7 @@ impl Connection {
         self.driver.is_some() && !self.requests.is_closed()
     }
 
-    /// Sends a request, and reads the whole answer.
+    /// Sends a request, and reads the whole response.
     pub(crate) async fn exchange(
         &mut self,
         request: Request<Full<Bytes>>,

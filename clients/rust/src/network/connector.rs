@@ -12,10 +12,10 @@ use tower_service::Service as _;
 use super::address::Address;
 use crate::Silence;
 
-/// A machine that is down says nothing. Calls with much time go on with the next node after this.
+/// A machine that is down never responds. After this time, even a call with a long timeout tries the next node.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// A connection as bytes, such as a [`tokio::net::TcpStream`].
+/// A byte stream, such as a [`tokio::net::TcpStream`].
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + ?Sized> Stream for S {}
@@ -25,7 +25,6 @@ pub(crate) type Opening = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>
 /// Opens a connection to a host and a port.
 pub(crate) type Open = Box<dyn Fn(&str, u16) -> Opening + Send + Sync>;
 
-/// See the module's head.
 pub(crate) struct Connector {
     pub(crate) open: Open,
     #[cfg(feature = "tls")]
@@ -33,7 +32,7 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// A connection on which requests can be sent. Fails with the reason.
+    /// Connects to a node, with TLS if its address requires it.
     pub(crate) async fn connect(&self, to: &Address) -> Result<Box<dyn Stream>, Silence> {
         let stream = (self.open)(&to.host, to.port).await;
         let stream = stream.map_err(|error| Silence::unreached(innermost(&error)))?;
@@ -45,7 +44,7 @@ impl Connector {
     }
 }
 
-/// Opens TCP connections. Of a host's addresses it tries those of IPv4 soon, too.
+/// Opens TCP connections. Falls back quickly to a host's IPv4 addresses.
 pub(crate) fn open_tcp() -> Open {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
@@ -61,7 +60,7 @@ pub(crate) fn open_tcp() -> Open {
     })
 }
 
-/// The cause that says most: the last one.
+/// Returns the root cause, which is the most specific.
 pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().map_or_else(String::new, ToString::to_string)

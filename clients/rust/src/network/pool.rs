@@ -1,4 +1,4 @@
-//! The connections of a client: how many there are, and which are kept for the next request.
+//! The connection pool: limits the number of connections, and reuses idle ones.
 
 use std::process;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,18 +18,17 @@ use crate::{Answer, Silence};
 
 const MOST_CONNECTIONS: usize = 32;
 
-/// Nodes close idle connections after 75 s. Whoever is earlier never sends a request into a closing one.
+/// Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race with that close.
 const LONGEST_IDLE: Duration = Duration::from_secs(60);
 
 struct Idle {
     connection: Connection,
     to: Address,
     since: Instant,
-    /// Only there does its socket work.
+    /// The socket works only in this runtime.
     runtime: Id,
 }
 
-/// See the module's head.
 pub(crate) struct Pool {
     connector: Arc<Connector>,
     slots: Semaphore,
@@ -37,9 +36,9 @@ pub(crate) struct Pool {
 }
 
 struct Kept {
-    /// Those that were used last are at the end.
+    /// The most recently used connection is last.
     connections: Vec<Idle>,
-    /// Whose they are.
+    /// The id of the owning process, to detect a fork.
     process: u32,
 }
 
@@ -60,12 +59,12 @@ impl Pool {
         Self { connector, slots, idle: Mutex::new(idle) }
     }
 
-    /// Waits until one more connection may be used; `None`: none was free in time.
+    /// Waits for a free connection slot. Returns `None` on timeout.
     pub(crate) async fn slot(&self, until: Instant) -> Option<SemaphorePermit<'_>> {
         timeout_at(until, self.slots.acquire()).await.ok()?.ok()
     }
 
-    /// Sends a request to one node, and reads the whole answer.
+    /// Sends a request to one node, and reads the whole response.
     pub(crate) async fn exchange(
         &self,
         _slot: SemaphorePermit<'_>,
@@ -74,10 +73,10 @@ impl Pool {
         until: Instant,
     ) -> Result<Answer, Broken> {
         while let Some(connection) = self.take(to) {
-            // The runtime looks at the sockets now, so a connection is known that the node has closed.
+            // Let the runtime poll the sockets, to notice if the node has closed the connection.
             tokio::task::yield_now().await;
             match self.send(connection, to, request.clone(), until).await {
-                // It was closed while nobody used it, and tells nothing of the node.
+                // The connection was closed while idle, which is not a failure of the node.
                 Err(Broken { was_sent: false, .. }) => {}
                 ended => return ended,
             }
@@ -110,7 +109,7 @@ impl Pool {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let process = process::id();
         if idle.process != process {
-            // This is a child: closing the connections here would disturb the runtime of its parent.
+            // This is a forked child. Closing the connections here would disturb the parent's runtime.
             std::mem::forget(std::mem::take(&mut idle.connections));
             idle.process = process;
         }
@@ -138,7 +137,7 @@ impl Pool {
         }
     }
 
-    /// Closes the oldest idle connections where there would be too many with a new one.
+    /// Closes the oldest idle connections if a new one would exceed the limit.
     fn make_room(&self) {
         let idle = &mut self.idle().connections;
         let too_many = idle.len().saturating_sub(self.slots.available_permits());

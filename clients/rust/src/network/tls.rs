@@ -1,4 +1,4 @@
-//! TLS by rustls. Its provider is named, so that other ones in the same program change nothing.
+//! TLS with rustls. The crypto provider is explicit, so other providers in the same program have no effect.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use tokio_rustls::TlsConnector;
 use super::connector::{Stream, innermost};
 use crate::{Error, Silence};
 
-/// What TLS trusts.
+/// The source of the trusted certificate authorities.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Trust {
-    /// The authorities of the system.
+    /// The system's trust store.
     #[default]
     System,
-    /// The authorities of a file.
+    /// The contents of a PEM file.
     Pem(Vec<u8>),
-    /// As a ready configuration has it.
+    /// A configuration from the caller.
     Config(Arc<ClientConfig>),
 }
 
@@ -46,9 +46,9 @@ impl Trust {
 fn trusting(authorities: RootCertStore) -> Result<ClientConfig, Error> {
     #[expect(deprecated, reason = "the one with post-quantum algorithms brings a large C library")]
     let mut provider = ring::default_provider();
-    // A handshake begins with the first: the one that nodes choose.
+    // The handshake offers the first algorithm, so list first the one that nodes choose.
     provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-    // Nodes encrypt with what clients name first. This takes the least time where the processor knows AES.
+    // Nodes use the client's first cipher suite. This one is fastest on processors with AES instructions.
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
@@ -87,7 +87,7 @@ fn invalid(error: impl std::fmt::Display) -> Error {
     Error::Invalid(format!("the certificate authorities can't be used: {error}"))
 }
 
-/// Makes a connection one with TLS. Fails with the reason.
+/// Performs the TLS handshake on a connection.
 pub(crate) async fn connect(
     tls: &TlsConnector,
     host: &str,

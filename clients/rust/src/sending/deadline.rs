@@ -1,15 +1,15 @@
-//! The time that a call has for all of its tries and waits.
+//! The deadline of a call, which covers all its attempts and waits.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A try gets this part of the time, so that there is time for others.
+/// One attempt gets `1 / TRIES` of the timeout, which leaves time for retries.
 const TRIES: u32 = 3;
-/// With less than this part left, a try would hardly be answered, and leave a write in doubt.
+/// No attempt starts in the last `1 / LEAST_PARTS` of the timeout. It would probably time out, and leave a write in
+/// doubt.
 const LEAST_PARTS: u32 = 50;
 
-/// See the module's head.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline {
     pub(crate) total: Duration,
@@ -21,17 +21,17 @@ impl Deadline {
         Self { total, end: now + total }
     }
 
-    /// Whether there is no time for a try that begins then.
+    /// Whether `at` is too late to start an attempt.
     pub(crate) fn has_passed(&self, at: Instant) -> bool {
         self.end.saturating_duration_since(at) < self.total / LEAST_PARTS
     }
 
-    /// When a try has to end that begins then.
+    /// Returns the deadline of an attempt that starts at `at`.
     pub(crate) fn of_try(&self, at: Instant) -> Instant {
         self.end.min(at + self.total / TRIES)
     }
 
-    /// Leaves out time that is not the store's.
+    /// Adds time that should not count towards the timeout.
     pub(crate) fn extend(&mut self, by: Duration) {
         self.end += by;
     }

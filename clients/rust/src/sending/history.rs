@@ -1,4 +1,4 @@
-//! What has come of the tries of one request, and the error that it ends with if none has settled it.
+//! Records the failed attempts of one request, and builds its final error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,33 +13,31 @@ use crate::{Answer, Error, Failure, Silence};
 
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// How often each node gets a write that is in doubt, where it would get others once.
+/// With `once`, a write whose outcome is unknown is still sent to each node this many times.
 const ROUNDS_IN_DOUBT: u32 = 3;
-/// Longer texts are pages, not reasons.
+/// Longer text is probably a web page, not an error message.
 const MOST_PLAIN_BYTES: usize = 200;
 
-/// Why a try has settled nothing: the next one may.
+/// The retryable failure of one attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Refusal {
     pub(crate) reason: String,
     pub(crate) maybe_applied: bool,
     pub(crate) retry_after: Option<Duration>,
-    /// What was answered, if anything.
     pub(crate) answer: Option<Answer>,
-    /// Why nothing was.
+    /// Set if there was no response.
     pub(crate) silence: Option<Silence>,
 }
 
-/// See the module's head.
 pub(crate) struct History {
     deadline: Deadline,
-    /// What each node has said last.
+    /// The latest failure reason of each node.
     reasons: BTreeMap<String, String>,
-    /// The nodes that gave no answer when they were asked last.
+    /// The nodes that did not respond to their last attempt.
     silent: BTreeMap<String, Silence>,
-    /// The answer to the last try.
+    /// The response to the last attempt.
     last: Option<Answer>,
-    /// The last answer to any try.
+    /// The latest response to any attempt.
     answered: Option<Answer>,
     /// The last response that said that the index is being built. A node that is down must not hide it.
     building: Option<Answer>,
@@ -61,7 +59,7 @@ impl History {
         }
     }
 
-    /// Notes why a node has not done it. Fails if it must not be sent again.
+    /// Records a failed attempt. Returns an error if the request must not be retried.
     pub(crate) fn note(
         &mut self,
         node: String,
@@ -94,8 +92,8 @@ impl History {
         Ok(())
     }
 
-    /// How long to wait once all nodes were asked: until the first wants to be asked again. A little different for each
-    /// client, so that they don't come all at once.
+    /// Returns the backoff after all nodes were tried. Honours the shortest `Retry-After`, and adds jitter so that
+    /// clients don't all retry at once.
     pub(crate) fn next_wait(&mut self) -> Duration {
         let own = FIRST_WAIT.saturating_mul(1 << self.rounds.min(10)).min(LONGEST_WAIT);
         self.rounds += 1;
@@ -105,7 +103,7 @@ impl History {
         }
     }
 
-    /// Whether all nodes were asked as often as the request wants, even if there is time left.
+    /// Whether a `once` request has used up its attempts, even if time is left.
     pub(crate) fn is_over(&self, request: &Outgoing) -> bool {
         let most = if request.is_in_doubt { ROUNDS_IN_DOUBT } else { 1 };
         request.goes_once && self.rounds >= most
@@ -132,7 +130,7 @@ impl History {
         reasons.collect::<Vec<_>>().join("; ")
     }
 
-    /// The error of a request that no try has settled. `why` is for one that no node was asked.
+    /// Builds the error after all attempts have failed. `why` is the reason if no node was tried.
     pub(crate) fn give_up(&self, request: &Outgoing, why: &str) -> Error {
         let reasons = self.all_reasons();
         let reasons = if reasons.is_empty() { why } else { &reasons };
@@ -162,7 +160,7 @@ impl History {
     }
 }
 
-/// Says why an answer has settled nothing; `None` if it has.
+/// Returns the reason to retry, or `None` if the response is final.
 pub(crate) fn refusal_of(answer: &Answer) -> Option<Refusal> {
     if !is_for_now(answer.status.as_u16()) {
         return None;
@@ -177,14 +175,14 @@ pub(crate) fn refusal_of(answer: &Answer) -> Option<Refusal> {
     })
 }
 
-/// The error of a request that no other try would help.
+/// Builds the error for a response that is not retryable.
 pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let problem = answer.problem();
     let message =
         format!("{} {}: {}", request.method, request.path, describe(&answer, problem.as_ref()));
     let may_be = maybe_applied(&answer, problem.as_ref());
     let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
-    // Nodes look for what an earlier try has written before they look at conditions.
+    // Nodes check for an earlier attempt's write before they check conditions.
     let was_before = request.is_in_doubt && !is_conflict;
     let maybe_applied = request.write_id.is_some() && (may_be || was_before);
     let failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };
@@ -194,7 +192,7 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     if is_conflict { Error::Conflict(failure) } else { Error::Refused(failure) }
 }
 
-/// What the last answer says of a request.
+/// Extracts the failure details from the last response.
 fn failure_of(request: &Outgoing, answer: Option<Answer>) -> Failure {
     let own = |name| answer.as_ref()?.header(name).map(str::to_owned);
     let problem = answer.as_ref().and_then(Answer::problem).unwrap_or_default();
@@ -209,8 +207,8 @@ fn failure_of(request: &Outgoing, answer: Option<Answer>) -> Failure {
     }
 }
 
-/// Whether a write that was answered so may be stored all the same. Whoever knows nothing of the write, such as a proxy,
-/// can't say that it was not done.
+/// Whether a write may have been applied despite this error response. A server error from a proxy leaves the outcome
+/// unknown.
 fn maybe_applied(answer: &Answer, problem: Option<&Problem>) -> bool {
     match problem {
         Some(problem) => problem.maybe_applied.unwrap_or(false),
@@ -221,17 +219,17 @@ fn maybe_applied(answer: &Answer, problem: Option<&Problem>) -> bool {
 fn describe(answer: &Answer, problem: Option<&Problem>) -> String {
     let detail = problem.and_then(|problem| problem.detail.as_deref().or(problem.code.as_deref()));
     let detail = detail.or_else(|| answer.header("starling-error")).or_else(|| plain_words(answer));
-    format!("{}, {}", answer.status.as_u16(), detail.unwrap_or("no word of explanation"))
+    format!("{}, {}", answer.status.as_u16(), detail.unwrap_or("without an explanation"))
 }
 
-/// What is said without a problem document: by a port that wants TLS, or by something between.
+/// Returns a plain-text error message, as sent by a proxy or by a port that requires TLS.
 fn plain_words(answer: &Answer) -> Option<&str> {
     let is_plain = answer.header("content-type")?.starts_with("text/plain");
     let line = std::str::from_utf8(&answer.body).ok()?.lines().next()?.trim();
     Some(line).filter(|line| is_plain && (1..=MOST_PLAIN_BYTES).contains(&line.len()))
 }
 
-/// From 0 to 1.
+/// Returns a random number from 0 to 1.
 fn random() -> f64 {
     getrandom::u32().map_or(0.5, |number| f64::from(number) / f64::from(u32::MAX))
 }
@@ -243,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_without_a_problem_document_speaks_for_itself() {
+    fn a_plain_text_error_response_is_quoted() {
         let mut headers = HeaderMap::new();
         headers.insert("content-type", HeaderValue::from_static("text/plain; charset=utf-8"));
         let body = "This port speaks TLS: begin the address with https://\n".into();
@@ -251,6 +249,6 @@ mod tests {
         let said = describe(&answer, None);
         assert_eq!(said, "400, This port speaks TLS: begin the address with https://");
         answer.body = vec![b'x'; 1000].into();
-        assert_eq!(describe(&answer, None), "400, no word of explanation");
+        assert_eq!(describe(&answer, None), "400, without an explanation");
     }
 }

@@ -1,4 +1,4 @@
-//! Sends requests to one node after the other, until an answer settles them or time is up.
+//! Sends a request to one node after another, until it gets a final response or times out.
 
 pub(crate) mod deadline;
 mod history;

@@ -12,12 +12,12 @@ use super::request::new_write_id;
 pub(crate) struct SenderNames(Mutex<Vec<String>>);
 
 impl SenderNames {
-    /// The name that was returned last, so that few names are in use; otherwise a new one.
+    /// Reuses the most recently freed name, so that few names are in use. Creates one if none is free.
     pub(crate) fn take(&self) -> String {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_else(new_write_id)
     }
 
-    /// Returns a name whose edit was sent once, and whose outcome is known.
+    /// Frees a name whose edit was sent once, and whose outcome is known.
     pub(crate) fn give_back(&self, name: String) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(name);
     }

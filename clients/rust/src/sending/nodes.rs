@@ -1,4 +1,4 @@
-//! The nodes: whose turn it is, and who is left alone for a while.
+//! Chooses the order of the nodes, and pauses those that fail.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,21 +11,21 @@ use crate::network::address::Address;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long a node has to answer that it is back.
+/// The timeout for probing a node after its pause.
 pub(crate) const PROBE_TIME: Duration = Duration::from_millis(250);
 
-/// What to do with a node whose turn it is.
+/// Whether a node may get a request now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// Send the request.
     Open,
-    /// Its pause is over: ask first whether it is back.
+    /// The pause is over: probe the node first.
     Due,
-    /// Ask others before it.
+    /// Try the other nodes first.
     Paused,
 }
 
-/// One node, and what is known of it.
+/// A node's address and health.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) address: Address,
@@ -34,11 +34,11 @@ pub(crate) struct Node {
 
 #[derive(Debug, Default)]
 struct Health {
-    /// When the last pause ends; `None`: all is well since.
+    /// When the latest pause ends. `None` if the node is healthy.
     resumes_at: Option<Instant>,
     pause: Duration,
     probed_until: Option<Instant>,
-    /// Whether it gave no answer when it was asked last.
+    /// Whether the last attempt got no response.
     is_silent: bool,
 }
 
@@ -57,7 +57,7 @@ impl Node {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it can be asked. Only one caller is told that it is due.
+    /// Only one caller gets `Due`, so only one probes the node.
     pub(crate) fn standing(&self, now: Instant) -> Standing {
         let mut health = self.health();
         if health.is_paused(now) {
@@ -67,13 +67,13 @@ impl Node {
         } else if health.probed_until.is_some_and(|end| end > now) {
             Standing::Paused
         } else {
-            // Ends by itself, so nothing is stuck if the call is dropped halfway.
+            // The claim expires, so the node is not stuck if the call is dropped halfway.
             health.probed_until = Some(now + PROBE_TIME);
             Standing::Due
         }
     }
 
-    /// Notes that it answers. A busy one is left alone until the end of its pause all the same.
+    /// Records a response. A busy node stays paused until its pause ends.
     pub(crate) fn answered(&self, now: Instant) {
         let mut health = self.health();
         if health.resumes_at.is_none() || (!health.is_silent && health.is_paused(now)) {
@@ -84,9 +84,9 @@ impl Node {
         tracing::info!("{} is back", self.address);
     }
 
-    /// Notes that it gave no answer to a request of that time: pauses it, twice as long as last time.
+    /// Records that a request sent at `began` got no response. Pauses the node for twice as long as last time.
     ///
-    /// What was sent before the end of a pause tells nothing new, so simultaneous failures count once.
+    /// Ignores requests sent before the end of a pause, so simultaneous failures count once.
     pub(crate) fn lost(&self, began: Instant, now: Instant, reason: &str) {
         let mut health = self.health();
         if health.is_paused(began) {
@@ -96,17 +96,17 @@ impl Node {
         *health =
             Health { resumes_at: Some(now + pause), pause, probed_until: None, is_silent: true };
         drop(health);
-        tracing::warn!("{} is left alone for {pause:?}: {reason}", self.address);
+        tracing::warn!("{} is paused for {pause:?}: {reason}", self.address);
     }
 
-    /// Pauses it for as long as it asks for.
+    /// Pauses a busy node for the time that it requested.
     pub(crate) fn is_busy(&self, pause: Duration, now: Instant, reason: &str) {
         let mut health = self.health();
         let was_paused = health.is_paused(now);
         *health = Health { resumes_at: Some(now + pause), ..Health::default() };
         drop(health);
         if !was_paused {
-            tracing::warn!("{} is left alone for {pause:?}: {reason}", self.address);
+            tracing::warn!("{} is paused for {pause:?}: {reason}", self.address);
         }
     }
 }
@@ -121,7 +121,7 @@ pub(crate) struct Route<'a> {
 #[derive(Debug)]
 pub(crate) struct Nodes {
     all: Vec<Node>,
-    /// `None`: each request goes to the first one first.
+    /// The round-robin counter. `None` if every request starts at the first node.
     turn: Option<AtomicUsize>,
 }
 
@@ -131,7 +131,7 @@ impl Nodes {
         Self { all: addresses.into_iter().map(Node::new).collect(), turn }
     }
 
-    /// The nodes in turn or in order, and those that are paused after all others.
+    /// Orders the nodes for one request, with paused nodes last.
     pub(crate) fn route(&self, now: Instant) -> Route<'_> {
         let (paused, mut open): (Vec<_>, VecDeque<_>) = (
             self.all.iter().filter(|node| node.health().is_paused(now)).collect(),

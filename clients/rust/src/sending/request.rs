@@ -1,4 +1,4 @@
-//! A request that any node may take.
+//! A request that can be sent to any node.
 
 use std::time::Duration;
 
@@ -12,32 +12,32 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::network::address::Address;
 
-/// A node gets this part of a try, in percent, so that its own word comes before the client gives up.
+/// The node's timeout as a percentage of the attempt's, so that the node's error arrives before the client gives up.
 const NODES_PART: u128 = 90;
-/// Nodes take no more.
+/// The longest timeout that nodes accept.
 const MOST_NODE_MILLIS: u128 = 60_000;
 
-/// A request, and whether it may have been done by a try that has failed.
+/// A request, and whether a failed attempt may have applied it.
 #[derive(Clone, Debug)]
 pub(crate) struct Outgoing {
     pub(crate) method: Method,
-    /// Encoded.
+    /// Percent-encoded.
     pub(crate) path: String,
-    /// Encoded, with a `&` before each parameter.
+    /// Percent-encoded, with a `&` before each parameter.
     pub(crate) query: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// Names a write in the nodes' logs; `None`: the request only reads.
+    /// Identifies a write in the nodes' logs. `None` for a read.
     pub(crate) write_id: Option<String>,
-    /// Whether nodes take `timeout` with it.
+    /// Whether the endpoint accepts the `timeout` parameter.
     pub(crate) takes_timeout: bool,
-    /// Whether it has no second effect when it is sent again.
+    /// Whether the request is idempotent.
     pub(crate) is_repeatable: bool,
-    /// Whether it is given up once all nodes were asked.
+    /// Whether to give up after trying each node once.
     pub(crate) goes_once: bool,
     pub(crate) is_in_doubt: bool,
     pub(crate) failed_tries: u32,
-    /// Whether it is an edit, which gets a [`Self::sender_name`] with its first connection. Edits that wait hold no name.
+    /// Set for an edit. It gets its [`Self::sender_name`] with its first connection, so waiting edits hold no name.
     pub(crate) needs_sender: bool,
     pub(crate) sender_name: Option<String>,
     /// Until when a node may wait for a change before it responds.
@@ -64,7 +64,7 @@ impl Outgoing {
         }
     }
 
-    /// Names it as a write.
+    /// Marks the request as a write, and gives it a request id.
     pub(crate) fn writing(mut self) -> Self {
         let id = new_write_id();
         self.headers.insert("starling-request-id", hex_value(&id));
@@ -75,17 +75,17 @@ impl Outgoing {
     /// Sets a header.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if it can be none.
+    /// [`Error::Invalid`] if the name or the value is not valid in a header.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let wrong = || Error::Invalid(format!("the header {name:?} can't be sent"));
         let header = HeaderName::try_from(name).map_err(|_| wrong())?;
-        // Not only ASCII: nodes keep the text of a `Starling-Meta-` header as it is.
+        // Allow non-ASCII text: nodes store `Starling-Meta-` headers unchanged.
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| wrong())?;
         self.headers.insert(header, value);
         Ok(())
     }
 
-    /// The request for one node, for a try that waits for a change and then has so much time.
+    /// Builds the HTTP request of one attempt, including its wait for a change and its timeout.
     pub(crate) fn to_http(
         &self,
         to: &Address,
@@ -121,8 +121,8 @@ impl Outgoing {
     }
 }
 
-/// Names a write, so that it has no second effect when it is sent again. From the system itself: a generator of this
-/// process would give the same names in a child of it.
+/// Creates the id that makes a write safe to retry. Uses the operating system's randomness, because an in-process
+/// generator would repeat its ids in a forked child.
 pub(crate) fn new_write_id() -> String {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("the system has random numbers");

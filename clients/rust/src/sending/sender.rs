@@ -1,4 +1,4 @@
-//! Decides for a client which node is asked, and when.
+//! The retry loop: decides which node gets a request, and when.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,29 +19,29 @@ use crate::{Answer, Error};
 
 pub(crate) use super::history::Refusal;
 
-/// How long a busy node is left alone that does not say for how long.
+/// The pause for a busy node that sends no `Retry-After`.
 const BUSY_TIME: Duration = Duration::from_secs(1);
 
-/// What comes of a request that was sent to one node.
+/// The outcome of one attempt.
 enum Outcome {
-    /// An answer, read to its end.
+    /// A complete response.
     Answer(Answer),
-    /// No answer came, or only a part of one.
+    /// No response, or a partial one.
     Lost(Broken),
     /// All connections of the client were busy until the deadline.
     NoConnection,
 }
 
-/// Looks into a success, and says why it settles nothing all the same. It is told whether an earlier answer was lost.
+/// Inspects a successful response, and returns a reason to retry anyway. The flag says whether an earlier response was
+/// lost.
 type Judge<'a> = &'a mut (dyn FnMut(&Answer, bool) -> Option<Refusal> + Send);
 
-/// See the module's head.
 pub(crate) struct Sender {
     nodes: Nodes,
     calls: Pool,
-    /// A request that waits holds its connection for long, and must not take one from other calls.
+    /// A separate pool, so that long polls don't take the connections of other calls.
     waits: Pool,
-    /// Go with each request.
+    /// Sent with every request.
     headers: HeaderMap,
     pub(crate) turns: Turns,
     pub(crate) names: SenderNames,
@@ -61,7 +61,7 @@ impl Sender {
         }
     }
 
-    /// Returns the answer that settles the request: a success, or that the key holds nothing.
+    /// Retries until the request succeeds or reports a missing key, and returns that response.
     pub(crate) async fn send(
         &self,
         request: &mut Outgoing,
@@ -70,7 +70,7 @@ impl Sender {
         self.send_until(request, deadline, &mut |_, _| None).await
     }
 
-    /// Like `send`, for successes that may settle nothing.
+    /// Like `send`, but lets the caller retry after a successful response, too.
     pub(crate) async fn send_until(
         &self,
         request: &mut Outgoing,
@@ -117,7 +117,7 @@ impl Sender {
         }
     }
 
-    /// The next node to ask; `None` after the last one. Those that are paused come after all others.
+    /// Returns the next node to try, or `None` after the last. Paused nodes come last.
     async fn next_node<'a>(
         &self,
         route: &mut Route<'a>,
@@ -133,7 +133,7 @@ impl Sender {
         Ok(route.last.pop_front())
     }
 
-    /// Asks a node that was silent whether it takes requests. That costs less time than a real one.
+    /// Probes whether an unresponsive node is ready again. A probe has a shorter timeout than a real request.
     async fn is_back(&self, node: &Node, deadline: Deadline) -> Result<bool, Error> {
         let mut question = Outgoing::new(http::Method::GET, "/readyz".into(), String::new());
         question.takes_timeout = false;
@@ -141,7 +141,7 @@ impl Sender {
         Ok(matches!(outcome, Outcome::Answer(answer) if refusal_of(&answer).is_none()))
     }
 
-    /// Sends a request to one node, and notes how that node is.
+    /// Sends a request to one node, and updates the node's health.
     async fn ask(
         &self,
         node: &Node,
@@ -150,7 +150,7 @@ impl Sender {
         longest: Duration,
     ) -> Result<Outcome, Error> {
         let pool = if request.waits_until.is_some() { &self.waits } else { &self.calls };
-        // Waiting for a connection is no fault of the node, and takes nothing of its time.
+        // The wait for a connection slot does not count against the node's timeout.
         let Some(slot) = pool.slot(deadline.end).await else {
             return Ok(Outcome::NoConnection);
         };

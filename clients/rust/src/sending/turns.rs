@@ -1,8 +1,8 @@
-//! Has the updates of one key go one after another.
+//! Serializes a client's updates of one key.
 //!
-//! Each one reads, changes and writes. Of many at once only one would get through, and the tries of all others would hold
-//! it up: after a short stall, a key that is updated often would not recover. A turn only saves work, as conditions protect
-//! the writes. So nobody waits long for one, and none is given to a future that may not be polled.
+//! Of several concurrent read-modify-writes only one succeeds, and the retries of the others slow it down. After a
+//! short stall, a hot key would never recover. Turns only save work, because conditions protect the writes. So the wait
+//! for a turn is short, and a turn is never handed to a future that might not be polled.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::Key;
 
-/// An update that takes longer no longer holds up the next one.
+/// After this time, a slow update stops blocking the next one.
 const LONGEST: Duration = Duration::from_millis(250);
 
 type Name = (Arc<str>, Key);
@@ -22,10 +22,10 @@ type Name = (Arc<str>, Key);
 #[derive(Debug, Default)]
 pub(crate) struct Turns(Mutex<HashMap<Name, Arc<Line>>>);
 
-/// Those who want to update one key.
+/// The queue of updates for one key.
 #[derive(Debug, Default)]
 struct Line {
-    /// When the present turn began; `None`: nobody has it.
+    /// When the current turn began. `None` if the turn is free.
     taken: Mutex<Option<Instant>>,
     freed: Notify,
 }
@@ -61,7 +61,7 @@ impl Line {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the turn, or says until when somebody else has it at most.
+    /// Takes the turn, or returns when the current holder's turn expires.
     fn take(&self) -> Result<Turn<'_>, Instant> {
         let (mut taken, now) = (self.taken(), Instant::now());
         match *taken {
@@ -75,11 +75,11 @@ impl Line {
 }
 
 impl Place<'_> {
-    /// Waits for the turn. `None`: it has not come until then.
+    /// Waits for the turn. Returns `None` on timeout.
     pub(crate) async fn come(&self, until: Instant) -> Option<Turn<'_>> {
         loop {
             let mut freed = std::pin::pin!(self.line.freed.notified());
-            // What is freed between the look and the wait counts.
+            // Register first, so that a release between the check and the wait is not missed.
             freed.as_mut().enable();
             let busy_until = match self.line.take() {
                 Ok(turn) => return Some(turn),
@@ -94,7 +94,7 @@ impl Place<'_> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut taken = self.line.taken();
-        // Else the next one has it already.
+        // If this turn has expired, another update may have taken over.
         if *taken == Some(self.since) {
             *taken = None;
             self.line.freed.notify_waiters();
@@ -105,7 +105,7 @@ impl Drop for Turn<'_> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut lines = self.turns.lines();
-        // The list has one, and this place the other.
+        // The only references left are the map's and this one.
         if Arc::strong_count(&self.line) == 2 {
             lines.remove(&self.name);
         }

@@ -1,4 +1,4 @@
-//! Orders a session's requests for one key. Of two at once, neither token would cover the other request.
+//! Serializes a session's requests for one key. If two ran concurrently, neither token would cover the other request.
 //!
 //! Unlike the turns of updates, these queues never let a request pass a slow one.
 

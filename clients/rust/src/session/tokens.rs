@@ -11,7 +11,7 @@ use crate::Error;
 pub(crate) const NEW: &str = "new";
 
 const MOST_KEYS: usize = 10_000;
-/// Such a token holds for a whole exact bucket, and a later one sorts after it.
+/// Begins a token that covers a whole exact bucket. Later tokens sort after earlier ones.
 const EXACT_MARK: char = 'x';
 
 /// A token for each exact bucket, and for the keys of other buckets that were used last.

@@ -77,7 +77,7 @@ async fn behaviours_hold_while_nodes_die() {
     for (number, (name, behaviour)) in behaviours("cluster").into_iter().enumerate() {
         let client = Client::builder(cluster.urls()).timeout(TIMEOUT);
         let bucket = behaviour["bucket"]["name"].as_str().unwrap_or("carts");
-        // Runs must not meet.
+        // A separate bucket isolates each run.
         let bucket = format!("{bucket}-{number}");
         let stage = (Arc::new(Script::default()), Some(cluster.clone()));
         if let Err(why) = play(&behaviour, client, &bucket, stage).await {

@@ -1,4 +1,4 @@
-//! The behaviours of all clients (`clients/behaviours`), and what this one has of its own.
+//! Tests the behaviours that all clients share (`clients/behaviours`), and features specific to this client.
 
 #![expect(clippy::unwrap_used, reason = "all of this is for tests")]
 

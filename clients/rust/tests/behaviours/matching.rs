@@ -1,15 +1,15 @@
-//! Compares what came with what a behaviour expects.
+//! Compares actual values with a behaviour's expectations.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// What the names in a behaviour (`"$once"`) stand for.
+/// The values bound to a behaviour's placeholders, such as `"$once"`.
 #[derive(Debug, Default)]
 pub struct Names(BTreeMap<String, Value>);
 
 impl Names {
-    /// Says where the two differ.
+    /// Returns an error that says where the two values differ.
     pub fn compare(&mut self, expected: &Value, actual: &Value, at: &str) -> Result<(), String> {
         let differs = || Err(format!("{at} is {actual}, not {expected}"));
         match (expected, actual) {

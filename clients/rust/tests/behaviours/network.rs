@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\netag: \"e\"\r\ncontent-length: 2\r\n\r\nhi";
 
-/// How many connections are open, and how many were at most.
+/// Counts connections: current, peak and total.
 #[derive(Default)]
 struct Count {
     open: AtomicUsize,
@@ -74,7 +74,7 @@ async fn a_client_opens_32_connections_at_most_over_all_nodes() {
     let notes = client.text("notes");
     let calls = join_all((0..300).map(|number| notes.get(format!("{number}")).into_future())).await;
     assert!(calls.iter().all(Result::is_ok));
-    // A node may see the end of a connection a little after that of the next one is opened.
+    // A node may notice a closed connection only after the next one has opened.
     let most = count.most.load(Ordering::SeqCst);
     assert!((20..=36).contains(&most), "{most} connections at a time");
 }
@@ -123,7 +123,7 @@ async fn a_connection_that_a_node_closed_while_idle_is_no_failure() {
     let count = Arc::new(Count::default());
     let client = Client::new(node(count.clone(), 1).await).unwrap();
     for _ in 0..20 {
-        // Would be in doubt, and pause the only node for a second.
+        // A failure would leave this POST in doubt, and pause the only node for a second.
         client.request("POST", "/").await.unwrap();
         sleep(Duration::from_millis(2)).await;
     }

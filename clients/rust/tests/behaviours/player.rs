@@ -38,7 +38,7 @@ pub fn behaviours(folder: &str) -> Vec<(String, Value)> {
     found
 }
 
-/// The options of a step, for a call that has these two.
+/// Applies a step's `timeout` and `consistency` to a call.
 macro_rules! with_options {
     ($call:expr, $step:expr) => {{
         let (mut call, options) = ($call, &$step["options"]);
@@ -135,13 +135,12 @@ impl Serialize for Scalar<'_> {
     }
 }
 
-/// What a call gave: entries, or what stands for something else.
+/// The result of a call: an entry, or any other result as JSON.
 enum Given<V> {
     Entry(Entry<Option<V>>),
     Other(Value),
 }
 
-/// See the module's head.
 pub struct Player<F: Held> {
     pub client: Client,
     pub bucket: Bucket<F>,
@@ -171,7 +170,7 @@ impl<F: Held> Player<F> {
             for step in steps.as_array().expect("a list of steps") {
                 let text = step.to_string().replace("{bucket}", &self.bucket_name);
                 for run in 1..=step["repeat"].as_u64().unwrap_or(1) {
-                    // Steps within one are filled in when they run: they may be repeated themselves.
+                    // Nested steps get their `{n}` when they run, because they may be repeated themselves.
                     let number =
                         if step.get("together").is_some() { "{n}" } else { &run.to_string() };
                     let step = serde_json::from_str(&text.replace("{n}", number)).unwrap();
@@ -205,7 +204,7 @@ impl<F: Held> Player<F> {
             }
             None => self.measure(step).await,
         };
-        // What the servers have seen says more than what came of it.
+        // Report unexpected requests first, because they explain a wrong result.
         if !is_within {
             self.script.end()?;
         }
@@ -496,7 +495,7 @@ impl<F: Held> Player<F> {
     }
 }
 
-/// A value of a step, or the error that stands for what the compiler refuses.
+/// Converts a step's value. Returns an error for a value that would not compile in Rust.
 fn given<F: Held>(value: &Value) -> Result<F::Value, Error> {
     F::given(value).ok_or_else(|| Error::Invalid("the compiler refuses such a value".into()))
 }

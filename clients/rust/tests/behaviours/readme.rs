@@ -1,4 +1,4 @@
-//! What the README shows is true: its examples stand here, too, and run against a real cluster.
+//! Copies of the README's examples, which run against a real cluster.
 
 use std::time::Duration;
 
@@ -239,6 +239,6 @@ pub fn secured() -> Result<Client, Error> {
 }
 
 #[test]
-fn a_missing_file_of_authorities_is_told() {
+fn a_missing_ca_file_is_reported() {
     assert!(secured().unwrap_err().to_string().contains("authority.pem"));
 }

@@ -1,4 +1,4 @@
-//! The behaviours against servers that answer as written.
+//! Runs the behaviours against scripted servers.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::player::{Player, behaviours, with_options};
 use crate::servers::{Script, serve};
 use crate::views::{Held, duration, greatest, ttl};
 
-/// Plays a behaviour with a client. Returns what was wrong.
+/// Plays a behaviour with a client. Returns any mismatch as an error.
 pub async fn play(
     behaviour: &Value,
     client: Builder,
@@ -98,7 +98,7 @@ fn nodes_of(behaviour: &Value) -> Vec<bool> {
     nodes.map_or_else(|| vec![true], |nodes| nodes.iter().map(|node| node == "up").collect())
 }
 
-/// In memory, where the clock goes on by itself whenever everybody waits: so all times are exact.
+/// Runs in memory with a virtual clock, so all times are exact.
 #[test]
 fn all_behaviours_hold() {
     play_all(
@@ -127,7 +127,7 @@ fn all_behaviours_hold() {
     );
 }
 
-/// Whether how long something takes matters: on a busy machine that can't be told from outside.
+/// Whether the behaviour depends on timing, which is unreliable on a busy machine.
 fn has_times(behaviour: &Value) -> bool {
     let text = behaviour["steps"].to_string();
     let words = ["\"pause\"", "\"within\"", "\"at_least\"", "\"silent\"", "\"slow\""];

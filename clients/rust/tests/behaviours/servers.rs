@@ -1,4 +1,4 @@
-//! HTTP servers that answer as a behaviour has written it.
+//! HTTP servers that respond according to a behaviour's script.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,7 @@ use crate::matching::Names;
 /// How long a slow server takes for a byte.
 const SLOW: Duration = Duration::from_millis(50);
 
-/// What is to be asked and answered next, over all servers.
+/// The expected requests and their responses, shared by all servers.
 #[derive(Default)]
 pub struct Script {
     pub names: Mutex<Names>,
@@ -37,7 +37,7 @@ impl Script {
         *self.scene.lock().unwrap() = Scene { exchanges, is_ordered, mistakes: Vec::new() };
     }
 
-    /// Fails if something else was asked than expected.
+    /// Fails if the requests differed from the script.
     pub fn end(&self) -> Result<(), String> {
         let scene = std::mem::take(&mut *self.scene.lock().unwrap());
         if !scene.mistakes.is_empty() {
@@ -71,7 +71,7 @@ impl Script {
     }
 }
 
-/// Answers what comes on a connection, until the client or the script closes it.
+/// Serves a connection until the client or the script closes it.
 pub async fn serve(mut stream: impl Stream, node: usize, script: Arc<Script>) -> io::Result<()> {
     let mut buffer = Vec::new();
     while let Some(request) = read(&mut stream, &mut buffer).await? {
@@ -102,7 +102,7 @@ pub async fn serve(mut stream: impl Stream, node: usize, script: Arc<Script>) ->
     Ok(())
 }
 
-/// Reads a request, as behaviours show it; `None`: the client has closed the connection.
+/// Reads a request into the behaviours' JSON form. Returns `None` if the client has closed the connection.
 async fn read(stream: &mut impl Stream, buffer: &mut Vec<u8>) -> io::Result<Option<Value>> {
     let end_of_head = loop {
         if let Some(at) = buffer.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -150,7 +150,7 @@ fn parse_query(query: &str) -> BTreeMap<String, String> {
     pairs.map(|(name, value)| (decode(name), decode(value))).collect()
 }
 
-/// The head and the body of an answer.
+/// Encodes the headers and the body of a response.
 fn encode(answer: &Value) -> (String, Vec<u8>) {
     let status = answer["status"].as_u64().expect("a status");
     let mut headers = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What takes long, in no time: nodes in memory, and a clock that goes on by itself whenever everybody waits.
+//! Tests of timeouts and retries, with in-memory nodes and a virtual clock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use starling_client::{Bucket, Builder, Client, Error, Json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::{Instant, sleep};
 
-/// What a node does with a request: the status and the JSON of its answer; `None`: it says nothing.
+/// A fake node's handler. Returns the status and the JSON body, or `None` to stay silent.
 type Nodes = fn(&Request) -> Option<(u16, Value)>;
 
 const ANSWER_TIME: Duration = Duration::from_millis(1);
@@ -17,7 +17,7 @@ const ANSWER_TIME: Duration = Duration::from_millis(1);
 /// A request that a node has got.
 #[derive(Clone, Debug)]
 struct Request {
-    /// Since the first one.
+    /// The time since the first request.
     at: Duration,
     method: String,
     head: String,
@@ -30,7 +30,7 @@ impl Request {
     }
 }
 
-/// All nodes, and what they were asked.
+/// A client of fake nodes, and the requests that they received.
 struct World {
     client: Client,
     asked: Arc<Mutex<Vec<Request>>>,
@@ -158,7 +158,7 @@ async fn a_silent_cluster_is_asked_three_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_to_a_bare_post_is_not_asked_for_again() {
+async fn a_plain_post_is_not_retried_after_a_lost_response() {
     let world = World::new("http://a,http://b", silence);
     let request = || world.client.request("POST", "/v1/tokens").json(&json!({"name": "x"}));
     assert!(matches!(request().await, Err(Error::MaybeWritten(_))));
@@ -168,7 +168,7 @@ async fn a_lost_answer_to_a_bare_post_is_not_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_goes_once_ends_when_all_nodes_were_asked() {
+async fn a_once_request_ends_after_trying_all_nodes() {
     let began = Instant::now();
     let world = World::new("http://a,http://b", unavailable);
     let error = world.client.request("PUT", "/v1/kv/b/k").once().await.unwrap_err();
@@ -176,7 +176,7 @@ async fn a_request_that_goes_once_ends_when_all_nodes_were_asked() {
     assert!(error.to_string().starts_with("the write was not done (http://a:80: 503, "), "{error}");
     assert_eq!(world.asked().len(), 2);
 
-    // Whether a write was done is worth a few more tries.
+    // A write with an unknown outcome gets a few more attempts.
     let world = World::new("http://a", |_| Some((504, json!({"maybe_applied": true}))));
     for (method, path, tries) in [
         ("GET", "/v1/kv/b/k", 1),
@@ -192,7 +192,7 @@ async fn a_request_that_goes_once_ends_when_all_nodes_were_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_in_order_are_left_only_while_they_are_silent() {
+async fn in_order_skips_a_node_only_while_it_is_unresponsive() {
     let client = Client::builder("http://a,http://b").in_order();
     let world = World::of(client, |request| {
         let is_silent = request.head.contains("host: a:") && request.at.as_secs() == 1;
@@ -248,13 +248,13 @@ async fn requests_have_up_to_1000_keys_and_16_mib() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_follows_a_request_that_failed_as_a_whole_is_not_tried() {
+async fn later_chunks_are_not_sent_after_a_whole_batch_fails() {
     let world = World::new("http://a,http://b", silence);
     let began = Instant::now();
     let put = world.numbers().put_many((0..1_500).map(|key| (key.to_string(), json!(key)))).await;
     let Err(Error::SomeFailed(some)) = put else { panic!("{put:?}") };
     let asked = world.asked();
-    // Others only ask whether a node is back.
+    // The other requests are readiness probes.
     let mut batches = asked.iter().filter(|request| request.method == "POST");
     assert!(batches.all(|request| request.operations() == 1_000));
     assert_eq!(some.errors.len(), 1_500);
@@ -264,7 +264,7 @@ async fn what_follows_a_request_that_failed_as_a_whole_is_not_tried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn get_many_hands_over_what_it_could_read() {
+async fn get_many_returns_partial_results() {
     let world = World::new("http://a", |_| {
         let value = base64::engine::general_purpose::STANDARD.encode("1");
         let good = json!({"status": 200, "key": "a", "siblings": 1, "value": value});

@@ -7,14 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use starling_client::{Bucket, Bytes, Entry, Error, Format, Json, Text, Ttl};
 
-/// A kind of buckets that behaviours have.
+/// A value format that behaviours use.
 pub trait Held: Format<Value: Clone> {
-    /// The value of a step; `None`: the compiler refuses such a one.
+    /// Converts a step's value. Returns `None` if it does not fit the Rust type.
     fn given(value: &Value) -> Option<Self::Value>;
 
     fn view(value: &Self::Value) -> Value;
 
-    /// What the function of an update does.
+    /// Applies a step's change, as the function of an `update`.
     fn change(_: &mut Option<Self::Value>, change: &Value) -> Option<Self::Value> {
         panic!("only JSON can be changed so: {change}")
     }
@@ -65,7 +65,7 @@ impl Held for Bytes {
     }
 }
 
-/// Makes one object of two: the greater number counts.
+/// Merges two objects by taking the greater number of each field.
 pub fn greatest(mut one: Value, other: Value) -> Value {
     for (field, number) in other.as_object().expect("an object") {
         if one[field].as_i64() < number.as_i64() {
@@ -125,12 +125,11 @@ pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
     })
 }
 
-/// How long something takes, from seconds.
 pub fn duration(seconds: &Value) -> Option<Duration> {
     seconds.as_f64().map(Duration::from_secs_f64)
 }
 
-/// `30m` and the like.
+/// Parses a `ttl` such as `30m`.
 pub fn ttl(text: &Value) -> Option<Ttl> {
     let text = text.as_str()?;
     let (number, unit) = text.split_at(text.len() - 1);
