@@ -1,9 +1,9 @@
-"""Measures what a call through the client costs beside the same call with bare httpx.
+"""Compares the cost of a call through the client with the same call in bare httpx.
 
     python bench.py http://127.0.0.1:7070
 
-Both keep their connection and ask the same node for the same. They take turns, so that whatever else the
-machine does meets both alike. Needs a running node.
+Both keep their connection, and send the same requests to the same node. They alternate, so that other load on
+the machine affects both equally. Needs a running node.
 """
 
 from __future__ import annotations

@@ -81,7 +81,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @contextmanager
 def serve(delay_seconds: float = 0.0, tls: ssl.SSLContext | None = None) -> Iterator[PlainServer]:
-    """Runs such a server."""
+    """Runs a `PlainServer`."""
     server = PlainServer(delay_seconds, tls)
     thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
     thread.start()

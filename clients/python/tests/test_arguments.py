@@ -1,4 +1,4 @@
-"""A wrong argument is refused, by a text that names all that the call takes."""
+"""An unknown argument is rejected with a message that lists the valid ones."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class World:
-    """Drives calls without a network. `handle` is what nodes do; it may let time pass."""
+    """Drives calls without a network. `handle` simulates the nodes, and may advance the clock."""
 
     def __init__(
         self, handle: Callable[[World, Outgoing], Outcome], nodes: str = "http://a:1,http://b:2"
@@ -62,7 +62,7 @@ class World:
         return self._handle(self, outgoing)
 
     def operations(self) -> list[list[dict[str, Any]]]:
-        """What was sent in batches."""
+        """The operations of each batch that was sent."""
         return [json.loads(outgoing.body)["operations"] for _, outgoing in self.sent if outgoing.body]
 
 
@@ -147,7 +147,7 @@ def test_requests_have_up_to_16_mib() -> None:
     assert [len(operations) for operations in world.operations()] == [2, 1]
 
 
-def test_what_follows_a_request_that_failed_as_a_whole_is_not_tried() -> None:
+def test_later_batches_are_not_sent_after_a_whole_batch_fails() -> None:
     world = World(silence)
     with pytest.raises(starling.SomeFailed) as raised:
         world.run(world.calls.put_many(((str(key), key) for key in range(1_500)), {}))
@@ -312,7 +312,7 @@ def test_plain_text_is_shown_in_one_short_line() -> None:
     assert str(plain("x" * 200)) == f"400, {'x' * 200}"
     assert str(plain("é" * 5_000)) == f"400, {'é' * 199}…"
     for silent in (plain(" \n"), plain("<h1>Bad Request</h1>", kind="text/html")):
-        assert str(silent) == "400, no word of explanation"
+        assert str(silent) == "400, without an explanation"
 
 
 ORDER = {"state": "paid", "lines": [{"id": 7}], "copies": 1}

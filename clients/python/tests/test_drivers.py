@@ -1,4 +1,4 @@
-"""What only real connections show: threads, forks, event loops, waiting for a connection."""
+"""Tests that need real connections: threads, forks, event loops, waiting for a connection."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_each_event_loop_keeps_its_connections() -> None:
         assert server.all_connections == 2
 
 
-def test_who_gets_no_connection_in_time_has_written_nothing() -> None:
+def test_a_call_that_gets_no_connection_in_time_writes_nothing() -> None:
     with serve() as server, starling.Client(server.url, timeout=PATIENCE_SECONDS) as db:
         server.is_open.clear()
         bucket = db.json("b")

@@ -153,7 +153,7 @@ def test_an_edit_sends_only_the_given_operations_and_keeps_all_digits() -> None:
 @pytest.mark.parametrize("counters", [{}, {"/n": "1"}, {"/n": True}, {"/n": 1.5}, [1]])
 def test_a_response_without_the_incremented_number_comes_from_no_node(counters: Any) -> None:
     world = World(lambda *_: answer(200, {"counters": counters}))
-    with pytest.raises(starling.Refused, match="no node") as raised:
+    with pytest.raises(starling.Refused, match="not from a node") as raised:
         world.run(world.calls.increment("k", "/n", 1, {}))
     assert raised.value.maybe_applied
 

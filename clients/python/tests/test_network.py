@@ -45,7 +45,7 @@ def test_an_address_that_is_silent_does_not_hide_the_next_one(monkeypatch: pytes
     with serve() as server, socket.socket() as silent, ExitStack() as waiting:
         silent.bind(("127.0.0.2", server.server_port))
         silent.listen(0)
-        # With a full queue it answers nobody.
+        # With a full backlog, the socket ignores new connections.
         for _ in range(4):
             client = waiting.enter_context(socket.socket())
             client.setblocking(False)

@@ -1,4 +1,4 @@
-"""Whose turn it is, and who is left alone."""
+"""The order of the nodes, and their pauses."""
 
 from __future__ import annotations
 
@@ -120,6 +120,6 @@ def test_addresses_are_urls_with_commas_between_them(text: str, urls: list[str])
     "text",
     ["", ",", "localhost:7070", "a", "ftp://a", "http://user:secret@a", "http://a?b", "http://bü_cher"],
 )
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_invalid_addresses_are_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_addresses(text)

@@ -1,4 +1,4 @@
-"""What the package needs, and that it installs outside the checkout."""
+"""The package's dependencies, and its installation outside the checkout."""
 
 from __future__ import annotations
 

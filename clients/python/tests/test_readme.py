@@ -1,4 +1,4 @@
-"""What the README shows is true: each of its blocks is run, in their order."""
+"""Runs the README's code blocks in order."""
 
 from __future__ import annotations
 

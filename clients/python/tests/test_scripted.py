@@ -1,4 +1,4 @@
-"""The behaviours of all clients, against servers that answer as written."""
+"""The behaviours of all clients, against scripted servers."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ assert_type([job.value for job in jobs.list()], list[Job])
 assert_type([job.value for job in jobs.page()], list[Job])
 typed_as_with_a_default: starling.Bucket[Job] = db.json("jobs")  # wrong
 
-# A look at the entry settles it.
+# Testing the entry narrows the type.
 job = jobs.get("7")
 if job:
     assert_type(job.value, Job)

@@ -1,7 +1,7 @@
 """The client of Starling, a leaderless key-value store.
 
-A client knows the nodes, a bucket knows what its values are, an entry is a value with what was seen beside
-it. `Bucket.update` is the way to change something.
+A client holds the connections to the nodes. A bucket has keys with one value type. An entry is a key's value
+with its version, expiry and siblings. Use `Bucket.update` to change a value.
 """
 
 from .async_client import AsyncBucket, AsyncClient

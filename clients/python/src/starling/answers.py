@@ -1,4 +1,4 @@
-"""What comes of a request that was sent to one node, and what it means."""
+"""The outcome of one attempt, and its meaning for the request."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Any, NamedTuple, Union
 
 from .errors import Refused
 
-# Another node, or the same one a little later, may do it.
+# Transient statuses: a retry may succeed later, or on another node.
 RETRIED = frozenset([408, 429, 500, 502, 503, 504, 507])
 
 NOT_UNIQUE = "not-unique"
 INDEX_BUILDING = "index-building"
 
-# A node that says so is to be left alone for a while.
+# Error codes after which the client pauses the node.
 _BUSY = frozenset(["overloaded", "not-ready", "too-many-connections"])
 
 # How much of a plain text an error shows.
@@ -22,7 +22,7 @@ _MOST_CHARACTERS = 200
 
 
 class Lost(NamedTuple):
-    """No answer came, or only a part of one."""
+    """No response, or a partial one."""
 
     reason: str
     was_sent: bool
@@ -36,7 +36,7 @@ class NoConnection(NamedTuple):
 
 
 class Answer:
-    """What a node has said."""
+    """A node's response."""
 
     __slots__ = ("_headers", "_problem", "body", "headers", "status")
 
@@ -48,7 +48,7 @@ class Answer:
         self._problem: dict[str, Any] | None = None
 
     def header(self, name: bytes) -> str | None:
-        """A header by its name in small letters."""
+        """Returns a header by its lower-case name."""
         if self._headers is None:
             self._headers = {key.lower(): value for key, value in self.headers}
         value = self._headers.get(name)
@@ -56,9 +56,9 @@ class Answer:
 
     @property
     def problem(self) -> dict[str, Any]:
-        """The problem document; empty if the answer is none.
+        """The node's problem document. Empty if there is none.
 
-        Proxies have JSON of their own, and know nothing of writes.
+        A proxy's JSON is ignored, because a proxy does not know the outcome of a write.
         """
         if self._problem is None:
             self._problem = _parse_problem(self.body) if self.header(b"starling-error") else {}
@@ -66,63 +66,63 @@ class Answer:
 
     @property
     def code(self) -> str | None:
-        """Names the error, if a node has said so and not something on the way."""
+        """The error code, if the response comes from a node and not from a proxy."""
         return self.header(b"starling-error") or self.problem.get("code")
 
     def json(self) -> Any:
-        """What a success has said. Servers of pages answer unknown paths with a page, and 200."""
+        """Parses the body of a success. A web server may have responded with 200 and an HTML page."""
         try:
             return json.loads(self.body)
         except ValueError as error:
-            why = "which comes from no node: is there a proxy, or another server?"
+            why = "which is not from a node: is there a proxy, or another server?"
             raise Refused(f"{self.status} without JSON, {why}", status=self.status) from error
 
     @property
     def request_id(self) -> str | None:
-        """What the node's log calls the request."""
+        """The request's id in the node's log."""
         return self.problem.get("request_id") or self.header(b"starling-request-id")
 
     @property
     def maybe_applied(self) -> bool:
-        """Whether a write that was answered so may be stored all the same.
+        """Whether a write may have been applied despite this error response.
 
-        Whoever knows nothing of the write, such as a proxy, can't say that it was not done.
+        A server error from a proxy leaves the outcome unknown.
         """
         return bool(self.problem.get("maybe_applied", self.status >= 500 and not self.problem))
 
     @property
     def retry_after(self) -> float | None:
-        """In seconds. A date, which only others than nodes send, counts as none."""
+        """`Retry-After` in seconds. Ignores a date, which nodes never send."""
         text = self.header(b"retry-after")
         return float(text) if text is not None and text.isdecimal() else None
 
     @property
     def is_missing(self) -> bool:
-        """Whether the key holds nothing, as the store and nobody else has said."""
+        """Whether a node reports a missing key. A proxy's 404 does not count."""
         return self.status == 404 and self.header(b"starling-error") == "not-found"
 
     @property
     def is_success(self) -> bool:
-        """Whether the request was done. Siblings and a key that holds nothing are no errors."""
+        """Whether the request succeeded. Siblings and a missing key count as success."""
         return self.status <= 300 or self.status == 304 or self.is_missing
 
     @property
     def is_busy(self) -> bool:
-        """Whether the node wants to be left alone for a while."""
+        """Whether the client should pause the node."""
         return self.status >= 400 and self.code in _BUSY
 
     @property
     def plain_text(self) -> str:
-        """What was said in plain text, in one short line: by a proxy, or by a port that speaks only TLS."""
+        """A plain-text error from a proxy or a TLS-only port, shortened to one line."""
         if not (self.header(b"content-type") or "").lower().startswith("text/plain"):
             return ""
-        # A character has up to four bytes. One too many shows that there is more.
+        # A character has up to four bytes. Read one extra character to detect truncation.
         start = self.body[: 4 * (_MOST_CHARACTERS + 1)].decode(errors="replace")
         text = " ".join("".join(each if each.isprintable() else " " for each in start).split())
         return text if len(text) <= _MOST_CHARACTERS else f"{text[: _MOST_CHARACTERS - 1]}…"
 
     def __str__(self) -> str:
-        said = self.problem.get("detail") or self.code or self.plain_text or "no word of explanation"
+        said = self.problem.get("detail") or self.code or self.plain_text or "without an explanation"
         return f"{self.status}, {said}"
 
 
@@ -138,7 +138,7 @@ def _parse_problem(body: bytes) -> dict[str, Any]:
 
 
 class Refusal(NamedTuple):
-    """Why a try has settled nothing: the next one may."""
+    """The retryable failure of one attempt."""
 
     reason: str
     maybe_applied: bool
@@ -149,7 +149,7 @@ class Refusal(NamedTuple):
 
 
 def refusal_of(outcome: Answer | Lost) -> Refusal | None:
-    """What speaks for another try; `None` if this one has settled the request."""
+    """Returns the reason to retry, or `None` if the outcome is final."""
     if isinstance(outcome, Lost):
         return Refusal(outcome.reason, maybe_applied=outcome.was_sent, is_untrusted=outcome.is_untrusted)
     if outcome.status not in RETRIED:

@@ -55,11 +55,11 @@ class AsyncBucket(Generic[T, D]):
     async def update(
         self, key: Key, function: Callable[[Draft[T | D]], object], **options: Unpack[WriteOptions]
     ) -> Found[T, D]:
-        """Reads a key, has `function` change `entry.value`, and writes it if nobody else has meanwhile.
+        """Reads a key, lets `function` modify `entry.value`, and writes it back if the key is unchanged.
 
-        Else it begins anew, so `function` may run several times. `entry.delete()` deletes the key. If nothing
-        changes, nothing is written; a function that then returns something new, which is not in the value,
-        raises `TypeError`: it was to change `entry.value`. The value keeps its content type and its metadata.
+        Retries on a conflict, so `function` may run several times. `entry.delete()` deletes the key. If
+        nothing changes, nothing is written. Raises `TypeError` if `function` returns a new value instead of
+        changing `entry.value`. The value keeps its content type and its metadata.
         """
         return await self._run(self._calls.update(key, function, options))
 
@@ -72,25 +72,25 @@ class AsyncBucket(Generic[T, D]):
         context: str | None = None,
         **options: Unpack[PutOptions],
     ) -> Present[T]:
-        """Replaces whatever is there; with `replaces`, only what that entry has seen, else `Conflict`."""
+        """Overwrites a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
         return await self._run(self._calls.put(key, value, options, replaces, context))
 
     async def create(self, key: Key, value: T, **options: Unpack[PutOptions]) -> Present[T]:
-        """Writes a key that holds nothing, else raises `Conflict`."""
+        """Writes a new key. Raises `Conflict` if the key exists."""
         return await self._run(self._calls.create(key, value, options))
 
     async def delete(
         self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]
     ) -> None:
-        """Deletes whatever is there; with `replaces`, only what that entry has seen, else `Conflict`."""
+        """Deletes a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
         await self._run(self._calls.delete(key, options, replaces))
 
     async def touch(
         self, key: Key, ttl: Ttl, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]
     ) -> bool:
-        """Has a value expire after `ttl` from now, without sending it. Returns whether the key holds a value.
+        """Sets a value to expire `ttl` from now, without resending it. Returns whether the key exists.
 
-        With `replaces`, only if the key still holds what that entry has seen, else raises `Conflict`.
+        With `replaces`, raises `Conflict` if the key has changed since that entry.
         """
         return await self._run(self._calls.touch(key, ttl, options, replaces))
 
@@ -115,7 +115,7 @@ class AsyncBucket(Generic[T, D]):
         return await self._run(self._calls.get_many(keys, options))
 
     async def put_many(self, items: Items[T], **options: Unpack[WriteOptions]) -> None:
-        """Replaces many keys. They are written in their order, but not all or none. Raises `SomeFailed`."""
+        """Overwrites many keys, in order but not atomically. Raises `SomeFailed`."""
         await self._run(self._calls.put_many(items, options))
 
     async def delete_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> None:
@@ -128,7 +128,7 @@ class AsyncBucket(Generic[T, D]):
         """Follows the keys that begin with `prefix`, page after page, until the caller stops.
 
         `since` is `"now"` (the default), `"beginning"`, or the `next` of a page. Pages may be empty. If nodes
-        fail, it tries others without end. The bucket needs the property `changes`.
+        fail, it retries on others indefinitely. The bucket needs the property `changes`.
         """
         follower = Follower(self._calls, prefix, since, {"timeout": timeout})
         while True:
@@ -163,8 +163,8 @@ class AsyncBucket(Generic[T, D]):
     async def list(self, prefix: Key = "", **selection: Unpack[Selection]) -> AsyncIterator[Present[T]]:
         """Goes through all keys that begin with `prefix`. In a bucket with `group_by` they are sorted.
 
-        `start` (the least key) and `end` (the first one that is left out) are whole keys, also beside a
-        prefix: `orders.list("ada/", start="ada/2026-12-08")`.
+        `start` (inclusive) and `end` (exclusive) are whole keys, including the prefix:
+        `orders.list("ada/", start="ada/2026-12-08")`.
         """
         cursor = None
         while True:
@@ -245,7 +245,7 @@ class AsyncClient(
         AsyncBucket[bytes, None],
     ]
 ):
-    """Knows the nodes of a cluster. Safe for threads; one for the whole program is best."""
+    """The client of a cluster. It is thread-safe, so use one for the whole program."""
 
     _driver: AsyncDriver
 

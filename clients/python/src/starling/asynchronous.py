@@ -46,7 +46,7 @@ class AsyncDriver:
         loop = get_running_loop()
         connections = self._of_loops.get(loop)
         if connections is None:
-            # Copied, as threads have loops of their own.
+            # Iterate over a copy, because other threads may add their own loops.
             for ended in [other for other in list(self._of_loops) if other.is_closed()]:
                 self._of_loops.pop(ended, None)
             opening = httpcore.AsyncConnectionPool(network_backend=AsyncBackend(self.now), **self._settings)
@@ -65,7 +65,7 @@ class AsyncDriver:
     async def run(self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
         came: Any = None
-        # However it ends, the steps have to know.
+        # Always close the generator, so that its cleanup runs.
         with closing(steps):
             while True:
                 try:

@@ -15,7 +15,7 @@ _UNFIT = re.compile(r"[\x00-\x08\x0a-\x1f\x7f\ud800-\udfff]|\A[ \t]|[ \t]\Z")
 
 
 class Attributes(NamedTuple):
-    """See the module's head. Without a content type, a write uses that of the bucket's format."""
+    """A value's content type and metadata. The content type defaults to the bucket's format."""
 
     content_type: str | None = None
     meta: tuple[tuple[str, str], ...] = ()

@@ -18,7 +18,7 @@ _HEAD, _TAIL = b'{"operations":[', b"]}"
 
 
 def operation_json(method: str, bucket: str, key: Key, members: bytes) -> bytes:
-    """An operation as a request has it. Each of the further `members` begins with a comma."""
+    """Encodes an operation as JSON. Each of the additional `members` begins with a comma."""
     raw = to_bytes(key)
     try:
         name = '"key":' + json.dumps(raw.decode(), ensure_ascii=False)
@@ -33,7 +33,7 @@ def with_token(operation: bytes, token: str) -> bytes:
 
 
 class Operation:
-    """What is to be done with one key, and what has come of it so far."""
+    """An operation on one key, and its latest result."""
 
     __slots__ = ("body", "error", "in_doubt", "key", "result")
 
@@ -47,7 +47,7 @@ class Operation:
         self.error: Error | None = None
 
     def take(self, result: dict[str, Any]) -> bool:
-        """Takes a result. Returns whether that is the last one, and no other try is needed."""
+        """Records a result. Returns whether it is final, so that no retry is needed."""
         self.result = result
         self.in_doubt = self.in_doubt or bool(result.get("maybe_applied"))
         status = result["status"]
@@ -65,7 +65,7 @@ class Operation:
         return self.result.get("status") == 413
 
     def give_up(self, error: Error) -> None:
-        """Ends it with the error of its request, which says less of it than its own last result."""
+        """Fails the operation with its request's error, preferring details from its own last result."""
         said, code = self.result.get("detail", str(error)), self.result.get("code", error.code)
         if self.in_doubt:
             self.error = MaybeWritten(said, code=code, request_id=error.request_id, maybe_applied=True)
@@ -85,10 +85,10 @@ class Batch(Request):
         super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id)
         self._sent = operations
         self.open = operations
-        """Those that another try may still do."""
+        """The operations that still need a retry."""
 
     def settle(self, answer: Answer) -> Refusal | None:
-        """Takes the results. If any is the last one, what is left open goes in a request of its own."""
+        """Records the results. If any is final, the remaining operations go into a new request."""
         self.note_doubt()
         try:
             results = answer.json()["results"]
@@ -106,7 +106,7 @@ class Batch(Request):
         last = [operation.result for operation in still_open]
         return Refusal(
             f"{last[0]['status']}, {last[0].get('detail')}",
-            maybe_applied=False,  # Each operation knows by itself.
+            maybe_applied=False,  # Each operation tracks its own doubt.
             retry_after=min(
                 (result["retry_after"] for result in last if "retry_after" in result), default=None
             ),
@@ -119,7 +119,7 @@ class Batch(Request):
         return [operation.result.get("session") for operation in self._sent]
 
     def note_doubt(self) -> None:
-        """Hands a lost answer on to the operations that are left open."""
+        """Marks the open operations as in doubt if a response was lost."""
         for operation in self.open:
             operation.in_doubt = operation.in_doubt or self.in_doubt
 
@@ -127,7 +127,7 @@ class Batch(Request):
 def in_requests(operations: Iterable[Operation], *, in_session: bool) -> Iterator[list[Operation]]:
     """Divides operations so that each request is within the limits and has no key twice.
 
-    Of two operations on one key, only the later one might have to be repeated, or the earlier one.
+    If two operations on one key shared a request, retrying only one could reorder them.
     """
     # Tokens are added later, and grow with the siblings of their keys.
     most_bytes = _MOST_BYTES // 2 if in_session else _MOST_BYTES

@@ -29,7 +29,7 @@ def _close(*pools: Pool[httpcore.ConnectionInterface]) -> None:
 
 
 class Driver:
-    """Does what the core's calls ask for. Safe for threads."""
+    """Executes the steps that the core yields. Thread-safe."""
 
     def __init__(self, pool_settings: dict[str, Any]) -> None:
         self.now = monotonic
@@ -46,7 +46,7 @@ class Driver:
         self._closing = weakref.finalize(self, _close, self._pool, self._waits)
 
     def renew(self) -> None:
-        """Takes new connections in a child process. Those of the parent are closed on this side alone."""
+        """Resets the connections in a forked child. The parent's copies stay open."""
         self._pool.renew()
         self._waits.renew()
         self._closing()
@@ -59,7 +59,7 @@ class Driver:
     def run(self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
         came: Any = None
-        # However it ends, the steps have to know.
+        # Always close the generator, so that its cleanup runs.
         with closing(steps), ExitStack() as held:
             while True:
                 try:

@@ -62,7 +62,7 @@ def until_built(
 
 
 def _failure(calls: Calls[Any], index: str, deadline: Deadline) -> Steps[Error]:
-    """Only a query names the two keys. It needs the right `read`, so it may fail for another reason."""
+    """Queries the index to learn the two duplicate keys. That fails without the right `read`."""
     try:
         yield from calls.sender.send(
             Request("GET", f"/v1/index/{calls.bucket}/{index}", "&limit=1"), deadline

@@ -29,21 +29,21 @@ IF_ABSENT: Condition = ("If-None-Match", "*")
 
 
 def new_write_id() -> str:
-    """Names a write, so that it has no second effect when it is sent again."""
+    """Creates the id that makes a write safe to retry."""
     return secrets.token_hex(16)
 
 
 def unchanged(entry: Entry[Any]) -> Condition:
-    """The condition that a key still holds what an entry has seen."""
+    """The condition that the key has not changed since `entry`."""
     if not entry.exists:
         return IF_ABSENT
     if entry.seen.etag is None:
-        raise Conflict(f"{entry.key!r} has changed: another value stood beside this one when it was written")
+        raise Conflict(f"{entry.key!r} has changed: the write of this entry created a sibling")
     return ("If-Match", entry.seen.etag)
 
 
 def bound_to(replaces: Entry[Any], key: Key) -> Headers:
-    """The condition of a write that may replace only what an entry has seen, if it is bound to one."""
+    """The conditional headers for `replaces`, if the caller has given an entry."""
     if replaces is WHATEVER:
         return []
     if not isinstance(replaces, Entry):
@@ -57,7 +57,7 @@ def bound_to(replaces: Entry[Any], key: Key) -> Headers:
 
 def _from_no_node(request: Request, answer: Answer) -> Refused:
     """The error for a success that no node would send. A proxy may have passed the write on."""
-    why = "which comes from no node: is there a proxy, or another server?"
+    why = "which is not from a node: is there a proxy, or another server?"
     return Refused(
         f"{request.method} {request.path}: {answer.status}, {why}",
         status=answer.status,
@@ -79,7 +79,7 @@ class Calls(Generic[T]):
         self.options = options
 
     def deadline(self, options: Options) -> Deadline:
-        """The time of a call that begins now."""
+        """The deadline of a call that begins now."""
         return Deadline(options.timeout, self.sender.now())
 
     def send(self, keys: Iterable[Key], request: Request, deadline: Deadline) -> Steps[Answer]:
@@ -111,7 +111,7 @@ class Calls(Generic[T]):
         return entry_of(answer, to_text(key), self.values)
 
     def _read_to_replace(self, key: Key, options: Options, deadline: Deadline) -> Steps[Found[T, Any]]:
-        """Reads what a write is to replace if it has not changed."""
+        """Reads the entry for a conditional write."""
         entry = yield from self._read(key, options, deadline)
         if entry.exists and entry.seen.etag is None:
             raise Refused(f"the answer for {entry.key!r} came without its ETag: does a proxy remove it?")
@@ -167,7 +167,7 @@ class Calls(Generic[T]):
             except Refused as error:
                 if error.code != "has-siblings":
                     raise
-            # Only somebody who can merge them can give siblings one expiry.
+            # Siblings must be merged to get one expiry, and only the client can merge them.
             entry = yield from self._read_to_replace(key, options, deadline)
             if not entry:
                 return False
@@ -258,7 +258,7 @@ class Calls(Generic[T]):
             turns.leave(turn)
 
     def _come(self, turn: Turn, deadline: Deadline) -> Steps[None]:
-        """Waits for the turn of an update, for half of its time at most."""
+        """Waits for an update's turn, for at most half of the timeout."""
         last = self.sender.now() + deadline.seconds / 2
         while not turn.came.done() and self.sender.now() < last:
             yield Until(turn.came, min(self.sender.now() + LONGEST_SECONDS, last))
@@ -267,7 +267,7 @@ class Calls(Generic[T]):
     def _change(
         self, draft: Draft[T], function: Callable[[Draft[T]], object], deadline: Deadline
     ) -> Steps[bool]:
-        """Has the function change the draft. Returns whether there is anything to be stored."""
+        """Runs the function on the draft. Returns whether there is anything to store."""
         before = self._encoded(draft)
         began = self.sender.now()
         returned = yield Ask(function, draft)
@@ -275,24 +275,24 @@ class Calls(Generic[T]):
         if draft.is_deleted:
             return draft.exists
         has_changed = self._encoded(draft) != before
-        # Who assigns the same again changes nothing, and may return what is assigned: that is in the value.
+        # A function may assign an unchanged value and return it, so allow results that are in the value.
         if returned is not None and not has_changed and not is_in(returned, draft.value):
             raise TypeError(
                 f"the function returned {type(returned).__name__} and changed nothing: it has to change "
                 "entry.value, in place or by an assignment"
             )
-        # What was merged is stored even if the function leaves it as it is.
+        # Merged siblings are written back even if the function changes nothing.
         return has_changed or draft.seen.versions > 1
 
     def _store(self, key: Key, draft: Draft[T], options: Options, deadline: Deadline) -> Steps[Found[T, Any]]:
-        """Writes what has become of a draft, if the key still holds what was read."""
+        """Writes the draft, on the condition that the key is unchanged."""
         headers = [unchanged(draft)]
         if draft.is_deleted:
             answer = yield from self._write(
                 "DELETE", key, None, headers, options._replace(ttl=None), deadline
             )
             return Missing(draft.key, seen_in(answer, 0), [], self.values)
-        # What expires keeps its date, unless the bucket or the call says how long its values live.
+        # The value keeps its expiry, unless the bucket or the call sets a `ttl`.
         ttl = options.ttl or ("keep" if draft.exists else None)
         body = self.values.form.to_body(draft.value, attributes_of(draft))
         answer = yield from self._write("PUT", key, body, headers, options._replace(ttl=ttl), deadline)

@@ -66,7 +66,7 @@ class Follower(Generic[T]):
             try:
                 page = yield from self._ask()
             except Unavailable as error:
-                log.warning("the changes of %s are asked for again: %s", self._calls.bucket, error)
+                log.warning("the changes of %s are requested again: %s", self._calls.bucket, error)
                 yield Wait(_PAUSE_SECONDS)
                 continue
             if not (page.entries or page.caught_up) and page.next == self._since:
@@ -96,7 +96,7 @@ def wait_for_change(
     """Returns the key's new entry, or `entry` itself if the key has not changed in time."""
     options = calls.options.having(given, "entry", "seconds", *OF_READS)
     _check_wait(entry, seconds)
-    if entry.exists and entry.seen.etag is None:  # Another value stood beside the one that was written.
+    if entry.exists and entry.seen.etag is None:  # The write created a sibling.
         return (yield from calls.get(entry.key, given))
     headers = [("If-None-Match", entry.seen.etag)] if entry.exists and entry.seen.etag else []
     end = calls.sender.now() + seconds

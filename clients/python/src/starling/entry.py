@@ -1,4 +1,4 @@
-"""Entries: values, with what was seen beside them."""
+"""Entries: values with their version information."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ D = TypeVar("D", default=T)
 
 
 class _Unread:
-    """Stands for a value that nobody has asked for. A class is the same one in copies and other processes."""
+    """Marks a value that is not decoded yet. A class keeps its identity when copied or pickled."""
 
 
-# What a write replaces that does not say. Not `None`: a variable that was never set would replace anything.
+# The default of `replaces`. Not `None`, so that an unset variable can't make a write unconditional.
 WHATEVER: Any = type("whatever is there", (), {})
 
 
 class Seen(NamedTuple):
-    """What a node says of a key, beside its values."""
+    """The version information that a node reports for a key."""
 
     versions: int = 0
-    """How many versions stand, deleted ones included."""
+    """The number of concurrent versions, including tombstones."""
     version: str | None = None
     etag: str | None = None
     context: str | None = None
@@ -40,7 +40,7 @@ class Seen(NamedTuple):
 
 
 class Entry(Generic[T_co]):
-    """A key's value, with what was seen beside it. False if the key holds nothing.
+    """A key's value with its version, expiry and siblings. False if the key is missing.
 
     An entry is `Present` or `Missing`, so type checkers know what `value` is after `if entry:`.
     """
@@ -48,9 +48,9 @@ class Entry(Generic[T_co]):
     __slots__ = ("_bodies", "_value", "_values", "key", "seen")
 
     key: str
-    """The key. Bytes that are no UTF-8 are lone surrogates in it (PEP 383)."""
+    """The key. Invalid UTF-8 bytes appear as lone surrogates (PEP 383)."""
     seen: Seen
-    """What the node said of the key."""
+    """The key's version information."""
 
     def __init__(
         self, key: str, seen: Seen, bodies: Sequence[Body], values: Values[T_co], value: Any = _Unread
@@ -71,10 +71,10 @@ class Entry(Generic[T_co]):
 
     @property
     def value(self) -> T_co:
-        """The value; the bucket's default where there is none; siblings as the bucket merges them.
+        """The value. Siblings are merged, and a missing key has the bucket's default.
 
-        Raises `Siblings` if there are several and the bucket has no merge function, and `InvalidValue` if
-        what is stored is not a value of this bucket.
+        Raises `Siblings` if there are several values and the bucket has no merge function. Raises
+        `InvalidValue` if the stored bytes are not in the bucket's format.
         """
         self.read()
         return self._value  # type: ignore[no-any-return]
@@ -84,7 +84,7 @@ class Entry(Generic[T_co]):
         self._value = value
 
     def read(self) -> None:
-        """Raises what `value` would raise, before anybody asks for it."""
+        """Decodes the value now, so that any error is raised early."""
         if self._value is _Unread:
             self._value = self._merged()
 
@@ -101,7 +101,7 @@ class Entry(Generic[T_co]):
 
     @property
     def siblings(self) -> list[T_co]:
-        """All values that stand beside one another: one as a rule, none for a missing key."""
+        """All concurrent values: usually one, and none for a missing key."""
         return [self._decoded(body) for body in self._bodies]
 
     def _decoded(self, body: Body) -> T_co:
@@ -123,7 +123,7 @@ class Entry(Generic[T_co]):
 
     @property
     def version(self) -> str | None:
-        """Names the version, where there is exactly one."""
+        """The id of the version, if there is exactly one."""
         return self.seen.version
 
     @property
@@ -143,7 +143,7 @@ class Entry(Generic[T_co]):
 
     @property
     def expires(self) -> datetime | None:
-        """From when on the key reads as deleted."""
+        """When the value expires. `None` if it never does."""
         text = self.seen.expires
         return None if text is None else datetime.fromisoformat(text.replace("Z", "+00:00"))
 
@@ -199,7 +199,7 @@ class Missing(Entry[T_co]):
 
 
 Found = Union[Present[T], Missing[D]]
-"""What a call returns for a key that may hold nothing."""
+"""The entry of a key that may be missing."""
 
 
 class Draft(Entry[T]):
@@ -212,7 +212,7 @@ class Draft(Entry[T]):
         self.is_deleted = False
 
     def delete(self) -> None:
-        """Has the key deleted, whatever its value."""
+        """Marks the key for deletion, regardless of `value`."""
         self.is_deleted = True
 
 
@@ -221,7 +221,7 @@ class Page(Generic[T]):
 
     def __init__(self, entries: list[Present[T]], following: str | None) -> None:
         self.entries = entries
-        """The entries of this page. There may be none though more follow."""
+        """The entries of this page. A page may be empty even if more follow."""
         self.next = following
         """The cursor of the next page; `None` after the last one."""
 

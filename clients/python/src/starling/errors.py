@@ -10,14 +10,14 @@ if TYPE_CHECKING:
 
 
 class Error(Exception):
-    """What all errors of a call have in common."""
+    """The base class of all errors of a call."""
 
     code: str | None
-    """Names the error for programs, as the last answer did; `None` where no node answered."""
+    """The error code of the last response. `None` if no node responded."""
     request_id: str | None
     """Names the request in the nodes' logs."""
     maybe_applied: bool
-    """Whether the write may be stored all the same."""
+    """Whether the write may have been applied despite the error."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Error(Exception):
         self.maybe_applied = maybe_applied
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Exceptions are made anew from their positional arguments alone, when they come from another process.
+        # By default, unpickling passes only the positional arguments to the constructor.
         return _restore, (type(self), self.args, self.__dict__)
 
 
@@ -44,7 +44,7 @@ def _restore(kind: type[Error], arguments: tuple[Any, ...], attributes: dict[str
 
 
 class Conflict(Error):
-    """The key holds something else than the write asks for: another writer was faster."""
+    """The write's condition failed, because another writer was faster."""
 
     keys: Sequence[str] = ()
     """After an atomic batch: the keys whose conditions have failed."""
@@ -76,18 +76,18 @@ class NotUnique(Refused):
 
 
 class Unavailable(Error):
-    """No node did it in time. A write was surely not done, and can be repeated."""
+    """No node completed the request in time. A write was certainly not applied, and can be retried."""
 
 
 class MaybeWritten(Error):
-    """Time is up, and nobody knows whether the write was done. It may still be done after this."""
+    """The call timed out, and the outcome of the write is unknown. It may still be applied later."""
 
 
 class Siblings(Error):
     """The key holds several values that were written at the same time, and the bucket can't merge them."""
 
     entry: Entry[Any]
-    """What was read: choose one of `entry.siblings`, and write it with `replaces=entry`."""
+    """The entry that was read. Choose one of `entry.siblings`, and write it with `replaces=entry`."""
 
     def __init__(self, message: str, *, entry: Entry[Any]) -> None:
         super().__init__(message)
@@ -95,12 +95,12 @@ class Siblings(Error):
 
 
 class InvalidValue(Error, ValueError):
-    """What a key holds is not a value of this bucket, such as plain text in a bucket of JSON."""
+    """The stored value is not in the bucket's format, such as plain text in a JSON bucket."""
 
     key: str
-    """The key, as entries have it."""
+    """The key, in the form of `Entry.key`."""
     data: bytes
-    """What is stored. `Bucket.put` replaces it, and a bucket of `db.bytes` reads it."""
+    """The stored bytes. `Bucket.put` replaces them, and a bucket of `db.bytes` reads them."""
 
     def __init__(self, message: str, *, key: str, data: bytes) -> None:
         super().__init__(message)
@@ -112,7 +112,7 @@ class SomeFailed(Error):
     """Some keys of a call with many keys have failed. All others are done."""
 
     errors: Mapping[str, Error]
-    """What went wrong with each key that has failed."""
+    """The error of each failed key."""
     done: list[Any]
     """The entries that `get_many` could read."""
 

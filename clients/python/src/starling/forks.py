@@ -8,7 +8,7 @@ from weakref import WeakSet
 
 
 class Renewable(Protocol):
-    """Something to be made anew in a child process."""
+    """An object that must be reset in a forked child."""
 
     def renew(self) -> None:
         """Called in the child, before anything else runs there."""
@@ -18,7 +18,7 @@ _all: WeakSet[Renewable] = WeakSet()
 
 
 def renew_after_fork(one: Renewable) -> None:
-    """Has it renewed in each child process, for as long as it lives."""
+    """Calls the object's `renew` in each forked child, without keeping the object alive."""
     _all.add(one)
 
 

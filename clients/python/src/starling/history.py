@@ -1,4 +1,4 @@
-"""What has come of the tries of one request, and the error that it ends with if none has settled it."""
+"""Records the failed attempts of one request, and builds its final error."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LONGEST_WAIT_SECONDS = 1.0
 
 
 class History:
-    """See the module's head."""
+    """The attempts of one request."""
 
     def __init__(self, request: Request, deadline: Deadline) -> None:
         self._request = request
@@ -61,7 +61,7 @@ class History:
         return self._last is not None and self._last.code == INDEX_BUILDING
 
     def next_wait(self) -> float:
-        """How many seconds to wait once all nodes were asked: until the first wants to be asked again."""
+        """The backoff in seconds after all nodes were tried. Honours the shortest `Retry-After`."""
         said, self._retry_after = self._retry_after, []
         own = next(self._waits)
         return min(said, default=0.0) * random.uniform(1.0, 1.05) or own
@@ -80,7 +80,7 @@ class History:
         return "; ".join(f"{name}: {refusal.reason}" for name, refusal in self._refusals.items())
 
     def give_up(self, why: str = "time is up") -> Error:
-        """The error of a request that no try has settled."""
+        """Builds the error after all attempts have failed."""
         reasons = self._reasons() or why
         code = self._last.code if self._last else None
         request_id = (self._last.request_id if self._last else None) or self._request.write_id
@@ -104,7 +104,7 @@ class History:
         if code == NOT_UNIQUE:
             return NotUnique(said, index=answer.problem.get("index", ""), request_id=request_id)
         if answer.status == 412:
-            # Nodes look for what an earlier try has written before they look at conditions.
+            # Nodes check for an earlier attempt's write before they check conditions.
             conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
             conflict.keys = self._request.changed_keys(answer)
             return conflict
@@ -115,7 +115,7 @@ class History:
 
 
 def _waits() -> Iterator[float]:
-    """From 50 ms to a second, a little different for each client, so that they don't come all at once."""
+    """Backs off from 50 ms to a second, with jitter so that clients don't all retry at once."""
     for doublings in itertools.count():
         seconds = min(_FIRST_WAIT_SECONDS * 2**doublings, _LONGEST_WAIT_SECONDS)
         yield min(seconds * random.uniform(0.75, 1.25), _LONGEST_WAIT_SECONDS)

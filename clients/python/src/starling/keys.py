@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 Key = Union[str, bytes]
 
-# A text stands for the bytes of its UTF-8. Bytes that are none become lone surrogates, and back (PEP 383).
+# Text keys are UTF-8. Invalid bytes map to lone surrogates, and back (PEP 383).
 _ERRORS = "surrogateescape"
 
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
@@ -19,7 +19,7 @@ _SHORTENED = frozenset(["", ".", ".."])
 
 
 def to_bytes(key: Key) -> bytes:
-    """The bytes of a key. Raises `TypeError` and `ValueError` for what can be no key."""
+    """The bytes of a key. Raises `TypeError` or `ValueError` for an invalid key."""
     if isinstance(key, str):
         key = key.encode("utf-8", _ERRORS)
     elif not isinstance(key, bytes):
@@ -67,6 +67,7 @@ def check_name(kind: str, name: str) -> str:
     """Returns the name of a bucket or an index, or raises `ValueError`."""
     if not _BUCKET.fullmatch(name):
         raise ValueError(
-            f"{name!r} names no {kind}: use 1 to 128 of A-Z a-z 0-9 . _ - and begin with a letter or digit"
+            f"{name!r} is not a valid {kind} name: use 1 to 128 of A-Z a-z 0-9 . _ - "
+            "and begin with a letter or digit"
         )
     return name

@@ -21,18 +21,18 @@ T = TypeVar("T")
 
 Items = Union[Mapping[str, T], Mapping[bytes, T], Iterable[tuple[Key, T]]]
 
-# As many keys as a page can have. Nodes end it earlier if the values are large.
+# The largest page size. Nodes return fewer keys if the values are large.
 _MOST_KEYS = 1_000
 
 # How many failed keys an error names in its text.
 _NAMED_KEYS = 10
-# It can't be read, or is too large.
+# Statuses that concern only one request: it is malformed, or too large.
 _OF_ONE_REQUEST = (400, 413)
 _BOUNDS = ("start", "end")
 
 
 def _many(keys: Iterable[Key]) -> Iterable[Key]:
-    """Refuses a single key: each of its characters would be taken for one."""
+    """Rejects a single key, because each of its characters would be treated as a key."""
     if isinstance(keys, (str, bytes)):
         raise TypeError("many keys come in a list, and not as one key")
     return keys
@@ -112,8 +112,8 @@ class BucketCalls(Calls[T]):
     ) -> Steps[Error | None]:
         """Sends operations until each of them has ended.
 
-        If no node did any, returns the error of those that follow: they are not tried, as each request of
-        them would take all of its time, too.
+        If no operation succeeded, returns the error for all later batches. They are not sent, because each
+        would also use up its whole timeout.
         """
         left = operations
         while left:
@@ -127,7 +127,7 @@ class BucketCalls(Calls[T]):
                 if len(left) < len(operations):
                     return None
                 if not isinstance(error, Refused):
-                    return Unavailable(f"not tried after this: {error}")
+                    return Unavailable(f"not tried, because: {error}")
                 return None if error.status in _OF_ONE_REQUEST else error
             batch.note_doubt()
             left = batch.open

@@ -1,4 +1,4 @@
-"""The nodes: whose turn it is, and who is left alone for a while."""
+"""Chooses the order of the nodes, and pauses those that fail."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ log = logging.getLogger("starling")
 
 FIRST_PAUSE_SECONDS = 1.0
 LONGEST_PAUSE_SECONDS = 30.0
-# How long a node has to answer that it is back.
+# The timeout for probing a node after its pause.
 PROBE_SECONDS = 0.25
 
 _PORTS = {"http": 80, "https": 443}
 
 
 class Address(NamedTuple):
-    """Where a node is."""
+    """The URL of a node."""
 
     scheme: str
     host: str
@@ -50,7 +50,7 @@ def parse_addresses(nodes: str | Iterable[str]) -> list[Address]:
 def _parse_address(text: str) -> Address:
     url = urlsplit(text)
     if url.scheme not in _PORTS or not url.hostname:
-        raise ValueError(f"{text!r} is no address of a node: write it as http://localhost:7070")
+        raise ValueError(f"{text!r} is not a node's address: write it as http://localhost:7070")
     if url.username or url.query or url.fragment:
         raise ValueError("the address of a node has no user, query or fragment; a token goes to token=")
     port = url.port or _PORTS[url.scheme]
@@ -62,7 +62,7 @@ def _parse_address(text: str) -> Address:
 
 
 class Standing(Enum):
-    """What to do with a node whose turn it is."""
+    """Whether a node may get a request now."""
 
     OPEN = "send the request"
     DUE = "its pause is over: ask first whether it is back"
@@ -70,7 +70,7 @@ class Standing(Enum):
 
 
 class Node:
-    """One node, and what is known of it."""
+    """A node's address and health."""
 
     __slots__ = ("address", "is_silent", "name", "pause_seconds", "probed_until", "resumes_at")
 
@@ -81,7 +81,7 @@ class Node:
         self.pause_seconds = 0.0
         self.probed_until = 0.0
         self.is_silent = False
-        """Whether it gave no answer when it was asked last."""
+        """Whether the last attempt got no response."""
 
 
 class Route:
@@ -104,13 +104,13 @@ class Nodes:
         renew_after_fork(self)
 
     def renew(self) -> None:
-        """Begins anew. In a child process nobody would release a lock that another thread holds."""
+        """Resets after a fork. A lock held by another thread would never be released in the child."""
         self._nodes = [Node(address) for address in self._addresses]
         self._turns = itertools.count()
         self._lock = threading.Lock()
 
     def route(self) -> Route:
-        """The nodes in turn, and those that are paused after all others."""
+        """Orders the nodes round robin, with paused nodes last."""
         now = self._now()
         is_open = [node for node in self._nodes if node.resumes_at <= now]
         turn = next(self._turns) % (len(is_open) or 1)
@@ -118,7 +118,7 @@ class Nodes:
         return Route(is_open[turn:] + is_open[:turn], sorted(paused, key=lambda node: node.resumes_at))
 
     def standing(self, node: Node) -> Standing:
-        """Whether a node whose turn it is can be asked. Only one caller is told that it is due."""
+        """Whether a node may get a request now. Only one caller is told to probe it."""
         if not node.is_silent and node.resumes_at == 0.0:
             return Standing.OPEN
         with self._lock:
@@ -129,12 +129,12 @@ class Nodes:
                 return Standing.OPEN
             if node.probed_until > now:
                 return Standing.PAUSED
-            # Ends by itself, so nothing is stuck if the probe is given up halfway.
+            # The claim expires, so the node is not stuck if the probe is abandoned.
             node.probed_until = now + PROBE_SECONDS
             return Standing.DUE
 
     def answered(self, node: Node) -> None:
-        """Notes that a node answers. A busy one is left alone until the end of its pause all the same."""
+        """Records a response. A busy node stays paused until its pause ends."""
         if node.resumes_at == 0.0:
             return
         with self._lock:
@@ -144,9 +144,9 @@ class Nodes:
         log.info("%s is back", node.name)
 
     def lost(self, node: Node, began: float, reason: str) -> None:
-        """Notes that a node gave no answer to a request of that time: pauses it, twice as long as last time.
+        """Records that a request sent at `began` got no response. Doubles the node's pause.
 
-        What was sent before the end of a pause tells nothing new, so simultaneous failures count once.
+        Ignores requests sent before the end of a pause, so simultaneous failures count once.
         """
         with self._lock:
             if began < node.resumes_at:
@@ -155,13 +155,13 @@ class Nodes:
             node.pause_seconds = min(doubled, LONGEST_PAUSE_SECONDS)
             node.resumes_at = self._now() + node.pause_seconds
             node.is_silent = True
-        log.warning("%s is left alone for %g s: %s", node.name, node.pause_seconds, reason)
+        log.warning("%s is paused for %g s: %s", node.name, node.pause_seconds, reason)
 
     def busy(self, node: Node, seconds: float, reason: str) -> None:
-        """Pauses a node for as long as it asks for."""
+        """Pauses a busy node for the time that it requested."""
         with self._lock:
             was_paused = node.resumes_at > self._now()
             node.resumes_at = self._now() + seconds
             node.is_silent, node.pause_seconds = False, 0.0
         if not was_paused:
-            log.warning("%s is left alone for %g s: %s", node.name, seconds, reason)
+            log.warning("%s is paused for %g s: %s", node.name, seconds, reason)

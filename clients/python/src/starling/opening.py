@@ -1,4 +1,4 @@
-"""What both clients have in common: their settings, and how they open buckets."""
+"""The shared parts of both clients: settings, and the opening of buckets."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ OfBytesOrNone = TypeVar("OfBytesOrNone")
 
 
 class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfBytesOrNone]):
-    """See the module's head."""
+    """The base class of the blocking and the asynchronous client."""
 
     def __init__(
         self,
@@ -42,13 +42,13 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
     ) -> None:
         """Takes the URLs of nodes, in a list or with commas between them. Connects with the first call.
 
-        `timeout` (seconds, for a whole call) and `consistency` hold where buckets and calls say nothing else.
-        `verify` and `proxy` are as in httpx; proxies that the environment names are not used.
+        `timeout` (seconds, for a whole call) and `consistency` are defaults that buckets and calls can
+        override. `verify` and `proxy` are as in httpx. Proxies from the environment are ignored.
         """
         if token is not None:
             token = token.rstrip("\r\n")  # Files end with a line break.
             if not (token.isascii() and token.isprintable() and token):
-                raise ValueError("the token is empty, or has characters that no token has")
+                raise ValueError("the token is empty, or has invalid characters")
         addresses = parse_addresses(nodes)
         self._options = Options().having({"timeout": timeout, "consistency": consistency})
         self._driver = self._make_driver(pool_settings(addresses, verify, proxy))
@@ -105,8 +105,8 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
     ) -> Any:
         """Opens a bucket of JSON values.
 
-        A missing key has a copy of `default`. `merge` makes one value of two that were written at the same
-        time, and has to give the same in any order.
+        A missing key has a copy of `default`. `merge` combines two concurrently written values, and its
+        result must not depend on their order.
         """
         return self._open(name, Values(Json(), default, merge), options)
 

@@ -1,4 +1,4 @@
-"""What calls, buckets and clients can ask for."""
+"""The options of calls, buckets and clients."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _MOST_STALENESS_SECONDS = 3600
 
 
 class ReadOptions(TypedDict, total=False):
-    """What a call can ask for."""
+    """The options of every call."""
 
     timeout: float
     """Seconds for the whole call, with all its tries."""
     consistency: Level
-    """Without it the bucket's own level holds, else a quorum."""
+    """Defaults to the bucket's consistency level, and otherwise to `quorum`."""
 
 
 class GetOptions(ReadOptions, total=False):
@@ -41,10 +41,10 @@ class GetOptions(ReadOptions, total=False):
 
 
 class WriteOptions(ReadOptions, total=False):
-    """What a write can ask for."""
+    """The options of a write."""
 
     ttl: Ttl
-    """From then on the key reads as deleted."""
+    """How long the value lives. Afterwards the key reads as deleted."""
 
 
 class PutOptions(WriteOptions, total=False):
@@ -79,7 +79,7 @@ class EditOptions(EditOperations, WriteOptions, total=False):
     """The operations and options of `edit`."""
 
 
-# The names of what all reads take, and all writes of values.
+# The option names that each kind of call accepts.
 OF_READS = tuple(ReadOptions.__annotations__)
 OF_GETS = tuple(GetOptions.__annotations__)
 OF_WRITES = tuple(WriteOptions.__annotations__)
@@ -88,23 +88,23 @@ OF_EDITS = tuple(EditOperations.__annotations__)
 
 
 class Selection(GetOptions, total=False):
-    """Which keys are listed, beside their prefix."""
+    """The range and order of a list."""
 
     start: Key
-    """The least key: a whole one, also beside a prefix."""
+    """The inclusive lower bound: a whole key, including the prefix."""
     end: Key
-    """The first key that is left out: a whole one, too."""
+    """The exclusive upper bound: a whole key, including the prefix."""
     reverse: bool
-    """The greatest key first; only where keys are sorted."""
+    """Lists in descending order. Only for buckets with sorted keys."""
 
 
 class FindOptions(TypedDict, total=False):
     """The options of a query. Its conditions are for the field after the equal ones."""
 
     start: Scalar
-    """The least value. Only values of its type match. `None` is `null`: leave it out for no bound."""
+    """The inclusive lower bound. Only values of its type match. `None` is `null`: omit it for no bound."""
     end: Scalar
-    """The first value that is left out. Only values of its type match, as with `start`."""
+    """The exclusive upper bound. Only values of its type match, as with `start`."""
     prefix: str | None
     """Instead of bounds: the field is a string that begins with this text."""
     reverse: bool
@@ -114,7 +114,7 @@ class FindOptions(TypedDict, total=False):
 
 
 class Options(NamedTuple):
-    """What holds for a call."""
+    """The effective options of a call."""
 
     timeout: float = 5.0
     consistency: str | None = None
@@ -122,9 +122,9 @@ class Options(NamedTuple):
     max_staleness: str | None = None
 
     def having(self, given: Mapping[str, Any], *names: str) -> Options:
-        """These options, less those that are given. Raises `TypeError` and `ValueError` for wrong ones.
+        """Overrides these options with `given`. Raises `TypeError` or `ValueError` for invalid ones.
 
-        `names` are all arguments of the call; without any, all options are taken.
+        `names` are the arguments that the call accepts. If empty, all options are accepted.
         """
         check_names(given, names or self._fields)
         changes = {name: _check(name, value) for name, value in given.items() if value is not None}
@@ -132,7 +132,7 @@ class Options(NamedTuple):
 
     @property
     def for_reads(self) -> str:
-        """The parameters of a read. No read can ask for `any`: one replica is the least."""
+        """The query parameters of a read. `any` becomes `one`, because a read needs a replica."""
         if self.max_staleness is not None:
             return f"&max_staleness={self.max_staleness}"
         level = "one" if self.consistency == "any" else self.consistency
@@ -140,12 +140,12 @@ class Options(NamedTuple):
 
     @property
     def for_writes(self) -> str:
-        """The parameters of a write, but for `ttl`."""
+        """The query parameters of a write, except `ttl`."""
         return f"&consistency={self.consistency}" if self.consistency else ""
 
 
 def check_names(given: Iterable[str], names: Sequence[str]) -> None:
-    """Raises `TypeError` for an argument that is none of the call's."""
+    """Raises `TypeError` for an unknown argument."""
     for name in given:
         if name not in names:
             raise TypeError(f"there is no {name!r} here, only: {', '.join(names)}")

@@ -1,7 +1,7 @@
 """Keeps connections open between requests.
 
-The pool of the HTTP library compares all connections with one another at each request, which costs
-milliseconds where there are 32. This one does no I/O: whoever asks it closes what is left over.
+The HTTP library's pool compares all pairs of connections on each request, which takes milliseconds with 32
+connections. This pool does no I/O: the caller closes surplus connections.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ MOST_CONNECTIONS = 32
 
 
 class Connection(Protocol):
-    """What the pool has to know of a connection, blocking or not."""
+    """The pool's view of a blocking or asynchronous connection."""
 
     def has_expired(self) -> bool:
         """Whether it was idle for too long, or closed by the node."""
@@ -35,12 +35,12 @@ class Pool(Generic[C]):
         self._create = create
         self._most = most
         self._idle: list[tuple[Address, C]] = []
-        """Those that were used last are at the end."""
+        """The most recently used connection is last."""
         self._busy = 0
         self._lock = threading.Lock()
 
     def take(self, address: Address) -> tuple[C, list[C]]:
-        """A connection to a node, and those that have to be closed before it is opened."""
+        """Returns a connection to a node, and the connections to close before opening it."""
         left_over: list[C] = []
         with self._lock:
             self._busy += 1
@@ -64,12 +64,12 @@ class Pool(Generic[C]):
             return True
 
     def renew(self) -> None:
-        """Begins anew in a child process, where nobody would release a lock that another thread holds."""
+        """Resets after a fork. A lock held by another thread would never be released in the child."""
         self._lock = threading.Lock()
         self._busy = 0
 
     def empty(self) -> list[C]:
-        """Gives all connections away that are not in use."""
+        """Removes and returns all idle connections."""
         with self._lock:
             idle, self._idle = self._idle, []
         return [connection for _, connection in idle]

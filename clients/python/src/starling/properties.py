@@ -20,7 +20,7 @@ _LEAST_SECONDS = 30.0
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 _DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)")
 
-# Nodes may leave these out while they have this value. The defaults of the others are settings of the nodes.
+# Nodes may omit these properties at these values. Other properties default to node settings.
 _DEFAULTS = {
     "ttl": None,
     "group_by": None,
@@ -44,7 +44,7 @@ def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[st
     except Refused as refusal:
         if refusal.code != "forbidden":
             raise
-        # The read comes second: its node may not know the latest change, and a needed one would be skipped.
+        # Read only after trying the PATCH: a stale read could otherwise skip a needed update.
         current = yield from read_properties(calls, deadline)
         if failed := indexes_in_state(patch, current, "failed"):
             refusal.args = (
@@ -57,7 +57,7 @@ def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[st
 
 
 def _ttl_text(ttl: Any) -> str | None:
-    """Takes what `put` takes. Seconds get the largest unit that needs no fraction."""
+    """Formats any `ttl` that `put` accepts. Seconds get the largest unit that needs no fraction."""
     if ttl is None or isinstance(ttl, str):
         return None if ttl == "none" else ttl
     ms = int(check_ttl(ttl).removesuffix("ms"))

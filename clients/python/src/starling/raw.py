@@ -19,12 +19,12 @@ from .steps import Steps
 
 _READING = ("GET", "HEAD", "OPTIONS")
 _OF_KEYS = ("/v1/kv/", "/v1/kv64/")
-# Others refuse the parameter `timeout`.
+# Other paths reject the parameter `timeout`.
 _TAKING_TIMEOUT = (*_OF_KEYS, "/v1/keys/", "/v1/index/", "/v1/batch")
 
 
 class Parts(TypedDict, total=False):
-    """What a request has beside its method and path."""
+    """The optional parts of a request."""
 
     params: Mapping[str, Any]
     json: Any
@@ -34,7 +34,7 @@ class Parts(TypedDict, total=False):
 
 
 def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Parts) -> Steps[httpx.Response]:
-    """Sends any request to any node, and returns the answer as httpx has it."""
+    """Sends a request to any node, and returns an httpx response."""
     check_names(parts, ("method", "path", *Parts.__annotations__))
     method = method.upper()
     if not path.startswith("/"):
@@ -67,6 +67,6 @@ def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Pa
     )
     seconds = options.having({"timeout": parts.get("timeout")}).timeout
     answer = yield from sender.send(request, Deadline(seconds, sender.now()))
-    # Without its request, an answer can't raise its status.
+    # `raise_for_status` needs the response's request.
     asked = httpx.Request(method, f"http://starling{path}")
     return httpx.Response(answer.status, headers=list(answer.headers), content=answer.body, request=asked)

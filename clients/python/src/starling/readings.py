@@ -1,4 +1,4 @@
-"""Reads entries out of answers: of a GET, of a list, of a batch."""
+"""Parses entries from the responses to GETs, lists and batches."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
-    """What a GET has found."""
+    """Parses the response to a GET."""
     if answer.status == 300:
         siblings = json.loads(answer.body)["siblings"]
         return Present(key, seen_in(answer, len(siblings)), _live(siblings), values)
@@ -28,7 +28,7 @@ def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
 
 
 def seen_in(answer: Answer, versions: int) -> Seen:
-    """What the headers of an answer say of a key."""
+    """Parses a key's version information from response headers."""
     revision = answer.header(b"starling-revision")
     staleness_ms = answer.header(b"starling-staleness")
     return Seen(
@@ -43,7 +43,7 @@ def seen_in(answer: Answer, versions: int) -> Seen:
 
 
 def seen_in_item(item: Mapping[str, Any], versions: int) -> Seen:
-    """What a list or a batch says of a key."""
+    """Parses a key's version information from an item of a list or a batch."""
     return Seen(
         versions=versions,
         version=item.get("version"),
@@ -67,7 +67,7 @@ def key_in(item: Mapping[str, Any]) -> str:
 
 
 def listed_entry(item: Mapping[str, Any], key: str | None, values: Values[T]) -> Present[T]:
-    """A key as lists and batches show it. Without a name of its own it has the one in there."""
+    """Parses an item of a list or a batch. If `key` is `None`, uses the item's key."""
     versions = item.get("versions") or [item]
     return Present(key or key_in(item), seen_in_item(item, len(versions)), _live(versions), values)
 

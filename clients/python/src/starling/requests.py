@@ -1,4 +1,4 @@
-"""A request that any node may take, and the time there is for it."""
+"""A request that can be sent to any node, and its deadline."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from .answers import Answer, Refusal
 from .edits import SenderName
 
-# A try gets this part of the deadline, so that there is time for others.
+# One attempt gets this share of the timeout, which leaves time for retries.
 _SHARE = 1 / 3
-# A node gets this part of a try, so that its own word comes before the client gives up.
+# The node gets this share of an attempt's time, so that its error arrives before the client gives up.
 _NODES_PART = 0.9
 _MOST_NODE_MS = 60_000
-# With less than this part left, a try would hardly be answered, and leave a write in doubt.
+# No attempt starts with less than this share left. It would probably time out, and leave a write in doubt.
 _LEAST_PART = 1 / 50
 
 _SESSION = "Starling-Session"
@@ -33,7 +33,7 @@ class Deadline:
         return self.end - now < self.seconds * _LEAST_PART
 
     def of_try(self, now: float) -> float:
-        """When a try has to end that begins now."""
+        """The deadline of an attempt that begins now."""
         return min(now + self.seconds * _SHARE, self.end)
 
 
@@ -41,7 +41,7 @@ Headers = list[tuple[str, str]]
 
 
 class Request:
-    """A request for any node. It notes whether it may have been done by a try that has failed."""
+    """A request for any node. Tracks whether a failed attempt may have applied it."""
 
     def __init__(
         self,
@@ -61,16 +61,16 @@ class Request:
         """Encoded, with a `&` before each parameter."""
         self.headers = headers or []
         self.named = {name.lower() for name, _ in self.headers}
-        """The names of its headers, in small letters."""
+        """The header names, in lower case."""
         if write_id and "starling-request-id" not in self.named:
             self.headers = [*self.headers, ("Starling-Request-Id", write_id)]
         self.body = body
         self.write_id = write_id
         """Names a write in the nodes' logs; `None`: the request only reads."""
         self.takes_timeout = takes_timeout
-        """Whether nodes take `timeout` with it."""
+        """Whether the endpoint accepts the `timeout` parameter."""
         self.is_repeatable = is_repeatable
-        """Whether it has no second effect when it is sent again."""
+        """Whether the request is idempotent."""
         self.in_doubt = False
         self.tries = 0
         self.sender_name: SenderName | None = None
@@ -79,7 +79,7 @@ class Request:
         """Until when a node may wait for a change before it responds."""
 
     def target(self, seconds: float, wait_seconds: float = 0.0) -> str:
-        """Path and query, for a try that waits for a change and then has so many seconds."""
+        """Path and query of an attempt that waits `wait_seconds` for a change, plus a timeout."""
         if self.takes_timeout:
             node_ms = min(max(round(seconds * 1000 * _NODES_PART), 1), _MOST_NODE_MS)
             wait = f"&wait={math.ceil(wait_seconds * 1000)}ms" if wait_seconds > 0 else ""
@@ -87,7 +87,7 @@ class Request:
         return f"{self.path}?{self.query[1:]}" if self.query else self.path
 
     def settle(self, answer: Answer) -> Refusal | None:
-        """Takes a success. Returns why the request needs another try all the same, if it does."""
+        """Inspects a successful response. Returns a reason to retry anyway, if there is one."""
         return None
 
     def set_tokens(self, tokens: Sequence[str]) -> None:

@@ -1,4 +1,4 @@
-"""Sends a request to one node after the other, until an answer settles it or time is up."""
+"""Sends a request to one node after another, until it gets a final response or times out."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .requests import Deadline, Headers, Request
 from .steps import Outgoing, Steps, Try, Wait
 from .turns import Turns
 
-# How long a busy node is left alone that does not say for how long.
+# The pause for a busy node that sends no `Retry-After`.
 _BUSY_SECONDS = 1.0
 
 
@@ -28,7 +28,7 @@ class Sender:
         self.names = SenderNames()
 
     def send(self, request: Request, deadline: Deadline) -> Steps[Answer]:
-        """Returns the answer that settles the request: a success, or that the key holds nothing.
+        """Retries until the request succeeds or reports a missing key, and returns that response.
 
         Raises `Conflict`, `Refused`, `Unavailable` or `MaybeWritten`.
         """
@@ -50,7 +50,7 @@ class Sender:
             yield Wait(seconds)
 
     def _next_node(self, route: Route, deadline: Deadline) -> Steps[Node | None]:
-        """The next node to ask; `None` after the last one. Those that are paused come after all others."""
+        """The next node to try, or `None` after the last. Paused nodes come last."""
         while route.first:
             node = route.first.popleft()
             standing = self._nodes.standing(node)
@@ -67,7 +67,7 @@ class Sender:
         began = 0.0
 
         def prepare() -> Outgoing | None:
-            # Not before a connection is free: waiting for one is no fault of the node.
+            # The wait for a free connection does not count against the node's timeout.
             nonlocal began
             began = self.now()
             if deadline.has_passed(began):
@@ -94,7 +94,7 @@ class Sender:
         return outcome
 
     def _is_back(self, node: Node, deadline: Deadline) -> Steps[bool]:
-        """Asks a node that was silent whether it takes requests. That costs less time than a real one."""
+        """Probes whether an unresponsive node is ready again, with a short timeout."""
         question = Request("GET", "/readyz", takes_timeout=False)
         outcome = yield from self._try(node, question, deadline, PROBE_SECONDS)
         return isinstance(outcome, Answer) and refusal_of(outcome) is None

@@ -1,6 +1,6 @@
 """Sends the requests of a session with their tokens.
 
-Requests for one key go one after the other: of two at once, neither token would cover the other request.
+Requests for one key are serialized. If two ran concurrently, neither token would cover the other request.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Session:
         renew_after_fork(self)
 
     def renew(self) -> None:
-        """Takes a new lock. In a child process nobody would release one that another thread holds."""
+        """Resets after a fork. A lock held by another thread would never be released in the child."""
         self._lock = threading.Lock()
 
     def token(self, name: Name) -> str:

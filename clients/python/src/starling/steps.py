@@ -1,8 +1,8 @@
-"""What the core asks of its driver.
+"""The steps that the core yields to its driver.
 
-The core does no I/O and reads no clock but the one it is given. Its calls are generators: each yields the
-next step, is sent what came of it, and returns the result in the end. So one core serves blocking and
-asynchronous drivers, and tests that need no network.
+The core does no I/O, and reads only the clock that it is given. Its calls are generators: each yields a step,
+receives the outcome, and finally returns the result. So one core serves blocking and asynchronous drivers,
+and tests without a network.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Outgoing(NamedTuple):
     headers: list[tuple[str, str]]
     body: bytes
     until: float
-    """When the whole answer must be there."""
+    """The deadline for the whole response."""
 
 
 class Try(NamedTuple):
@@ -38,7 +38,7 @@ class Try(NamedTuple):
     until: float
     """How long to wait for a connection."""
     is_wait: bool = False
-    """Set for `wait` and `changes`. They hold their connections for long, so they have their own."""
+    """Set for `wait` and `changes`. These long polls use a separate pool."""
     is_edit: bool = False
     """Set for edits. No other call may get the connection before the edit's next step, or its end.
 
@@ -53,14 +53,14 @@ class Wait(NamedTuple):
 
 
 class Ask(NamedTuple):
-    """Calls a function of the user's. Gives what it returns."""
+    """Calls a user's function. The outcome is its return value."""
 
     function: Callable[[Any], Any]
     argument: Any
 
 
 class Until(NamedTuple):
-    """Waits for something that another call brings about, or until that moment."""
+    """Waits for an event from another call, or until a deadline."""
 
     came: Future[None]
     until: float

@@ -1,7 +1,7 @@
-"""Network streams on which a deadline is a deadline.
+"""Network streams with absolute deadlines.
 
-The HTTP library limits each read and each write by itself, so an answer that comes byte by byte never ends.
-It hands the numbers that it is given as timeouts on to the stream: here they are points in time.
+The HTTP library times each read and write separately, so a response that trickles in never times out. The
+library passes its timeout values on to the stream, and these streams treat them as points in time.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _parts(data: bytes) -> Iterable[bytes]:
 
 
 def _left(until: float | None, now: Clock, late: type[httpcore.TimeoutException]) -> float | None:
-    """The seconds until then. Raises `late` if that has passed."""
+    """The seconds left before `until`. Raises `late` if none are left."""
     if until is None:
         return None
     seconds = until - now()
@@ -40,7 +40,7 @@ def _left(until: float | None, now: Clock, late: type[httpcore.TimeoutException]
 
 
 def _look_up(host: str, port: int, seconds: float | None) -> list[Any]:
-    """The addresses of a host. Name servers may be silent for long, and nothing else ends the question."""
+    """Resolves a host with a timeout, which the system's resolver does not offer."""
     found: futures.Future[list[Any]] = futures.Future()
 
     def ask() -> None:
@@ -92,7 +92,7 @@ class Stream(httpcore.NetworkStream):
 
 
 class Backend(httpcore.SyncBackend):
-    """Opens such connections."""
+    """Opens connections with absolute deadlines."""
 
     def __init__(self, now: Clock) -> None:
         self._now = now
@@ -106,7 +106,7 @@ class Backend(httpcore.SyncBackend):
         socket_options: Iterable[httpcore.SOCKET_OPTION] | None = None,
     ) -> httpcore.NetworkStream:
         found = _look_up(host, port, _left(timeout, self._now, httpcore.ConnectTimeout))
-        # Packets to one of the addresses may be lost on the way, so each has its part of the time.
+        # One address may be unreachable, so each gets a share of the time.
         for left, (*_, address) in zip(range(len(found), 0, -1), found):
             seconds = _left(timeout, self._now, httpcore.ConnectTimeout)
             part = None if seconds is None else seconds / left
@@ -146,7 +146,7 @@ class AsyncStream(httpcore.AsyncNetworkStream):
         try:
             return AsyncStream(await self._stream.start_tls(ssl_context, server_hostname, seconds), self._now)
         except CancelledError:
-            # Nobody else knows the connection yet.
+            # The connection has no other owner yet, so close it here.
             with CancelScope(shield=True):
                 await self.aclose()
             raise
@@ -156,7 +156,7 @@ class AsyncStream(httpcore.AsyncNetworkStream):
 
 
 class AsyncBackend(httpcore.AnyIOBackend):
-    """Opens such connections."""
+    """Opens connections with absolute deadlines."""
 
     def __init__(self, now: Clock) -> None:
         self._now = now

@@ -10,13 +10,13 @@ from .turns import Name
 NEW = "new"
 
 _MOST_KEYS = 10_000
-# Such a token holds for a whole exact bucket, and a later one sorts after it.
+# Begins a token that covers a whole exact bucket. Later tokens sort after earlier ones.
 _EXACT_MARK = "x"
 _TOKEN = re.compile(r"[A-Za-z0-9_-]+")
 
 
 class Tokens:
-    """A token for each exact bucket, and for the keys of others that were used last. Not safe for threads."""
+    """A token for each exact bucket, and for recently used keys of other buckets. Not thread-safe."""
 
     def __init__(self) -> None:
         self._of_keys: OrderedDict[Name, str] = OrderedDict()

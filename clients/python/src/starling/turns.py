@@ -1,10 +1,10 @@
-"""Has the updates of one key go one after another.
+"""Serializes a client's updates of one key.
 
-Each one reads, changes and writes. Of many at once only one would get through, and the tries of all others
-would hold it up: after a short stall, a key that is updated often would not recover. A turn only saves work,
-as conditions protect the writes. So nobody waits long for one.
+Of several concurrent read-modify-writes only one succeeds, and the retries of the others slow it down. After
+a short stall, a hot key would never recover. Turns only save work, because conditions protect the writes. So
+the wait for a turn is short.
 
-A session has its own lines for its requests, and passes over none of them.
+A session has its own queues, which never skip a slow request.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Callable
 
 from .forks import renew_after_fork
 
-# An update that takes longer no longer holds up the next one.
+# After this time, a slow update stops blocking the next one.
 LONGEST_SECONDS = 0.25
 
 Name = tuple[str, bytes]
@@ -43,7 +43,7 @@ class Turns:
         renew_after_fork(self)
 
     def renew(self) -> None:
-        """Forgets all lines: those who wait in them are in another process."""
+        """Forgets all queues after a fork, because their waiters are in the parent."""
         self._lock = threading.Lock()
         self._lines: dict[Name, deque[Turn]] = {}
 
@@ -56,16 +56,16 @@ class Turns:
         return turn
 
     def leave(self, turn: Turn) -> None:
-        """Gives a place up, had its turn come or not."""
+        """Leaves the queue, whether or not the turn has come."""
         with self._lock:
             line = self._lines.get(turn.name)
-            # Else it was passed over.
+            # A slow update may have been skipped already.
             if line is not None and turn in line:
                 line.remove(turn)
                 self._call_first(turn.name)
 
     def pass_over(self, name: Name) -> None:
-        """Lets the next one go on if the first one takes long."""
+        """Skips the first update in the queue if it takes too long."""
         with self._lock:
             line = self._lines.get(name)
             since = line[0].since if line else None

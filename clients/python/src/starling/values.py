@@ -1,4 +1,4 @@
-"""What the values of a bucket are: how they become bytes, and how siblings become one."""
+"""Value formats: encoding, decoding and the merging of siblings."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ class Body(NamedTuple):
 
 
 class Format(Generic[T]):
-    """Turns values into bytes and back. What would not come back as it was is refused."""
+    """Converts values to bytes and back. Rejects values that would not round-trip."""
 
     name: str
-    """What its values are called in errors."""
+    """The format's name in error messages."""
     content_type: str
 
     def encode(self, value: T) -> bytes:
@@ -41,7 +41,7 @@ class Format(Generic[T]):
         return Body(self.encode(value), attributes=attributes._replace(content_type=content_type))
 
     def decode(self, data: bytes) -> T:
-        """Raises `ValueError` for bytes that are no such value."""
+        """Raises `ValueError` if the bytes are not in this format."""
         raise NotImplementedError
 
     def in_batch(self, data: bytes, content_type: str | None = None) -> bytes:
@@ -51,7 +51,7 @@ class Format(Generic[T]):
 
 
 class Json(Format[Any]):
-    """JSON, less what Python's own module changes on the way: number keys, NaN."""
+    """JSON, except values that would not round-trip in Python: numeric keys and NaN."""
 
     name = "JSON"
     content_type = "application/json"
@@ -110,7 +110,7 @@ class Bytes(Format[bytes]):
 
 
 def check_keys(value: Any) -> None:
-    """Raises `TypeError` if an object in it has a key that is no text: JSON would make a text of it."""
+    """Raises `TypeError` for a non-string object key, which JSON would convert to a string."""
     if isinstance(value, dict):
         for key in value:
             if not isinstance(key, str):
@@ -124,7 +124,7 @@ def check_keys(value: Any) -> None:
 
 
 def is_in(part: object, value: object) -> bool:
-    """Whether something is a value or lies in it: as the same object, or as an equal text or number."""
+    """Whether `part` is `value` or is nested in it: as the same object, or an equal text or number."""
     if part is value:
         return True
     if isinstance(value, dict):
@@ -144,7 +144,7 @@ def _refuse(value: Any) -> NoReturn:
 
 
 def _refuse_constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is no JSON")
+    raise ValueError(f"{name} is not JSON")
 
 
 def _parse_float(text: str) -> float:
@@ -170,18 +170,18 @@ class Values(Generic[T]):
         self._merge = merge
         self._default = default
         if default is not None:
-            form.encode(default)  # An unfit one is told now, and not at the first missing key.
+            form.encode(default)  # Reject an invalid default now, not at the first missing key.
 
     def default(self) -> Any:
-        """What a missing key has: each time another copy, as it may be changed."""
+        """The value of a missing key. Returns a new copy, because the caller may modify it."""
         return copy.deepcopy(self._default)
 
     def decode(self, body: Body) -> T:
-        """Raises `ValueError` for a body that is no value of this bucket."""
+        """Raises `ValueError` if the body is not in the bucket's format."""
         if body.encoding not in (None, "", "identity") and not isinstance(self.form, Bytes):
             raise ValueError(f"it is compressed ({body.encoding}), so read it with db.bytes")
         return self.form.decode(body.data)
 
     def merged(self, siblings: Sequence[T]) -> T:
-        """One value of several. Only if there is a merge function, or only one value."""
+        """Merges siblings. Requires a merge function, unless there is only one value."""
         return siblings[0] if self._merge is None else reduce(self._merge, siblings)

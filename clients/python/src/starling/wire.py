@@ -1,4 +1,4 @@
-"""What both drivers need to speak HTTP."""
+"""The HTTP helpers of both drivers."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from .steps import Outgoing
 Verify = Union[ssl.SSLContext, str, bool]
 Proxy = Union[str, httpx.URL, httpx.Proxy]
 
-# Nodes close idle connections after 75 s. Whoever is earlier never sends a request into a closing one.
+# Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race.
 _IDLE_SECONDS = 60.0
 
-# A node that is gone, stalls or talks nonsense. All else is a mistake of this library, and raised.
+# Errors of a dead, stalled or garbled connection. Any other error is a bug in this library, and is raised.
 FAILURES = (
     httpcore.NetworkError,
     httpcore.TimeoutException,
     httpcore.RemoteProtocolError,
     httpcore.ProxyError,
 )
-# Nothing was sent before these.
+# After these errors, the request was certainly not sent.
 _UNSENT = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout, httpcore.ProxyError)
 
 
@@ -35,9 +35,9 @@ _USER_AGENT = ("User-Agent", "starling-python")
 
 
 def pool_settings(addresses: Iterable[Address], verify: Verify, proxy: Proxy | None) -> dict[str, Any]:
-    """How connections are opened: the arguments of httpcore's own pool, but for its backend."""
+    """The arguments for httpcore's connection pool, except the backend."""
     settings: dict[str, Any] = {"keepalive_expiry": _IDLE_SECONDS}
-    # Reading the certificates takes longer than many a call.
+    # Loading certificates is slow, so skip it without TLS.
     if any(address.scheme == "https" for address in addresses):
         settings["ssl_context"] = httpx.create_ssl_context(verify=verify)
     if proxy is not None:
@@ -47,7 +47,7 @@ def pool_settings(addresses: Iterable[Address], verify: Verify, proxy: Proxy | N
 
 
 def origin_of(address: Address) -> httpcore.Origin:
-    """Where a connection leads."""
+    """Converts an address to an httpcore origin."""
     return httpcore.Origin(address.scheme.encode(), address.host.encode(), address.port)
 
 
@@ -76,7 +76,7 @@ def to_request(outgoing: Outgoing) -> httpcore.Request:
 
 
 def to_lost(error: Exception) -> Lost:
-    """What a failed exchange means."""
+    """Classifies a transport error."""
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return Lost(f"is not trusted ({error.__cause__.verify_message})", was_sent=False, is_untrusted=True)
     what = "did not answer in time" if isinstance(error, httpcore.TimeoutException) else "gave no answer"

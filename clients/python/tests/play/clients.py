@@ -1,4 +1,4 @@
-"""Both clients behind one face, so that each behaviour is played with both."""
+"""One interface for both clients, so that each behaviour is played with both."""
 
 from __future__ import annotations
 

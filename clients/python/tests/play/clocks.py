@@ -33,8 +33,8 @@ class Clock:
 def use_clock(monkeypatch: pytest.MonkeyPatch, *, runs: bool) -> Clock:
     """Hands a clock to all clients that are made from now on.
 
-    With one that stands still, nothing depends on how busy the machine is. Only who waits for a silent server
-    needs one that runs.
+    A frozen clock makes a test independent of the machine's load. Only tests that wait for a silent server
+    need a running clock.
     """
     clock = Clock(runs=runs)
     for driver, sleep in [("blocking", clock.sleep), ("asynchronous", clock.sleep_async)]:

@@ -1,4 +1,4 @@
-"""Compares what came with what a behaviour expects."""
+"""Compares actual values with a behaviour's expectations."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 
 class Names:
-    """What the names in a behaviour (`"$once"`) stand for."""
+    """The values bound to a behaviour's placeholders, such as `"$once"`."""
 
     def __init__(self) -> None:
         self._values: dict[str, Any] = {}

@@ -20,7 +20,7 @@ def greatest(one: dict[str, float], other: dict[str, float]) -> dict[str, float]
 
 
 class Player:
-    """See the module's head. `pause`, `kill` and `restart` are what those steps do."""
+    """Plays steps. The callbacks `pause`, `kill` and `restart` implement the steps with those names."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ def _scalar(value: Any) -> Any:
 
 
 def _arguments(step: dict[str, Any]) -> list[Any]:
-    """The arguments of a call by their place."""
+    """The positional arguments of a call."""
     arguments: list[Any] = []
     for name in ("key", "value", "ttl", "items", "keys", "prefix", "path", "by", "token"):
         if f"{name}64" in step:
@@ -172,7 +172,7 @@ def _change(entry: Any, change: dict[str, Any]) -> Any:
 
 
 def _view(result: Any) -> Any:
-    """What a call gave, as the files write it."""
+    """Converts a call's result to the form in the behaviour files."""
     if isinstance(result, starling.Page):
         return {"entries": _view(result.entries), "next": result.next}
     if isinstance(result, starling.ChangePage):

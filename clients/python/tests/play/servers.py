@@ -1,4 +1,4 @@
-"""HTTP servers that answer as a behaviour has written it."""
+"""HTTP servers that respond according to a behaviour's script."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _SILENCE_SECONDS = 10.0
 
 
 class Script:
-    """What is to be asked and answered next, over all servers."""
+    """The expected requests and their responses, shared by all servers."""
 
     def __init__(self, names: Names) -> None:
         self._names = names
@@ -34,7 +34,7 @@ class Script:
         self._is_ordered = is_ordered
 
     def end(self) -> None:
-        """Fails if something else was asked than expected."""
+        """Fails if the requests differed from the script."""
         missing = [exchange.get("request") for exchange in self._exchanges]
         assert not self._mistakes, self._mistakes
         assert not missing, f"these requests did not come: {missing}"
