@@ -4,7 +4,7 @@
 export function parseNodes(nodes: string | readonly string[]): string[] {
   const texts = typeof nodes === "string" ? nodes.split(",") : [nodes].flat();
   const urls = texts.map((text) => {
-    // Such as a variable of the environment that is not set.
+    // For example, an unset environment variable.
     if (typeof text !== "string") throw wrong(text);
     return parseNode(text.trim());
   });
@@ -30,6 +30,6 @@ function parseNode(text: string): string {
 
 function wrong(text: unknown): TypeError {
   return new TypeError(
-    `${JSON.stringify(text)} is no address of a node: write it as "http://localhost:7070"`,
+    `${JSON.stringify(text)} is not a node's address: write it as "http://localhost:7070"`,
   );
 }

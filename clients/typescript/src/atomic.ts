@@ -31,7 +31,7 @@ interface Planned extends Operation {
   readonly edit: EncodedEdit | undefined;
 }
 
-/** What an operation has beside its key. */
+/** The options of one operation. */
 interface Terms {
   readonly condition?: Condition | undefined;
   readonly stored?: Encoded;

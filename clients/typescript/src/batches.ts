@@ -12,10 +12,10 @@ const FRAME_BYTES = 17;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 
-/** What is to be done with one key. */
+/** An operation on one key. */
 export interface Operation {
   readonly key: string;
-  /** As the request has it. */
+  /** The encoded operation. */
   readonly json: string;
 }
 
@@ -26,7 +26,7 @@ export interface Batch {
   readonly isAtomic?: boolean;
 }
 
-/** What a node says of one operation. */
+/** The result of one operation. */
 export interface Result {
   readonly status: number;
   readonly code?: string;
@@ -37,7 +37,7 @@ export interface Result {
   readonly session?: string;
 }
 
-/** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
+/** Encodes an operation as JSON. `fields` are additional members, already encoded. */
 export function operation(
   method: "GET" | "PUT" | "POST" | "DELETE",
   bucket: string,
@@ -54,8 +54,8 @@ export function operation(
 }
 
 /**
- * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
- * earlier one is repeated.
+ * Divides operations into requests. A repeated key starts a new request, so that the later write wins even if the
+ * earlier one is retried.
  */
 export async function* inRequests(
   operations: AsyncIterable<Operation>,

@@ -73,7 +73,7 @@ export async function untilBuilt<T, V>(
   }
 }
 
-/** Only a query names the two keys. It needs the right `read`, so it may fail for another reason. */
+/** Queries the index to learn the two duplicate keys. That fails without the right `read`. */
 async function failure<T, V>(scope: Scope<T, V>, index: string, task: Task): Promise<unknown> {
   const path = `/v1/index/${scope.kind.bucket}/${index}`;
   try {

@@ -70,7 +70,7 @@ export async function* changes<T extends V, V>(
       page = parseJson<SentPage>(await transport.send(request, task));
     } catch (error) {
       if (!(error instanceof Unavailable)) throw error;
-      transport.log.warn?.(`starling: the changes are asked for again: ${error.message}`);
+      transport.log.warn?.(`starling: the changes are requested again: ${error.message}`);
       await transport.pause(PAUSE_MS, task);
       continue;
     }
@@ -100,7 +100,7 @@ export async function wait<T extends V, V>(
   const { world } = transport;
   const end = world.now() + milliseconds("the time to wait", time);
   const { key, exists, etag } = entry;
-  // Another value stood beside the one that was written.
+  // A missing ETag means that the write created a sibling.
   const hasChanged = exists && etag === undefined;
   for (;;) {
     const task = begin(scope, "wait", `wait for ${nameOf(kind.bucket, key)}`, options);

@@ -1,4 +1,4 @@
-// A client knows the nodes of a cluster.
+// The client, and its options.
 
 import { parseNodes } from "./addresses.js";
 import { Bucket } from "./bucket.js";
@@ -12,19 +12,19 @@ import { Transport } from "./transport.js";
 import * as codecs from "./values/codec.js";
 import { type Fetch, realWorld, type World } from "./world.js";
 
-/** What a client is told once. */
+/** The options of a client. */
 export interface ClientOptions extends Defaults {
-  /** Proves to the cluster who asks. */
+  /** The access token. */
   readonly token?: string | undefined;
   /** In place of the global `fetch`: for proxies, and for certificates of your own. */
   readonly fetch?: Fetch | undefined;
-  /** Hears of nodes that are left alone or are back, and of repeated requests. Else `console` hears the warnings. */
+  /** Logs paused nodes, recovered nodes and retries. By default, warnings go to `console`. */
   readonly log?: Log | undefined;
 }
 
-/** What a bucket is told once. */
+/** The options of a bucket. */
 export interface BucketOptions<T> extends Defaults {
-  /** Makes one value of two that were written at the same time. It has to give the same in any order. */
+  /** Merges two concurrently written values. The result must not depend on their order. */
   readonly merge?: ((a: T, b: T) => T) | undefined;
   /** How long values live. */
   readonly ttl?: Ttl | undefined;
@@ -32,14 +32,14 @@ export interface BucketOptions<T> extends Defaults {
 
 /** For buckets whose missing keys read as a value. */
 export interface WithDefault<T> {
-  /** What a missing key reads as: a new copy each time. */
+  /** The value of a missing key. Each read gets a new copy. */
   readonly default: T;
 }
 
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 
-/** Knows the nodes of a cluster. One for the whole program is best; it needs no closing. */
+/** The client of a cluster. Use one for the whole program. It needs no closing. */
 export class Client {
   private readonly origin: Origin;
 
@@ -59,7 +59,7 @@ export class Client {
     const token = options.token?.toString().trim();
     if (token !== undefined && !/^[!-~]+$/.test(token)) {
       throw new TypeError(
-        "the token is empty, or has a space or another character that no token has",
+        "the token is empty, or has a space or another character that is not valid",
       );
     }
     const headers: Record<string, string> = token ? { Authorization: `Bearer ${token}` } : {};
@@ -127,13 +127,13 @@ export class Client {
     checkBucket(name);
     checkOptions(`the bucket ${name}`, options, BUCKET_OPTIONS);
     const { merge, ttl, default: missing } = options;
-    // An unfit default is told now, and not at the first missing key.
+    // Reject an invalid default now, not at the first missing key.
     const encoded = missing === undefined ? undefined : codec.encode(missing);
     const kind = {
       bucket: name,
       codec,
       merge,
-      // A copy, as whoever gets it may change it.
+      // Return a copy, because the caller may modify it.
       missing: () =>
         encoded === undefined ? undefined : codec.decode(codecs.bytesOf(encoded).slice()),
     };

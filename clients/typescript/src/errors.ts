@@ -1,10 +1,10 @@
-// What can go wrong with a call. Each class says what has become of a write.
+// The errors of a call. The class tells the outcome of a write.
 
 import type { Entry } from "./entry.js";
 
-/** What is known of a failure. */
+/** The details of a failure. */
 export interface Failure {
-  /** Whether the write may have been done all the same. */
+  /** Whether the write may have been applied despite the error. */
   readonly maybeApplied?: boolean;
   /** The server's name of the error, such as `value-too-large`. */
   readonly code?: string | undefined;
@@ -15,7 +15,7 @@ export interface Failure {
   readonly cause?: unknown;
 }
 
-/** All errors of this package but wrong arguments, which are `TypeError`s. */
+/** The base class of this package's errors. Invalid arguments throw `TypeError` instead. */
 export class StarlingError extends Error {
   override name = "StarlingError";
   /** Whether the write may have been done, or may still be. */
@@ -86,7 +86,7 @@ export class Siblings<T = unknown> extends StarlingError {
 
   constructor(
     message: string,
-    /** What was read: choose one of `entry.siblings`, and put it with `replaces: entry`. */
+    /** The entry that was read. Choose one of `entry.siblings`, and put it with `replaces: entry`. */
     readonly entry: Entry<unknown, T>,
   ) {
     super(message);
@@ -113,7 +113,7 @@ export class SomeFailed<T = unknown> extends StarlingError {
 
   constructor(
     message: string,
-    /** What went wrong with each key that has failed. */
+    /** The error of each failed key. */
     readonly errors: ReadonlyMap<string, Error>,
     /** The entries that `getMany` could read. */
     readonly done: readonly Entry<T>[] = [],

@@ -3,7 +3,7 @@
 import type { Answer } from "./core/answer.js";
 import { Cancelled, type FetchInit, TimeUp, type World, within } from "./world.js";
 
-/** What became of a request. */
+/** The outcome of one attempt. */
 export type Outcome = Answered | Silence;
 
 /** A node has answered. */
@@ -30,7 +30,7 @@ export async function exchange(
   limit: { readonly ms: number; readonly signal?: AbortSignal | undefined },
 ): Promise<Outcome> {
   const run = async (signal: AbortSignal): Promise<Answer> => {
-    // Some frameworks keep answers unless they are told not to.
+    // Some frameworks cache responses by default.
     const response = await world.fetch(url, {
       ...init,
       signal,
@@ -54,13 +54,13 @@ export async function exchange(
   }
 }
 
-/** Errors of connections that never were: no request went over them. */
+/** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
 /** The node's certificate is rejected. Codes with `ERR_SSL` are about the client's certificate. */
 const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
 
-/** Node names the cause of a failure within the error. Browsers tell nothing, so there it may have arrived. */
+/** Node.js reports the cause of a failure. Browsers don't, so there the request may always have arrived. */
 function mayHaveArrived(error: unknown): boolean {
   return !causes(error).some(({ code }) => UNCONNECTED.test(code) || NO_HANDSHAKE.test(code));
 }
@@ -72,7 +72,7 @@ function reasonOf(error: unknown): string {
   return last?.message || last?.code || String(error);
 }
 
-/** Browsers tell a page only that a request has failed, also where they have kept the answer from it. */
+/** Browsers report only a generic failure, even if CORS has blocked the response. */
 function hint({ browser }: World, url: string): string {
   const origin = browser?.origin;
   if (origin === undefined || new URL(url).origin === origin) return "";

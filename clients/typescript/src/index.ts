@@ -1,4 +1,4 @@
-// What users import.
+// The public exports.
 
 export type { Atomic, AtomicEntry } from "./atomic.js";
 export type { Attributes } from "./attributes.js";

@@ -27,7 +27,7 @@ export function checkName(kind: string, name: string): void {
   }
 }
 
-/** The bytes of a key. Throws a `TypeError` for what can't be one. */
+/** The bytes of a key. Throws a `TypeError` for an invalid key. */
 export function keyBytes(key: Key): Uint8Array {
   const bytes = toBytes(key);
   if (bytes.length >= 1 && bytes.length <= MOST_BYTES) return bytes;
@@ -86,7 +86,7 @@ function decode(bytes: Uint8Array): string | undefined {
   }
 }
 
-/** The path of a key. Where a URL would be shortened on its way, the key goes in base64url. */
+/** The path of a key. Uses base64url if URL normalization would change the key. */
 export function keyPath(bucket: string, key: Key): string {
   const bytes = keyBytes(key);
   const path = percentEncode(bytes);
@@ -94,7 +94,7 @@ export function keyPath(bucket: string, key: Key): string {
   return isShortened ? `/v1/kv64/${bucket}/${toBase64Url(bytes)}` : `/v1/kv/${bucket}/${path}`;
 }
 
-/** Any bytes, as a path or a query parameter has them. */
+/** Encodes bytes for a path or a query parameter. */
 export function percentEncode(bytes: Uint8Array): string {
   let text = "";
   for (const byte of bytes) {

@@ -11,7 +11,7 @@ export const MOST_KEYS = 1_000;
 
 /** Some keys of a list, to go through with `for`. */
 export interface Page<T> extends Iterable<Entry<T>> {
-  /** There may be few or none though more follow. */
+  /** A page may be short or empty even if more follow. */
   readonly entries: readonly Entry<T>[];
   /** The `cursor` of the next page; `null` after the last one. */
   readonly next: string | null;
@@ -74,13 +74,13 @@ async function ask<T, V>(
   return parseJson<SentPage>(await transport.send(request, task));
 }
 
-/** All keys of a list. Each page has a time of its own. */
+/** All keys of a list. Each page has its own timeout. */
 export async function* list<T extends V, V>(
   scope: Scope<T, V>,
   prefix: Key,
   options: ListOptions,
 ): AsyncGenerator<Entry<T>, void, undefined> {
-  // A page takes more.
+  // Check here, because `page` accepts more options than `list`.
   checkOptions("list", options, TAKEN.list);
   let cursor: string | null = null;
   do {

@@ -19,10 +19,10 @@ import { type Listed, parseJson } from "./seen.js";
 const FIRST_PAUSE_MS = 50;
 const LONGEST_PAUSE_MS = 1_000;
 const NAMED_KEYS = 10;
-/** It can't be read, or is too large. */
+/** Statuses that concern only one request: it is malformed, or too large. */
 const OF_ONE_REQUEST = new Set([400, 413]);
 
-/** An operation, and what has come of it so far. */
+/** An operation and its latest result. */
 export interface Progress {
   readonly operation: Operation;
   result?: Result & Listed;
@@ -30,7 +30,7 @@ export interface Progress {
   error?: Error;
 }
 
-/** What is done with the keys. */
+/** A multi-key call. */
 export interface Many {
   readonly call: "putMany" | "getMany" | "deleteMany";
   readonly bucket: string;
@@ -46,15 +46,15 @@ export async function run(origin: Origin, many: Many): Promise<Progress[]> {
     const chunk = operations.map((operation): Progress => ({ operation, isInDoubt: false }));
     if (givenUp) for (const progress of chunk) progress.error = givenUp;
     else givenUp = await runChunk(origin, many, chunk);
-    // What has been written is not needed any more, and may be large.
+    // Drop completed writes, which may be large.
     all.push(...(many.call === "getMany" ? chunk : chunk.filter(({ error }) => error)));
   }
   return all;
 }
 
 /**
- * Sends operations until each has ended. Returns an error if no node did any of them: then those that follow are not
- * tried, as each request would take all of its time, too.
+ * Sends operations until each has ended. Returns an error if none succeeded. Later batches are then not sent, because
+ * each would also use up its whole timeout.
  */
 async function runChunk(
   origin: Origin,
@@ -76,9 +76,9 @@ async function runChunk(
   return undefined;
 }
 
-/** The error of operations that follow; `undefined` where something was wrong with that request alone. */
+/** The error for the remaining operations. `undefined` if the failure was specific to one request. */
 function notTried(error: StarlingError): StarlingError | undefined {
-  if (!(error instanceof Refused)) return new Unavailable(`not tried after this: ${error.message}`);
+  if (!(error instanceof Refused)) return new Unavailable(`not tried, because: ${error.message}`);
   return OF_ONE_REQUEST.has(error.status ?? 0) ? undefined : error;
 }
 
@@ -104,7 +104,7 @@ async function advance(
     try {
       ({ results } = parseJson<{ results: readonly (Result & Listed)[] }>(answer));
     } catch (error) {
-      // Nobody knows what a server has done that answers with a page.
+      // An unreadable response, such as an HTML page, leaves writes in doubt.
       task.isInDoubt ||= many.call !== "getMany";
       throw error;
     }
@@ -114,7 +114,7 @@ async function advance(
     }
     const left = sent.filter((progress, index) => !settle(progress, results[index], task));
     if (left.length < sent.length) return left;
-    // Rates hold for each node, so the others are tried first.
+    // Rate limits apply per node, so try the other nodes first.
     const isLimited = left.every(({ result }) => result?.code === "rate-limited");
     if (isLimited && (round + 1) % transport.urls.length !== 0) continue;
     const waits = left.flatMap(({ result }) => result?.retry_after ?? []);
@@ -128,7 +128,7 @@ async function advance(
   }
 }
 
-/** Takes a result. Returns whether it is the last one. */
+/** Records a result. Returns whether it is final. */
 function settle(progress: Progress, result: (Result & Listed) | undefined, task: Task): boolean {
   if (!result) return false;
   progress.result = result;
@@ -146,7 +146,7 @@ function settle(progress: Progress, result: (Result & Listed) | undefined, task:
   return true;
 }
 
-/** The error of a key that was left when time was up. Its own last result says more than the request's end. */
+/** The error of a key that was still open at the timeout. Prefers the details of its own last result. */
 function errorOf(progress: Progress, end: StarlingError, task: Task): StarlingError {
   const { result, operation } = progress;
   const detail = result?.detail ?? end.message;

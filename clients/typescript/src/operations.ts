@@ -1,4 +1,4 @@
-// What calls with many keys do with each.
+// The per-key operations of multi-key calls.
 
 import { type Operation, operation } from "./batches.js";
 import { type Entry, read } from "./entry.js";
@@ -10,10 +10,10 @@ import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { fromListed, nothing, type Seen } from "./seen.js";
 
-/** Many of something: a list, a `Map`, a generator, or whatever else `for await` takes. */
+/** Anything that `for await` accepts, such as an array, a `Map` or a generator. */
 export type Each<T> = Iterable<T> | AsyncIterable<T>;
 
-/** Stores each of these. */
+/** Yields a PUT for each item. */
 export async function* puts<T, V>(
   { kind, defaults, transport }: Scope<T, V>,
   items: Each<readonly [Key, T]>,
@@ -27,14 +27,14 @@ export async function* puts<T, V>(
   }
 }
 
-/** A text or bytes would be taken apart. */
+/** Rejects a single key, because each of its characters or bytes would be treated as a key. */
 function checkKeys(keys: Each<Key>): void {
   if (typeof keys === "string" || keys instanceof Uint8Array) {
     throw new TypeError("many keys come in a list, and not as one key");
   }
 }
 
-/** Reads each of these. */
+/** Yields a GET for each key. */
 export async function* gets<T, V>(
   { kind }: Scope<T, V>,
   keys: Each<Key>,
@@ -43,7 +43,7 @@ export async function* gets<T, V>(
   for await (const key of keys) yield operation("GET", kind.bucket, key);
 }
 
-/** Deletes each of these. */
+/** Yields a DELETE for each key. */
 export async function* deletes<T, V>(
   { kind, transport }: Scope<T, V>,
   keys: Each<Key>,

@@ -4,7 +4,7 @@ import type { CallOptions } from "./options.js";
 import { begin, type Origin } from "./scope.js";
 import { writeJson } from "./values/json.js";
 
-/** What a request has beside method and path. */
+/** The optional parts of a request. */
 export interface RequestOptions extends Omit<CallOptions, "consistency"> {
   /** The body, as JSON. */
   readonly json?: unknown;
@@ -18,7 +18,7 @@ const KEYS = /^\/v1\/kv(64)?\//;
 /** Other paths refuse the parameter. */
 const TAKES_TIMEOUT = /^\/v1\/(kv(64)?\/|keys\/|batch(\?|$))/;
 
-/** Adds the headers that are not named yet, in whatever case. */
+/** Adds each default header that is not set yet, ignoring case. */
 function withDefaults(
   named: Readonly<Record<string, string>>,
   defaults: Readonly<Record<string, string>>,
@@ -28,7 +28,7 @@ function withDefaults(
   return { ...Object.fromEntries(missing), ...named };
 }
 
-/** Sends any request, and returns the answer as `fetch` has it. */
+/** Sends any request, and returns a `fetch` response. */
 export async function request(
   origin: Origin,
   method: string,
@@ -67,7 +67,7 @@ export async function request(
   answer.headers.forEach((value, name) => {
     headers.append(name, value);
   });
-  // A body is refused where the status has none.
+  // `Response` rejects even an empty body for a status such as 204.
   const hasBody = answer.body.length > 0;
   return new Response(hasBody ? answer.body : null, { status: answer.status, headers });
 }

@@ -1,4 +1,4 @@
-// What all calls of a bucket share, and how one begins and is sent.
+// The shared state of a bucket's calls, and helpers that start and send them.
 
 import { type Batch, bodyOf } from "./batches.js";
 import type { Answer } from "./core/answer.js";
@@ -19,11 +19,11 @@ import type { Encoded } from "./values/codec.js";
 
 const DEFAULT_TIMEOUT = "5s";
 
-/** Where calls go, and what holds for them unless they say otherwise. */
+/** The transport, session and default options of calls. */
 export interface Origin {
   readonly transport: Transport;
   readonly session?: Session | undefined;
-  /** The client's options, and the bucket's over them. */
+  /** The client's options, overridden by the bucket's. */
   readonly defaults: Defaults & { readonly ttl?: Ttl | undefined };
 }
 
@@ -32,7 +32,7 @@ export interface Scope<T, V> extends Origin {
   readonly kind: Kind<T, V>;
 }
 
-/** What a value is stored as. Throws a `TypeError` that names the key if it would come back changed. */
+/** Encodes a value. Throws a `TypeError` that names the key if the value would not round-trip. */
 export function encode<T, V>(kind: Kind<T, V>, key: Key, value: T): Encoded {
   try {
     return kind.codec.encode(value);

@@ -1,4 +1,4 @@
-// What an answer shows of a key, before anybody asks what its values mean.
+// Parses a key's state from a response, without decoding its values.
 
 import { type Attributes, attributesIn } from "./attributes.js";
 import { type Answer, describeForeign, isMissing } from "./core/answer.js";
@@ -9,7 +9,7 @@ import { fromBase64 } from "./values/base64.js";
 /** A key as a node shows it. */
 export interface Seen {
   readonly key: string;
-  /** Names what was there: for writes that replace just that. */
+  /** The ETag, for conditional writes. */
   readonly etag: string | undefined;
   readonly version: string | undefined;
   readonly expires: string | undefined;
@@ -61,7 +61,7 @@ export function nothing(key: string): Seen {
   return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
 }
 
-/** What the answer to a GET of one key shows. */
+/** Parses the response to a GET of one key. */
 export function fromAnswer(key: string, answer: Answer): Seen {
   const header = (name: string) => answer.headers.get(name) ?? undefined;
   const revision = header("Starling-Revision");
@@ -83,7 +83,7 @@ export function fromAnswer(key: string, answer: Answer): Seen {
   return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
 
-/** What a list or a batch shows of a key. */
+/** Parses an item of a list or a batch. */
 export function fromListed(listed: Listed): Seen {
   const only = {
     deleted: false,
@@ -110,12 +110,12 @@ export function keyOf(listed: Listed): string {
   return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
 }
 
-/** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
+/** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export function parseJson<T>(answer: Answer): T {
   try {
     return JSON.parse(new TextDecoder().decode(answer.body)) as T;
   } catch (cause) {
-    const message = `the answer is no JSON: ${describeForeign(answer)}`;
+    const message = `the answer is not JSON: ${describeForeign(answer)}`;
     throw new Refused(message, { status: answer.status, cause });
   }
 }

@@ -11,7 +11,7 @@ import { encode, type Scope } from "./scope.js";
 import { afterLoss } from "./update.js";
 import { type Condition, unchanged, write } from "./writing.js";
 
-/** What `touch` is asked for. */
+/** The arguments of `touch`. */
 export interface Touch {
   readonly key: Key;
   readonly condition: Condition | undefined;

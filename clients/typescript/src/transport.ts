@@ -14,20 +14,20 @@ import type { Encoded } from "./values/codec.js";
 import { Cancelled, sleep, TimeUp, type World, within } from "./world.js";
 
 const PROBE_MS = 250;
-/** How much of its time a try tells the node: the rest is for the way. */
+/** The share of an attempt's time that the node gets as its timeout. The rest is for the network. */
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
-/** Node can use a connection again a moment after the answer; before that, it would open another one. */
+/** Node.js can reuse a connection only a moment after the response. Before that, it would open another one. */
 const REUSE_MS = 1;
-/** How long a node is left alone that is busy, or not ready, and does not say until when. */
+/** The pause for a busy or unready node that sends no `Retry-After`. */
 const BUSY_MS = 1_000;
 
 /** How long a request waits for other tabs before it goes to another node. */
 const TABS_MS = 250;
-/** An update that takes longer no longer holds up the next one. */
+/** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
 
-/** A text, or any bytes, to be encoded; `true` stands for the time of each try. */
+/** Text or bytes to encode. `true` is a placeholder for each attempt's timeout. */
 export type Parameter = string | Uint8Array | true;
 
 /** A request, to whichever node. */
@@ -37,11 +37,11 @@ export interface Request {
   readonly parameters: Readonly<Record<string, Parameter | undefined>>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Encoded | undefined;
-  /** Names a write, for all its tries. Reads have none: a header of ours would cost browsers a preflight. */
+  /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
   readonly id?: string;
   /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
   readonly sender?: () => string;
-  /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
+  /** Set if the request is not idempotent. It is not retried once a node may have received it. */
   readonly isOnce?: boolean;
   /** Until when a node may wait for a change before it responds. The task's time has to include that. */
   readonly waitsUntil?: number;
@@ -69,7 +69,7 @@ export class Transport {
 
   constructor(
     readonly urls: readonly string[],
-    /** Those of every request. */
+    /** Sent with every request. */
     private readonly headers: Readonly<Record<string, string>>,
     readonly log: Log,
     readonly world: World,
@@ -105,8 +105,8 @@ export class Transport {
   }
 
   /**
-   * Waits for the turn of an update of this key, but not for long: it only saves work, as conditions protect the writes.
-   * Returns what ends it.
+   * Waits briefly for the turn to update this key. Turns only save work, because conditions protect the writes. Returns
+   * a function that ends the turn.
    */
   async turn(key: string, task: Task): Promise<() => void> {
     let leave = () => {};
@@ -139,7 +139,7 @@ export class Transport {
     }
   }
 
-  /** Returns nothing where another try has to follow. */
+  /** Returns `undefined` if a retry is needed. */
   private async askOneOf(nodes: readonly Node[], call: Call): Promise<Answer | undefined> {
     const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
     if (!node) return undefined;
@@ -147,7 +147,7 @@ export class Transport {
     try {
       giveBack = await this.shareWithTabs(node, nodes.length - 1, call);
       if (!giveBack) return undefined;
-      // It may have failed while this call waited for a connection.
+      // The node may have failed while this call waited for a connection.
       if (!call.tries.isNext(node, this.world.now())) return undefined;
       if (node.isToBeProbed(this.world.now()) && !(await this.isReady(node, call)))
         return undefined;
@@ -159,12 +159,12 @@ export class Transport {
   }
 
   private release(node: Node, { connections }: Call): void {
-    // Browsers hold up the timers of hidden pages, and open no connection too many.
+    // Release at once in browsers: they throttle timers in hidden pages, and limit connections themselves.
     if (this.world.browser) connections.release(node);
     else this.world.schedule(() => connections.release(node), REUSE_MS);
   }
 
-  /** Waits until other tabs leave a connection free. Returns what gives it back; `undefined` if other nodes go first. */
+  /** Waits for a connection that no tab uses. Returns its release function, or `undefined` to try other nodes first. */
   private async shareWithTabs(
     node: Node,
     others: number,
@@ -176,7 +176,7 @@ export class Transport {
     const ms = others > 0 ? Math.min(longestMs, TABS_MS) : longestMs;
     const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
     if (giveBack) return giveBack;
-    // The last node is asked all the same: a tab that is stopped in a debugger gives nothing back.
+    // Try the last node even without a lock, because a tab paused in a debugger never releases its locks.
     if (others === 0) return () => {};
     tries.passOver(node, "other tabs use all connections to it");
     return undefined;
@@ -239,7 +239,7 @@ export class Transport {
     return undefined;
   }
 
-  /** The general headers and the write's name, without those that a request has by itself, in whatever case. */
+  /** The client's headers and the write's id, except headers that the request sets itself, ignoring case. */
   private headersBeside(own: Request["headers"] = {}, id?: string): Record<string, string> {
     const named = new Set(Object.keys(own).map((name) => name.toLowerCase()));
     return Object.fromEntries(
@@ -249,7 +249,7 @@ export class Transport {
     );
   }
 
-  /** Says what an answer means: it is returned, thrown, or followed by another try. */
+  /** Returns the response, throws its error, or returns `undefined` for a retry. */
   private conclude(node: Node, answer: Answer, call: Call): Answer | undefined {
     const { request, task, tries } = call;
     node.answered();
@@ -257,7 +257,7 @@ export class Transport {
     if (verdict.kind === "done") return answer;
     const { text, failure } = verdict;
     if (verdict.kind !== "refusal") {
-      // Nodes look for what an earlier try has written before they look at conditions.
+      // Nodes check for an earlier attempt's write before they check conditions.
       if (verdict.kind !== "refused") task.isInDoubt = false;
       const isWrite = request.id !== undefined;
       const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
@@ -273,7 +273,7 @@ export class Transport {
     return undefined;
   }
 
-  /** Leaves a node to the next round. Throws if there must be no other try. */
+  /** Skips a node until the next round. Throws if the request must not be retried. */
   private passOver(
     node: Node,
     reason: string,
@@ -318,7 +318,7 @@ function idHeader(id: string | undefined): Record<string, string> {
   return id === undefined ? {} : { "Starling-Request-Id": id };
 }
 
-/** Path and query, for a try that waits for a change and then takes so long. */
+/** Path and query of an attempt that waits `waitMs` for a change, and has the timeout `tryMs`. */
 function targetOf({ path, parameters }: Request, tryMs: number, waitMs: number): string {
   const toldMs = Math.max(1, Math.floor(Math.min(tryMs * TOLD_SHARE, MOST_TOLD_MS)));
   const pairs = Object.entries(parameters).flatMap(([name, value]) => {

@@ -16,7 +16,7 @@ import { unchanged, write, written } from "./writing.js";
 const FIRST_PAUSE_MS = 5;
 const LONGEST_PAUSE_MS = 200;
 
-/** What the function of `update` gets: it changes `value`, or puts another one there. */
+/** The argument of an `update` function, which modifies or replaces `value`. */
 export type Draft<V, T = V> = Editable<ExistingEntry<T>> | Editable<MissingEntry<V, T>>;
 
 type Editable<E extends Entry<unknown>> = Omit<E, "value"> & {
@@ -25,7 +25,7 @@ type Editable<E extends Entry<unknown>> = Omit<E, "value"> & {
   delete(): void;
 };
 
-/** What `update` is asked for. */
+/** The arguments of `update`. */
 export interface Update<T, V> {
   readonly key: Key;
   /** Runs again if another writer was faster. */
@@ -33,7 +33,7 @@ export interface Update<T, V> {
   readonly options: WriteOptions;
 }
 
-/** What a function has made of an entry: nothing new, another value, or none. */
+/** The effect of an update function: no change, a new value, or a deletion. */
 type Change<T> = undefined | { readonly value: T; readonly encoded: Encoded } | "delete";
 
 /** Changes a key by a function, once its turn has come. Returns the entry as it is then. */
@@ -66,7 +66,7 @@ async function attempt<T extends V, V>(
     }
     const began = world.now();
     const change = await changeOf(scope, { seen, entry }, run);
-    // The function's own time is not the store's.
+    // Time spent in the caller's function does not count towards the timeout.
     task.extend(world.now() - began);
     if (change === undefined) return entry;
     try {
@@ -118,7 +118,7 @@ async function store<T extends V, V>(
   return written(key, change.value, attributes, await write(scope, task, put));
 }
 
-/** Runs the function, and looks what it has done. */
+/** Runs the function, and detects its effect. */
 async function changeOf<T extends V, V>(
   { kind }: Scope<T, V>,
   { seen, entry }: { readonly seen: Seen; readonly entry: Entry<V, T> },
@@ -146,16 +146,16 @@ async function changeOf<T extends V, V>(
     throw new TypeError(`update left ${name} without a value; entry.delete() deletes it`);
   }
   const isChanged = before === undefined || !isSame(before, after);
-  // An assignment returns what it has assigned, also where that was there already.
+  // An assignment expression returns the assigned value, even if it changes nothing.
   if (!isChanged && returned !== undefined && !isWithin(draft.value, returned)) {
     throw misunderstood();
   }
-  // What was merged is stored as one value, changed or not.
+  // Merged siblings are written back even if the function changes nothing.
   if (!isChanged && seen.versions < 2) return undefined;
   return { value: draft.value as T, encoded: after };
 }
 
-/** Whether something is the value, or lies anywhere in it: the same object, or an equal text, number or the like. */
+/** Whether `sought` is `value` or is nested in it: as the same object, or as an equal primitive. */
 function isWithin(value: unknown, sought: unknown): boolean {
   if (value === sought) return true;
   if (typeof value !== "object" || value === null) return false;

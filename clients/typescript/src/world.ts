@@ -1,9 +1,9 @@
-// What the client needs from outside. Tests bring a clock that they set themselves.
+// The client's environment. Tests substitute a fake clock.
 
 /** The part of `fetch` that is used. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchAnswer>;
 
-/** What a request is sent with. */
+/** The options that the client passes to `fetch`. */
 export interface FetchInit {
   readonly method: string;
   readonly headers: Record<string, string>;
@@ -35,24 +35,24 @@ export interface Locks {
   ): Promise<unknown>;
 }
 
-/** What a page or its worker has. */
+/** The environment of a page or its worker. */
 export interface Browser {
   readonly origin: string | undefined;
-  /** Missing on pages that came over plain HTTP, but for those of this machine. */
+  /** Missing on pages loaded over plain HTTP, except from localhost. */
   readonly locks: Locks | undefined;
 }
 
-/** Network, time and chance. */
+/** Network, time and randomness. */
 export interface World {
   readonly fetch: Fetch;
   readonly browser?: Browser | undefined;
   /** Milliseconds of a clock that never jumps. */
   now(): number;
-  /** Runs something later. Returns what prevents that. */
+  /** Starts a timer. Returns a function that cancels it. */
   schedule(run: () => void, ms: number): () => void;
   /** From 0 to 1. */
   random(): number;
-  /** A name that nothing else has. */
+  /** Returns a unique id. */
   id(): string;
 }
 
@@ -61,7 +61,7 @@ const ID_BYTES = 16;
 /** The world of a browser or of Node. */
 export function realWorld(fetch: Fetch | undefined): World {
   return {
-    // The global one is looked up at each call, as frameworks replace it; and browsers refuse it as a method of ours.
+    // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
     fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
     browser: isNode()
       ? undefined
@@ -80,7 +80,7 @@ export function realWorld(fetch: Fetch | undefined): World {
   };
 }
 
-/** Whether this is Node, or one of those that name its version too: Bun and Deno. Electron's pages do as well. */
+/** Whether the runtime reports a Node.js version, as Bun, Deno and Electron's pages also do. */
 function isNode(): boolean {
   const { process, document } = globalThis as {
     readonly process?: { readonly versions?: { readonly node?: string } };
@@ -95,7 +95,7 @@ export class TimeUp extends Error {}
 /** The user has ended the call. */
 export class Cancelled extends Error {}
 
-/** What is to be ended by a signal, and the one listener that does it. */
+/** The abort callbacks of a signal, and the single listener that calls them. */
 interface Listener {
   readonly ends: Set<() => void>;
   readonly hear: () => void;
@@ -104,7 +104,7 @@ interface Listener {
 /** One signal may be for many calls, and Node warns of a leak where it has more than ten listeners. */
 const listeners = new WeakMap<AbortSignal, Listener>();
 
-/** Calls `end` once the signal says so. Returns what prevents that. */
+/** Calls `end` when the signal aborts. Returns a function that unsubscribes. */
 function onAbort(signal: AbortSignal, end: () => void): () => void {
   const { ends, hear } = listeners.get(signal) ?? listen(signal);
   ends.add(end);
@@ -127,7 +127,7 @@ function listen(signal: AbortSignal): Listener {
   return listener;
 }
 
-/** Runs something that takes no longer than this. Throws `TimeUp`, or `Cancelled` once the signal says so. */
+/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
 export async function within<T>(
   world: World,
   ms: number,
@@ -150,7 +150,7 @@ export async function within<T>(
     };
   });
   try {
-    // Not left to `fetch` alone: one that was handed in may not know of signals.
+    // A custom `fetch` may ignore signals, so race against the abort.
     return await Promise.race([run(inner.signal), ended]);
   } finally {
     forget();

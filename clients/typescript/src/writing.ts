@@ -11,7 +11,7 @@ import { type Scope, send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
 import type { Encoded } from "./values/codec.js";
 
-/** What has to be there for a write to be done: nothing, or just what an entity tag names. */
+/** The precondition of a write: the key is missing, or has this ETag. */
 export type Condition = { readonly "If-None-Match": "*" } | { readonly "If-Match": string };
 
 /** A write of a key: of a value, of its time to live alone, or its deletion. */
@@ -25,7 +25,7 @@ export interface Write {
   readonly options: WriteOptions;
 }
 
-/** Writes a key, and tries it again under the same name: so it has no second effect. */
+/** Writes a key. Retries use the same `Idempotency-Key`, so the write is applied once. */
 export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): Promise<Answer> {
   const { method, key, value, attributes, condition, options } = what;
   const id = scope.transport.world.id();
@@ -80,11 +80,11 @@ export function unchanged(entry: Entry<unknown>): Condition {
   if (!entry.exists) return { "If-None-Match": "*" };
   if (entry.etag !== undefined) return { "If-Match": entry.etag };
   throw new Conflict(
-    `${entry.key} has changed: another value stood beside the one that is to be replaced when that was written`,
+    `${entry.key} has changed: the write of this entry created a sibling`,
   );
 }
 
-/** What `replaces` asks for. */
+/** Converts `replaces` to a condition. */
 export function conditionOf(key: Key, options: DeleteOptions): Condition | undefined {
   if (!("replaces" in options)) return undefined;
   const { replaces } = options;

@@ -1,4 +1,4 @@
-// What this library does beside the behaviours that all clients share.
+// Features beyond the behaviours that all clients share.
 
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
@@ -25,7 +25,7 @@ interface Scene {
   readonly servers: Servers;
   /** All requests so far. */
   readonly requests: Received[];
-  /** What each was sent with. */
+  /** The `fetch` options of each request. */
   readonly sent: FetchInit[];
 }
 
@@ -207,7 +207,7 @@ test("one signal serves many calls with one listener, and keeps none", async () 
   await withServers(script, run);
 });
 
-test("nodes that are left alone or back are logged, without values and tokens", async () => {
+test("nodes that are paused or back are logged, without values and tokens", async () => {
   const lines: string[] = [];
   const add = (level: string) => (message: string) => lines.push(`${level} ${message}`);
   const options = {
@@ -224,7 +224,7 @@ test("nodes that are left alone or back are logged, without values and tokens", 
     await texts.put("a", "hidden");
     const [down = ""] = servers.urls;
     assert.deepEqual(lines, [
-      `warn starling: ${down} is left alone for 1 s: other side closed`,
+      `warn starling: ${down} is paused for 1 s: other side closed`,
       `debug starling: put texts/a is tried again; ${down}: other side closed`,
       `info starling: ${down} is back`,
     ]);
@@ -384,7 +384,7 @@ test("a POST is not sent again once a node may have got it", async () => {
   await withServers(() => ({ fails: "cut" }), run, { nodes: ["down", "up", "up"] });
 });
 
-test("what would be ignored or misread is refused", async () => {
+test("unknown and invalid arguments are rejected", async () => {
   const run = async ({ client, requests }: Scene) => {
     const numbers = client.json<number>("numbers");
     const refused: (() => unknown)[] = [
@@ -420,7 +420,7 @@ test("an option that is undefined counts as left out", async () => {
     await numbers.page("", { ...list, limit: undefined, cursor: undefined });
     const request = { json: undefined, body: undefined, headers: undefined };
     await client.request("GET", "/v1/cluster", { ...request, timeout: undefined });
-    // Such as a variable of options for several calls.
+    // This happens when several calls share an options object.
     await numbers.get("a", { ttl: undefined } as never);
     assert.ok(
       requests.every(({ headers }) => !("if-match" in headers || "if-none-match" in headers)),
@@ -459,7 +459,7 @@ test("wrong arguments are told with what is right", async () => {
         () => numbers.get("a", "5s" as never),
         /^get takes options as \{ timeout: "5s" \}, not "5s"$/,
       ],
-      [() => new Client(undefined as never), /^undefined is no address of a node/],
+      [() => new Client(undefined as never), /^undefined is not a node's address/],
     ];
     for (const [call, message] of wrong) {
       await assert.rejects(async () => call(), { name: "TypeError", message }, String(call));
@@ -508,14 +508,14 @@ test("a page in place of an answer is told as such", async () => {
   const run = async ({ client }: Scene) => {
     const numbers = client.json<number>("numbers");
     for (const call of [numbers.page(), numbers.getMany(["a"])]) {
-      await assert.rejects(call, (error: Error) => /comes from no node/.test(error.message));
+      await assert.rejects(call, (error: Error) => /is not from a node/.test(error.message));
     }
-    await assert.rejects(numbers.get("a"), { name: "InvalidValue", message: /it is no JSON/ });
+    await assert.rejects(numbers.get("a"), { name: "InvalidValue", message: /it is not JSON/ });
   };
   await withServers(() => ({ status: 200, text: "<!doctype html>" }), run);
 });
 
-test("what is said in plain text is told, in a line", async () => {
+test("a plain-text error is quoted in one line", async () => {
   const texts: [string, RegExp][] = [
     [
       "This port speaks TLS: begin the address with https://\n",
@@ -523,8 +523,8 @@ test("what is said in plain text is told, in a line", async () => {
     ],
     ["\u001b[31mno\r\n\r\n\u0000 upstream\u202e", /: 400 "\[31mno upstream", which/],
     ["é".repeat(100_000), /: 400 "é{200}…", which/],
-    ["", /: 400, which comes from no node/],
-    ["<html>400</html>", /: 400, which comes from no node/],
+    ["", /: 400, which is not from a node/],
+    ["<html>400</html>", /: 400, which is not from a node/],
   ];
   for (const [text, message] of texts) {
     const run = async ({ client }: Scene) => {
@@ -546,7 +546,7 @@ test("what is said in plain text is told, in a line", async () => {
   };
   await withServers(
     () => page,
-    ({ client }) => assert.rejects(client.text("texts").get("a"), /comes from no node/),
+    ({ client }) => assert.rejects(client.text("texts").get("a"), /is not from a node/),
   );
 });
 

@@ -9,7 +9,7 @@ import { Turns } from "../dist/core/turns.js";
 
 const silent: Log = {};
 
-/** How long a node is left alone after a failure at this time. */
+/** How long a node is paused after a failure at this time. */
 function pauseAfter(node: Node, now: number): number {
   node.failed(now, now, "it is gone");
   let ms = 0;
@@ -17,7 +17,7 @@ function pauseAfter(node: Node, now: number): number {
   return ms;
 }
 
-test("a node that goes on failing is left alone for a second, doubling to 30", () => {
+test("a node that goes on failing is paused for a second, doubling to 30", () => {
   const node = new Node("http://a", silent);
   let now = 10;
   const pauses = Array.from({ length: 7 }, () => {
@@ -39,7 +39,7 @@ test("failures at the same time count once", () => {
   assert.equal(node.isPaused(1_100), false);
 });
 
-test("a busy node is left alone for as long as it says, whatever others hear from it", () => {
+test("a busy node is paused for as long as it says, whatever others hear from it", () => {
   const node = new Node("http://a", silent);
   node.refused(0, 2_000, "overloaded");
   node.refused(10, 1_000, "overloaded");
@@ -49,7 +49,7 @@ test("a busy node is left alone for as long as it says, whatever others hear fro
   assert.equal(node.isToBeProbed(2_000), false);
 });
 
-test("nodes that are left alone are asked last, and leave their turns to all others", () => {
+test("nodes that are paused are asked last, and leave their turns to all others", () => {
   const [a, b, c] = ["a", "b", "c"].map((name) => new Node(name, silent)) as [Node, Node, Node];
   const nodes = new Nodes([a, b, c]);
   b.failed(1, 1, "it is gone");

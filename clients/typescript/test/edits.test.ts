@@ -95,7 +95,7 @@ test("a counter beyond 2^53 is rounded", async () => {
   assert.equal(await counts.increment("k", "/n"), 2 ** 53);
 });
 
-test("a response without the incremented number comes from no node", async () => {
+test("a response without the incremented number is not from a node", async () => {
   const inDoubt = { name: "Refused", maybeApplied: true };
   for (const counters of ["{}", '{"/n":"1"}', '{"/n":1.5}', "[1]", "null"]) {
     const single = mocked(() => `{"counters":${counters}}`);

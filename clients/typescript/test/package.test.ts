@@ -1,4 +1,4 @@
-// What users install works as it is committed.
+// The committed package installs and works.
 
 import assert from "node:assert/strict";
 import { cp, mkdtemp, readdir, readFile, rm } from "node:fs/promises";

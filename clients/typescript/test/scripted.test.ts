@@ -1,4 +1,4 @@
-// The behaviours that all clients share, against servers that answer as written.
+// The behaviours that all clients share, against scripted servers.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -26,7 +26,7 @@ test("JSON comes back as it was", () => {
   for (const value of values) assert.deepEqual(readJson(writeJson(value)), value);
 });
 
-test("what JSON would change is refused, with its place", () => {
+test("a value that JSON would change is rejected with its path", () => {
   const itself: unknown[] = [];
   itself.push(itself);
   const refused: [unknown, RegExp][] = [

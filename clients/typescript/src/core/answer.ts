@@ -1,16 +1,16 @@
-// What an answer means for the call that it belongs to.
+// Classifies responses.
 
 import type { Failure } from "../errors.js";
 import type { AnswerHeaders } from "../world.js";
 
-/** An answer, read to its end. */
+/** A response with its whole body. */
 export interface Answer {
   readonly status: number;
   readonly headers: AnswerHeaders;
   readonly body: Uint8Array<ArrayBuffer>;
 }
 
-/** What a node says of a failure. */
+/** A node's problem document. */
 export interface Problem {
   readonly code?: string;
   readonly detail?: string;
@@ -19,20 +19,20 @@ export interface Problem {
   readonly request_id?: string;
 }
 
-/** An answer to be tried again after. */
+/** A response that calls for a retry. */
 export interface Refusal {
   readonly kind: "refusal";
-  /** Whether the write may have been done all the same. */
+  /** Whether the write may have been applied despite the error. */
   readonly isInDoubt: boolean;
   /** The `Retry-After`, in milliseconds. */
   readonly retryAfterMs: number | undefined;
-  /** Whether the node wants to be left alone for that long. */
+  /** Whether the client should pause the node for that long. */
   readonly isBusy: boolean;
   readonly text: string;
   readonly failure: Failure;
 }
 
-/** What becomes of the call. */
+/** The effect of a response on its call. */
 export type Verdict =
   | { readonly kind: "done" }
   | Refusal
@@ -58,14 +58,14 @@ export function isForNow(status: number): boolean {
   return TRIED_AGAIN.has(status);
 }
 
-/** Says what an answer means. */
+/** Classifies a response. */
 export function judge(answer: Answer): Verdict {
   const { status } = answer;
   if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
     return { kind: "done" };
   }
   const problem = problemOf(answer);
-  // What is no answer of a node's may have come from a proxy, after a node has done the write.
+  // An error without a problem document may come from a proxy, after a node has applied the write.
   const isInDoubt = problem ? problem.maybe_applied === true : status >= 500;
   const failure: Failure = {
     status,
@@ -89,19 +89,19 @@ export function judge(answer: Answer): Verdict {
   };
 }
 
-/** Whether the key has no value. Any other 404 comes from something between, or is a wrong address. */
+/** Whether the key has no value. Any other 404 comes from a proxy or a wrong address. */
 export function isMissing({ status, headers }: Answer): boolean {
   return status === 404 && headers.get("Starling-Error") === "not-found";
 }
 
-/** What `Retry-After` asks for, if it is a number of seconds. */
+/** Parses `Retry-After`, if it is a number of seconds. */
 export function retryAfterMs({ headers }: Answer): number | undefined {
   const text = headers.get("Retry-After")?.trim() ?? "";
   return /^\d+$/.test(text) ? Number(text) * 1_000 : undefined;
 }
 
 function problemOf({ headers, body }: Answer): Problem | undefined {
-  // Proxies have problem documents of their own, and know nothing of writes.
+  // Ignore a proxy's problem document, because a proxy does not know the outcome of a write.
   const code = headers.get("Starling-Error");
   if (code === null) return undefined;
   const isProblem = headers.get("Content-Type")?.startsWith("application/problem+json") === true;
@@ -125,16 +125,16 @@ function describe(answer: Answer, problem: Problem | undefined): string {
   return describeForeign(answer);
 }
 
-/** Says of an answer that is none of Starling's API what is known of it. */
+/** Describes a response that does not come from Starling's API. */
 export function describeForeign(answer: Answer): string {
   const said = plainText(answer);
   if (said === "") {
-    return `${answer.status}, which comes from no node of Starling; is there a proxy, or another server?`;
+    return `${answer.status}, which is not from a node of Starling; is there a proxy, or another server?`;
   }
-  return `${answer.status} "${said}", which is no answer of Starling's API; is the address right, or is there a proxy?`;
+  return `${answer.status} "${said}", which is not from Starling's API; is the address right, or is there a proxy?`;
 }
 
-/** What an answer says to people, in a line. Nodes that speak TLS answer so where the address begins with http://. */
+/** Returns a plain-text error as one line. A TLS-only node sends such an error to an http:// client. */
 function plainText({ headers, body }: Answer): string {
   // Some servers leave the type out when they are sent plain HTTP.
   if (!/^text\/plain\b/i.test(headers.get("Content-Type") ?? "text/plain")) return "";

@@ -1,9 +1,9 @@
-// What a user's call may take in all: its time, with everything that is tried again, and whether a write is in doubt.
+// The state of one call across its retries: the deadline, and whether a write is in doubt.
 
 import { type Failure, MaybeWritten, type StarlingError, Unavailable } from "../errors.js";
 
 const TRIES = 3;
-/** With less than this part of its time left, a try would hardly be answered, and leave a write in doubt. */
+/** No attempt starts with less than this share left. It would probably time out, and leave a write in doubt. */
 const LEAST_SHARE = 0.02;
 
 /** One call of a user: one request, or several such as those of `update`. */
@@ -15,7 +15,7 @@ export class Task {
   private endsAt: number;
 
   constructor(
-    /** What it does, for messages: `PUT carts/ada`. */
+    /** Describes the call in messages: `PUT carts/ada`. */
     readonly label: string,
     private readonly totalMs: number,
     now: number,
@@ -24,7 +24,7 @@ export class Task {
     this.endsAt = now + totalMs;
   }
 
-  /** Leaves out time that is not the store's. */
+  /** Adds time that should not count towards the timeout. */
   extend(ms: number): void {
     this.endsAt += ms;
   }
@@ -33,7 +33,7 @@ export class Task {
     return this.endsAt - now;
   }
 
-  /** Whether there is time for a try after so long. */
+  /** Whether an attempt still fits after waiting `ms`. */
   hasTimeAfter(ms: number, now: number): boolean {
     return this.remainingMs(now) - ms >= this.totalMs * LEAST_SHARE;
   }
@@ -58,7 +58,7 @@ export class Task {
     return new Unavailable(message, { ...failure, maybeApplied: false });
   }
 
-  /** What a call throws that its user has ended. */
+  /** Returns the error for a call that its user has aborted. */
   cancelled(requestId: string | undefined): unknown {
     const reason: unknown = this.signal?.reason;
     if (!this.isInDoubt) return reason;

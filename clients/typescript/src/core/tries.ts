@@ -9,7 +9,7 @@ import type { Task } from "./task.js";
 const FIRST_WAIT_MS = 50;
 const LONGEST_WAIT_MS = 1_000;
 
-/** What to do next. */
+/** The next action of a request. */
 export type Step =
   | { readonly kind: "ask"; readonly nodes: readonly Node[] }
   | { readonly kind: "wait"; readonly ms: number }
@@ -20,7 +20,7 @@ export class Tries {
   private unasked: readonly Node[];
   private rounds = 0;
   private retryAfterMs: number | undefined;
-  /** What each node has said last, or why it said nothing. */
+  /** The latest failure reason of each node. */
   private readonly reasons = new Map<Node, string>();
   private readonly untrusted = new Set<Node>();
   private failure: Failure;
@@ -34,7 +34,7 @@ export class Tries {
     this.failure = { requestId };
   }
 
-  /** Decides. `random` is from 0 to 1. */
+  /** Chooses the next step. `random` is from 0 to 1. */
   next(now: number, random: number): Step {
     if (this.untrusted.size === this.nodes.length && !this.task.isInDoubt) return this.distrust();
     if (!this.task.hasTimeAfter(0, now)) return this.fail();
@@ -53,7 +53,7 @@ export class Tries {
     return best(this.unasked, now).includes(node);
   }
 
-  /** A node can't do it now, and says why. */
+  /** Records a retryable error response. */
   refused({ retryAfterMs, failure }: Refusal): void {
     if (retryAfterMs !== undefined) {
       this.retryAfterMs = Math.min(retryAfterMs, this.retryAfterMs ?? retryAfterMs);

@@ -1,4 +1,4 @@
-// What the values of a bucket are, and how each is stored.
+// The value formats of buckets.
 
 import { toBase64 } from "./base64.js";
 import { readJson, writeJson } from "./json.js";
@@ -11,7 +11,7 @@ export interface Codec<T> {
   readonly contentType: string;
   /** Throws a `TypeError` for a value that would come back changed. */
   encode(value: T): Encoded;
-  /** Throws a `TypeError` for bytes that are no such value. */
+  /** Throws a `TypeError` if the bytes are not in this format. */
   decode(bytes: Uint8Array): T;
   /** The field that holds a value in an operation of a batch, as JSON. */
   field(encoded: Encoded): string;
@@ -24,7 +24,7 @@ function decodeText(bytes: Uint8Array): string {
   try {
     return utf8.decode(bytes);
   } catch {
-    throw new TypeError("it is no UTF-8; db.bytes reads any value");
+    throw new TypeError("it is not UTF-8; db.bytes reads any value");
   }
 }
 
@@ -40,7 +40,7 @@ export function json<T>(): Codec<T> {
       } catch (error) {
         if (error instanceof TypeError) throw error;
         throw new TypeError(
-          `it is no JSON (${messageOf(error)}); db.text and db.bytes read others`,
+          `it is not JSON (${messageOf(error)}); db.text and db.bytes read others`,
         );
       }
     },
@@ -69,7 +69,7 @@ export const bytes: Codec<Uint8Array> = {
     if (!(value instanceof Uint8Array)) {
       throw new TypeError(`a value of a bytes bucket is a Uint8Array, not ${describe(value)}`);
     }
-    // A copy: who changes the array later does not change what is sent.
+    // Copy the array, so that later changes don't affect the request.
     return new Uint8Array(value);
   },
   decode: (stored) => stored,

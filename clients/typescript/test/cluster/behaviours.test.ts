@@ -22,7 +22,7 @@ async function play(behaviour: Behaviour): Promise<void> {
     log: {},
     ...optionsOf(behaviour.client),
   });
-  // Runs don't meet.
+  // A separate bucket isolates each run.
   const bucketName = `${behaviour.bucket?.name ?? "carts"}-${crypto.randomUUID()}`;
   const stage = {
     client,

@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 import { Cluster } from "../support/cluster.js";
 import { PACKAGE, Project, read } from "../support/project.js";
 
-/** What a page knows that Node does not. */
+/** The browser globals that Node.js lacks. */
 const PAGE = (url: string) => `
 const output = {};
 globalThis.location = { href: ${JSON.stringify(`${url}/shop`)} };

@@ -16,14 +16,14 @@ import { type Change, change, greatest } from "./functions.js";
 import { difference, type Names } from "./matching.js";
 import type { ScriptedAnswer } from "./servers.js";
 
-/** What a step asks of a server, and what that answers. */
+/** An expected request, and its scripted response. */
 export interface Exchange {
   readonly node?: number;
   readonly request?: Record<string, unknown>;
   readonly answer: ScriptedAnswer;
 }
 
-/** What clients and buckets are opened with. Times are in seconds. */
+/** The options of clients and buckets. Times are in seconds. */
 interface Settings extends Record<string, unknown> {
   readonly timeout?: number;
   readonly max_staleness?: number;
@@ -149,7 +149,7 @@ export class Play {
     for (const step of steps) {
       for (let run = 1; run <= (step.repeat ?? 1); run += 1) {
         const values = { n: String(run), bucket: this.stage.bucketName };
-        // Steps within one are filled in when they run: they may be repeated themselves.
+        // Nested steps are filled in when they run, because they may be repeated themselves.
         await this.step(step.together ? step : fill(step, values), isWithin);
       }
     }
@@ -204,7 +204,7 @@ export class Play {
     if (step.as) this.entries.set(step.as, outcome.result as Entry<unknown>);
   }
 
-  /** The calls of a bucket leave contexts to entries; the rest of the API takes them. */
+  /** Uses a raw request, because the calls of a bucket don't accept a context. */
   private async putWithContext({ key, value, options }: Step): Promise<void> {
     const headers = { "Starling-Context": String(options?.context) };
     const path = `/v1/kv/${this.stage.bucketName}/${key}`;
@@ -296,7 +296,7 @@ function scalarOf(value: unknown): never {
   return (integer ? BigInt(integer) : float ? Number(float) : value) as never;
 }
 
-/** Fills in what stands for a number or a name in all texts of a step. */
+/** Substitutes the placeholders in all strings of a step. */
 function fill<T>(part: T, values: Record<string, string>): T {
   const text = JSON.stringify(part).replace(
     /\{(n|bucket)\}/g,
@@ -305,7 +305,7 @@ function fill<T>(part: T, values: Record<string, string>): T {
   return JSON.parse(text) as T;
 }
 
-/** All that comes. */
+/** Collects an async iterable into an array. */
 export async function collect<T>(from: AsyncIterable<T>): Promise<T[]> {
   const all: T[] = [];
   for await (const one of from) all.push(one);

@@ -9,7 +9,7 @@ interface Timer {
   readonly run: () => void;
 }
 
-/** What a request is marked with, so that a server can say that it will not be answered soon. */
+/** The header that identifies a request, so that a server can mark it as stalled. */
 export const MARK = "test-request";
 
 /** A client that lives in this world. */
@@ -18,7 +18,7 @@ export function clientIn(
   nodes: string | readonly string[],
   options: ClientOptions = {},
 ): Client {
-  // The third argument is for tests alone, so no type tells of it.
+  // The third argument is only for tests, so the public types omit it.
   return Reflect.construct(Client, [nodes, { log: {}, ...options }, world]) as Client;
 }
 
@@ -33,7 +33,7 @@ export class Clock {
     return this.time;
   }
 
-  /** Runs something later. Returns what prevents that. */
+  /** Starts a timer. Returns a function that cancels it. */
   schedule(run: () => void, ms: number): () => void {
     const timer = { at: this.time + ms, run };
     this.timers.add(timer);
@@ -85,7 +85,7 @@ export class Clock {
 
   /** Goes on to the next timer, unless something else happens first. */
   private look(): void {
-    // What follows from the last event happens before this.
+    // Let the last event's callbacks run first.
     setImmediate(() => {
       if (this.awaited.size > 0) return;
       const [next] = [...this.timers].sort((one, other) => one.at - other.at);

@@ -4,7 +4,7 @@ import type { Draft } from "starling-client";
 
 type Numbers = Record<string, number>;
 
-/** What the function of an update does. */
+/** Describes the function of an update. */
 export interface Change {
   readonly add?: Numbers;
   readonly set?: unknown;

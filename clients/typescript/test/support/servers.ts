@@ -4,7 +4,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type AddressInfo, connect, type Socket } from "node:net";
 import { type Clock, MARK } from "./clock.js";
 
-/** What a server says. */
+/** A scripted response. */
 export interface ScriptedAnswer {
   readonly status?: number;
   readonly headers?: Record<string, string>;
@@ -31,7 +31,7 @@ export type Script = (request: Received) => ScriptedAnswer;
 
 const SLOW_MS = 50;
 
-/** Nodes of which some are up, and at the ports of the others nobody listens. */
+/** Fake nodes. The ports of down nodes refuse connections. */
 export class Servers {
   readonly urls: string[] = [];
   /** Connections that were opened, and not closed yet. */
