@@ -7,9 +7,9 @@ use std::{env, io, thread};
 use starling::cli::{Cli, run};
 use tokio::runtime::{Builder, Runtime};
 
-/// As many threads as a node needs, unless `TOKIO_WORKER_THREADS` says how many. With more, a request at
-/// a quiet time wakes threads that find nothing to do, at a fifth to a third of what it costs in all. A
-/// single one shares its work with nobody, which saves a tenth of what a write costs.
+/// Builds a runtime with only the threads that a node needs, unless `TOKIO_WORKER_THREADS` is set. With more threads,
+/// needless wake-ups make up a fifth to a third of a request's cost under low load. A single thread avoids work
+/// stealing, which saves a tenth of a write's cost.
 fn runtime() -> io::Result<Runtime> {
     if env::var_os("TOKIO_WORKER_THREADS").is_some() {
         return Builder::new_multi_thread().enable_all().build();
@@ -20,8 +20,8 @@ fn runtime() -> io::Result<Runtime> {
     }
 }
 
-/// Ends the process if it does not end by itself: RocksDB waits for its threads then, and one may hang on the disk for
-/// ever. What was acknowledged is in the log.
+/// Forces the process to end if a normal exit stalls. At exit RocksDB joins its threads, and one may hang on the disk
+/// forever. Acknowledged writes are already in the log.
 #[expect(clippy::disallowed_methods, reason = "no runtime is left")]
 fn end_in_any_case(code: ExitCode) {
     const PATIENCE: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ fn end_in_any_case(code: ExitCode) {
         thread::sleep(PATIENCE);
         signal_hook::low_level::exit(code)
     };
-    // Without the thread, the process ends once the disk lets it.
+    // If the thread can't start, the process ends when the disk responds.
     drop(thread::Builder::new().spawn(end));
 }
 

@@ -21,7 +21,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 /// The beginning of the prefixes of all runs.
 const RUNS: &str = "verify-";
 
-/// A run that began so many seconds ago has ended. If its keys are still there, it was killed.
+/// A run older than this has ended. If its keys still exist, it was killed.
 const ABANDONED_AFTER_SECONDS: u64 = 24 * 3_600;
 
 const DELETES_IN_A_BATCH: usize = 200;
@@ -31,7 +31,7 @@ pub(crate) fn prefix(now: u64, seed: u64) -> String {
     format!("{RUNS}{now}-{seed:016x}/")
 }
 
-/// When the run began that has written a key; `None` for other keys.
+/// Parses the run's start time from a key. Returns `None` if no run wrote the key.
 fn begin_of_run(key: &str) -> Option<u64> {
     let (begun, rest) = key.strip_prefix(RUNS)?.split_once('-')?;
     let (begun, seed) = (begun.parse().ok()?, u64::from_str_radix(rest.get(..16)?, 16).ok()?);
@@ -81,17 +81,17 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
         if differing.is_empty() {
             continue;
         }
-        // An interrupted set-up leaves only properties to switch on. Anything else is somebody's choice.
+        // After an interrupted set-up, properties only need to be switched on. Any other difference was set by a user.
         let only_adds = differing.iter().all(|(name, value)| {
             **value == true || (*name == "indexes" && present[name].is_null())
         });
         ensure!(
             only_adds || !has_own_properties(run, &bucket, deadline).await?,
-            "the bucket {bucket} has other properties than verify needs: name another one with --bucket"
+            "the bucket {bucket} lacks the properties that verify needs: name another one with --bucket"
         );
         ensure!(
             list(run, kind, "", (deadline, 1)).await?.is_empty(),
-            "the bucket {bucket} holds keys, and has other properties than verify needs: name another one with --bucket"
+            "the bucket {bucket} holds keys, and lacks the properties that verify needs: name another one with --bucket"
         );
         changes.push((bucket, wanted));
     }
@@ -147,7 +147,7 @@ async fn check_rights(run: &Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lists the keys with a prefix and their values, until it has at least `enough`. The keys lack the prefix.
+/// Lists keys and values under a prefix, until it has at least `enough`. Strips the prefix from the keys.
 pub(crate) async fn list(
     run: &Run,
     kind: BucketKind,
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_keys_of_runs_have_a_begin() {
+    fn only_the_keys_of_a_run_have_a_start_time() {
         assert_eq!(begin_of_run(&format!("{}sets/k1", prefix(17, 0xab))), Some(17));
         for foreign in ["verify-17-ab/k", "verify-email/ada", "verify-17-00000000000000abc", "k"] {
             assert_eq!(begin_of_run(foreign), None, "{foreign}");

@@ -27,30 +27,29 @@ const HURRIED: f64 = 0.02;
 /// How often a write is sent while the workloads run.
 const MOST_ATTEMPTS: u32 = 6;
 
-/// A query is given up after so many failed pages.
+/// A query is abandoned after this many failed pages.
 const MOST_FAILED_PAGES: usize = 3;
 
 /// The share of writes outside the exact buckets that are sent once and without an `Idempotency-Key`, as with `curl`.
 const PLAIN: f64 = 0.25;
 
-/// The share of writes that are not repeated if they were not applied. They must never show.
+/// The share of writes that are not retried if they were not applied. No read may ever show them.
 const GIVEN_UP: f64 = 0.25;
 
 /// How long the clients of a workload use the same keys. Short histories of many keys are quick to check.
 const KEY_LIFE_US: u64 = 4_000_000;
 
-/// See the module.
 pub(crate) struct Client<'a> {
     run: &'a Run,
     workload: &'static Workload,
-    /// Its number among the clients of its workload, which is also the number of its node.
+    /// The client's index in its workload, which also selects its node.
     pub number: usize,
-    /// How many steps it has made.
+    /// The number of completed steps.
     pub steps: u64,
     pub random: StdRng,
-    /// The `Starling-Sender` of its next edit.
+    /// The `Starling-Sender` of the next edit.
     sender: u64,
-    /// Its sessions by their keys. An exact bucket has one session, under the empty text.
+    /// The open sessions, by key. An exact bucket has one session, under the empty string.
     sessions: BTreeMap<String, OpenSession>,
 }
 
@@ -71,7 +70,7 @@ pub(crate) enum Basis<'a> {
     Nothing,
     /// The versions that were seen, by `Starling-Context`. In an exact bucket, this is a condition.
     Context(&'a Seen),
-    /// The same by `If-Match` or `If-None-Match`. Only for exact buckets.
+    /// The versions that were seen, by `If-Match` or `If-None-Match`. Only for exact buckets.
     Etag(&'a Seen),
 }
 
@@ -155,12 +154,13 @@ impl<'a> Client<'a> {
         self.run.now_us() / KEY_LIFE_US
     }
 
-    /// The group of a period's values in an index. Other runs use the same index at the same time.
+    /// The value of the indexed field `group` in a period. It includes the run's prefix, because concurrent runs share
+    /// the index.
     pub fn group(&self, period: u64) -> String {
         format!("{}{period}", self.run.prefix)
     }
 
-    /// One of so many keys that the workload uses at present.
+    /// Picks one of the current period's `keys` keys.
     pub fn present_key(&mut self, keys: u64) -> String {
         format!("k{}", self.period() * keys + self.random.random_range(0..keys))
     }
@@ -196,7 +196,7 @@ impl<'a> Client<'a> {
         self.read_entries(Kind::Read, &request, "results", keys).await
     }
 
-    /// The same by a list. The workload must have no other keys.
+    /// Like `get_all`, but uses a list. The workload must have no other keys.
     pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
         let (bucket, prefix) =
             (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
@@ -375,7 +375,7 @@ impl<'a> Client<'a> {
                 self.run.record(write.operation);
                 return Some(response).filter(|response| response.outcome() == Outcome::Ok);
             }
-            // This attempt may still arrive, so the receipt of the write has to stay.
+            // This attempt may still arrive. Switch to a new sender, so that the write's receipt is not overwritten.
             self.sender = self.run.unique();
             let is_given_up = gives_up && write.operation.outcome == Outcome::Failed;
             if is_plain || is_given_up || response.is_final() || !self.pause(attempts * 20).await {

@@ -25,7 +25,7 @@ pub(crate) const LAST_CHANCE: Duration = Duration::from_secs(10);
 /// How often replicas are compared after a read at `all`. The read does not wait for the repair of all replicas.
 const LOOKS_AFTER_A_READ: usize = 10;
 
-/// Records the state that the cluster ends in. Whatever can't be seen in time is missing from the history.
+/// Records the cluster's final state. Observations that miss the deadline are left out of the history.
 pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: Instant) {
     settle_writes(run, deadline).await;
     let each = followers.into_iter().map(async |follower| {
@@ -51,7 +51,7 @@ async fn settle_writes(run: &Run, deadline: Instant) {
 /// The result of comparing the replicas of a key.
 enum Comparison {
     Equal,
-    /// Most replicas are equal. Those on these nodes are down or incomplete.
+    /// A majority of the replicas is equal. The named nodes are down or incomplete.
     Partial(Vec<String>),
     /// One item for each replica.
     Different(Vec<Item>),

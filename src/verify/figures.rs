@@ -17,7 +17,6 @@ impl History {
 }
 
 impl Attempt {
-    /// How long it took.
     pub const fn latency_us(&self) -> u64 {
         self.ended_us.saturating_sub(self.begun_us)
     }
@@ -51,7 +50,8 @@ pub(crate) fn of_node(history: &History, node: &str) -> NodeFigures {
     let is_exact = |operation: &Operation| {
         WORKLOADS.iter().any(|workload| workload.is_exact() && workload.name == operation.workload)
     };
-    // Reads that go on must not hide that writes don't. Nor must sessions, which often need no quorum.
+    // Measure reads and writes separately, so that successful reads don't hide a write outage. Exclude sessions, which
+    // often need no quorum.
     let outage = |exact: bool| {
         let of_kind = [false, true].map(|is_write| {
             let chosen = requests.iter().filter(|(operation, _)| {

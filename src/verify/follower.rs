@@ -19,7 +19,6 @@ const LIMITS: [usize; 4] = [3, 1_000, 30, 1_000];
 
 const BEGINNING: &str = "beginning";
 
-/// See the module.
 pub(crate) struct Follower<'a> {
     run: &'a Run,
     pub workload: &'static Workload,

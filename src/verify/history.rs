@@ -9,13 +9,12 @@ use serde::{Deserialize, Serialize};
 /// The version of the file.
 const FORMAT: u32 = 1;
 
-/// The version of a file with several sites. A release that ignores them would report false anomalies.
+/// The version of a file with several sites. A release that ignores sites would report false anomalies.
 const SITES_FORMAT: u32 = 2;
 
 /// Everything that a run has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The facts of the whole run.
     pub run: RunFacts,
     /// The operations, in the order in which they began.
     pub operations: Vec<Operation>,
@@ -27,7 +26,7 @@ pub struct History {
 pub struct RunFacts {
     /// When the run began, in seconds since 1970.
     pub begun: u64,
-    /// The beginning of all keys of the run. Operations name their keys without it, and without their workload.
+    /// The prefix of all keys of the run. Keys in operations omit this prefix and the workload's name.
     pub prefix: String,
     /// The addresses that the requests went to.
     pub nodes: Vec<String>,
@@ -61,26 +60,23 @@ pub struct RunFacts {
 /// One of several sites.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteFacts {
-    /// The addresses of its nodes.
+    /// The node addresses.
     pub nodes: Vec<String>,
-    /// When it said that it had all acknowledged writes of the other sites. `None` if it never did.
+    /// When the site reported that it had all acknowledged writes of the other sites. `None` if it never did.
     pub caught_up_us: Option<u64>,
 }
 
 /// One request with all its attempts, or one observation at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The name of its workload.
     pub workload: String,
-    /// Its kind.
     pub kind: Kind,
-    /// When its first attempt was sent, in microseconds since the beginning of the run.
+    /// When the first attempt was sent, in microseconds since the beginning of the run.
     pub begun_us: u64,
-    /// When its last attempt ended.
+    /// When the last attempt ended.
     pub ended_us: u64,
-    /// How it ended.
     pub outcome: Outcome,
-    /// Its keys. Several keys were read or written at one moment, except in the last list of an ordinary bucket.
+    /// The keys, which were read or written atomically, except in the last list of an ordinary bucket.
     pub items: Vec<Item>,
     /// The requests that were sent for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -114,7 +110,6 @@ pub enum Guarantee {
 /// The place of a page in its query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryPage {
-    /// The query.
     pub query: Query,
     /// The number of pages before it.
     pub number: usize,
@@ -135,15 +130,15 @@ pub struct Query {
     /// The value of the second field.
     #[serde(skip_serializing_if = "is_default")]
     pub equal: Option<i64>,
-    /// The least value of the second field.
+    /// The inclusive lower bound of the second field.
     #[serde(skip_serializing_if = "is_default")]
     pub start: Option<i64>,
-    /// The first value of the second field that is left out.
+    /// The exclusive upper bound of the second field.
     #[serde(skip_serializing_if = "is_default")]
     pub end: Option<i64>,
     /// Whether the greatest value comes first.
     pub reverse: bool,
-    /// The most results of a page.
+    /// The maximum page size.
     pub limit: usize,
 }
 
@@ -161,7 +156,7 @@ pub enum Kind {
     List,
     /// A page of changes that the follower got.
     Changes,
-    /// All keys of the workload at the end. Keys that it does not name have no value. It is repeated if it changes.
+    /// The workload's final list of keys. Unlisted keys have no value. It is recorded again if it changes.
     LastList,
     /// The follower's copy of all keys at the end.
     FollowerCopy,
@@ -175,7 +170,6 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It succeeded.
     Ok,
     /// A condition did not hold, or a unique index has refused it.
     Refused,
@@ -188,7 +182,6 @@ pub enum Outcome {
 /// One key of an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// The key.
     pub key: String,
     /// The value or the edit that was written, or the values that were read. Empty for a delete, and for a key without a value.
     pub values: Vec<String>,
@@ -212,11 +205,8 @@ pub struct Item {
 /// One request to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// The node's address.
     pub node: String,
-    /// When it was sent.
     pub begun_us: u64,
-    /// When it ended.
     pub ended_us: u64,
     /// Why it failed: the status and code of the error, `no connection` or `no response`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -279,7 +269,7 @@ impl History {
     /// Reads the file.
     ///
     /// # Errors
-    /// If it is no history, or not a whole one. A verdict on a part could be wrong.
+    /// If the file is not a history, or is incomplete. A verdict on a partial history could be wrong.
     pub fn read(file: impl BufRead) -> anyhow::Result<Self> {
         const FOREIGN: &str = "it is not a file of `starling verify --history`";
         let mut lines = (1..).zip(file.lines());

@@ -1,7 +1,7 @@
 //! The values of the workloads with indexes, and a naive model of their terms.
 //!
-//! Each index has two fields. The first is a group of a few keys, and each query names one group. So a term is only the
-//! second field here.
+//! Each index has two fields. The first, `group`, is shared by a few keys, and each query fixes its value. So "term"
+//! here means only the second field.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub(crate) type Term = Option<i64>;
 #[serde(default)]
 pub(crate) struct IndexedValue {
     pub group: String,
-    /// No other write has it.
+    /// Unique to this write.
     pub id: String,
     /// The value was written as a sibling, and has replaced nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -43,7 +43,7 @@ pub(crate) fn declarations(is_exact: bool) -> Value {
 }
 
 impl IndexedValue {
-    /// Any other text gives a value that matches no query.
+    /// Invalid JSON gives a value that matches no query.
     pub fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }

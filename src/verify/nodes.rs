@@ -15,7 +15,7 @@ use crate::history::{Item, Outcome};
 /// How much longer than its `timeout` a node may take before the client gives up.
 const GRACE: Duration = Duration::from_millis(1_500);
 
-/// The nodes of a cluster, and how to get in.
+/// The URLs of a cluster's nodes, and the credentials for them.
 pub struct Nodes {
     urls: Vec<String>,
     token: Option<String>,
@@ -174,7 +174,7 @@ impl Response {
         }
     }
 
-    /// A short name of the failure. A key without a value and a refused write are no failures.
+    /// A short name of the failure. A missing key and a refused write do not count as failures.
     pub fn error(&self) -> Option<String> {
         match (self.status, self.code(), &self.silence) {
             (_, _, Some(error)) if error.is_connect() => Some("no connection".into()),
@@ -215,7 +215,7 @@ impl Response {
     }
 }
 
-/// Reads an entry of a list, a batch or a page of changes. The item's key lacks the prefix.
+/// Parses an entry of a list, a batch or a page of changes. Strips the prefix from the key.
 pub(crate) fn item_of(entry: &Value, prefix: &str) -> Item {
     let key = entry["key"].as_str().unwrap_or_default();
     let versions = entry["versions"].as_array().map_or(std::slice::from_ref(entry), Vec::as_slice);

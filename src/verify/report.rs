@@ -9,7 +9,6 @@ use crate::history::Operation;
 /// The verdict, with its reasons and the figures of the run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The verdict.
     pub verdict: Verdict,
     /// The verdict in one line.
     pub summary: String,
@@ -25,9 +24,7 @@ pub struct Report {
     pub repaired_by_reads: u64,
     /// How long the workloads ran.
     pub seconds: f64,
-    /// The figures of each workload.
     pub workloads: Vec<WorkloadFigures>,
-    /// The figures of each node.
     pub nodes: Vec<NodeFigures>,
     /// How many requests have failed with each error.
     pub errors: BTreeMap<String, u64>,
@@ -111,11 +108,10 @@ pub struct Finding {
 /// The operations of one workload.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct WorkloadFigures {
-    /// Its name.
     pub name: String,
     /// Whether it ran in an exact bucket.
     pub exact: bool,
-    /// Whether it is a document bucket.
+    /// Whether it ran in a document bucket.
     pub documents: bool,
     /// Reads that succeeded.
     pub reads: u64,
@@ -129,21 +125,21 @@ pub struct WorkloadFigures {
     pub unknown: u64,
     /// The median latency of the requests that succeeded.
     pub p50_ms: f64,
-    /// Their 99th percentile.
+    /// The 99th percentile latency of the requests that succeeded.
     pub p99_ms: f64,
 }
 
 /// The requests to one node.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeFigures {
-    /// Its address.
+    /// The node's address.
     pub node: String,
     /// The requests that it got.
     pub requests: u64,
     /// The requests that failed.
     pub failed: u64,
-    /// Its longest outage for the ordinary bucket: the time from a request until the next success of the same kind.
+    /// The longest outage for the ordinary bucket: the time from a request until the next success of the same kind.
     pub ordinary_outage_seconds: f64,
-    /// The same for the exact bucket.
+    /// The longest outage for the exact bucket.
     pub exact_outage_seconds: f64,
 }

@@ -20,20 +20,19 @@ use crate::{buckets, ending, sites};
 /// How long a node has for a request before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
 
-/// The feature level from which on buckets can hold documents.
+/// The feature level that document buckets require.
 const DOCUMENTS_LEVEL: u64 = 3;
 
-/// The feature level from which on buckets can have indexes.
+/// The feature level that indexes require.
 const INDEXES_LEVEL: u64 = 3;
 
-/// The feature level from which on requests can have sessions and `max_staleness`.
+/// The feature level that sessions and `max_staleness` require.
 const SESSIONS_LEVEL: u64 = 3;
 
 /// The settings of a run.
 pub struct Plan {
-    /// The cluster.
     pub nodes: Nodes,
-    /// Clusters that share the buckets with it. With any, the buckets have to be new: the run drops them.
+    /// Other clusters that share the buckets. If there are any, the buckets must be new, because the run drops them.
     pub other_sites: Vec<Nodes>,
     /// The ordinary bucket. The others have the same name with `-exact`, `-documents`, `-indexed` and `-unique`.
     pub bucket: String,
@@ -51,7 +50,6 @@ pub struct Plan {
     pub seed: u64,
 }
 
-/// How far a run is.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The operations that have succeeded.
@@ -272,7 +270,7 @@ impl Run {
         self.insist_on(request, deadline, |response| response.error().is_none()).await
     }
 
-    /// The same until a response is good.
+    /// Like `insist`, but the caller decides which response counts as success.
     pub async fn insist_on(
         &self,
         request: &Request,

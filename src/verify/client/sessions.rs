@@ -9,7 +9,7 @@ use crate::nodes::{Request, Response};
 
 const HEADER: &str = "starling-session";
 
-/// A session ends after so many failures in a row. It may have seen a write that is gone with its disk.
+/// A session ends after this many failures in a row. It may have seen a write that was lost with a disk.
 const MOST_FAILURES: u32 = 3;
 
 pub(super) struct OpenSession {

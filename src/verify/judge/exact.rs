@@ -1,4 +1,4 @@
-//! An exact bucket has one history.
+//! Checks that one order of the writes explains all responses of an exact bucket.
 
 use std::collections::HashMap;
 

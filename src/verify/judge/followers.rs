@@ -18,8 +18,8 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     found.collect()
 }
 
-/// Finds pages of which the last one has an older state of the key than the one before. If the workload adds siblings on
-/// purpose, a slow delete may remove a later one and keep an earlier one.
+/// Finds a page that shows an older state of the key than the previous page. If the workload adds siblings on purpose,
+/// a slow delete may remove a later sibling and keep an earlier one.
 fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Operation>> {
     let adds_siblings = workload.bucket == BucketKind::Indexed || workload.records_replaced();
     let writes = writes_by_value(uses);

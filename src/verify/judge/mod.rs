@@ -18,7 +18,7 @@ mod sites;
 mod tests;
 mod values;
 
-/// Each workload needs so many successful reads, and so many acknowledged writes.
+/// The minimum number of successful reads, and of acknowledged writes, in each workload.
 const ENOUGH: u64 = 10;
 
 /// How many findings of one anomaly in one workload a report shows.
@@ -29,7 +29,7 @@ pub(crate) struct Evidence<'a> {
     workload: &'static Workload,
     /// In the order in which they began.
     pub operations: Vec<&'a Operation>,
-    /// The same by key. The lists and copies at the end are among the uses of every key.
+    /// The operations grouped by key. The final lists and copies count as uses of every key.
     pub keys: BTreeMap<&'a str, Vec<KeyUse<'a>>>,
 }
 
@@ -146,7 +146,7 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
         );
     }
     if run.resets > 0 {
-        notes.push(format!("Resets that followers got after their beginning: {}.", run.resets));
+        notes.push(format!("Follower resets, not counting the initial ones: {}.", run.resets));
     }
     if operations.iter().any(Operation::is_weak_read) {
         notes.push("Reads at `one` may be stale. --expect-fresh reports those that are.".into());
@@ -244,7 +244,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// A finding in this workload. With a key, the operations lose their other keys.
+    /// Creates a finding in this workload. If `key` is given, other keys are removed from the operations.
     pub fn finding(
         &self,
         anomaly: Anomaly,

@@ -8,7 +8,7 @@ use super::{Evidence, KeyUse, writes_by_value};
 use crate::history::{Kind, Outcome};
 use crate::report::{Anomaly, Finding};
 
-/// The content of a register. Each deletion is a value of its own, named by its place.
+/// The content of a register. Each deletion is a distinct value, identified by its index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Content<'a> {
     NeverWritten,
@@ -68,7 +68,7 @@ fn out_of_order<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
 
 /// Finds a value that a read shows as a sibling, although an acknowledged write had replaced it.
 fn came_back<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
-    // From the end of this operation on, each write finds the value.
+    // For each value, the operation after whose end every write must see that value.
     let mut established: BTreeMap<&String, KeyUse> = BTreeMap::new();
     for it in uses.iter().filter(|it| it.operation.outcome == Outcome::Ok) {
         for value in it.values {

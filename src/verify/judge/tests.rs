@@ -42,7 +42,7 @@ fn found(workload: &str, operations: &[Operation]) -> Vec<(Anomaly, Vec<u64>)> {
     findings.iter().map(|finding| (finding.anomaly, times(finding))).collect()
 }
 
-/// Ten writes, each with its read, and a whole ending.
+/// Ten writes, each with its read, and the final observations.
 fn sound() -> Vec<Operation> {
     let pair =
         |i: u64| [op(Write, 20 * i, &format!("v{i}")), op(Read, 20 * i + 10, &format!("v{i}"))];
@@ -50,7 +50,7 @@ fn sound() -> Vec<Operation> {
 }
 
 #[test]
-fn a_history_is_sound_only_with_enough_operations_and_a_whole_ending() {
+fn a_history_is_sound_only_with_enough_operations_and_all_final_observations() {
     let verdict =
         |operations: &[Operation]| judge(&history("one-writer", operations), false).verdict;
     assert_eq!(verdict(&sound()), Verdict::Sound);

@@ -107,7 +107,7 @@ impl<'a> KeyEdits<'a> {
         Self { adds, removes, counts_once: repeated.count() <= MOST_REPEATED }
     }
 
-    /// Something that no edits explain, with the edit that shows it.
+    /// Finds a part of a read that the edits don't explain. Also returns the edit that contradicts it, if any.
     fn fault_in(&self, read: &KeyUse<'_>) -> Option<(Anomaly, String, Option<&'a KeyUse<'a>>)> {
         let Document { count, sum, all, open } = parse(read.values);
         let expected = (all.len(), all.iter().map(|element| number(element)).sum());

@@ -13,7 +13,7 @@ pub(super) const WORKLOAD: Workload = Workload {
     check: registers::check,
 };
 
-/// Reads go to the keys of so many last steps.
+/// Reads pick their keys from this many recent steps.
 const RECENT_STEPS: u64 = 20;
 
 async fn step(client: &mut Client<'_>) {

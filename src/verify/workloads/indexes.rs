@@ -27,13 +27,14 @@ pub(super) const CLAIMS: Workload = Workload {
     check: indexes::check,
 };
 
-/// The keys of one group.
+/// How many keys share one value of the `group` field.
 const KEYS: i64 = 5;
 
-/// Tags and claims. They are few, so that keys share them, and their order differs from that of their texts.
+/// The values of tags and claims. The range is small, so that keys share values. It sorts differently as numbers and as
+/// text.
 const NUMBERS: Range<i64> = -2..12;
 
-/// One step in so many is a query.
+/// One step in this many is a query.
 const STEPS_OF_A_ROUND: u64 = 4;
 
 /// The sizes of pages, which are used in turn. The largest holds a whole group.

@@ -45,7 +45,7 @@ pub(crate) enum BucketKind {
     Documents,
     /// An ordinary bucket with an index.
     Indexed,
-    /// An exact bucket with a unique index, and another one.
+    /// An exact bucket with a unique index and a non-unique one.
     Unique,
 }
 

@@ -6,7 +6,7 @@ use super::{BucketKind, Workload};
 use crate::client::Client;
 use crate::judge::sessions;
 
-/// It has one key at a time, so that a node often reads it twice within a bound.
+/// Uses one key at a time, so that a node often reads it twice within the staleness bound.
 pub(super) const ORDINARY: Workload = Workload {
     name: "sessions",
     bucket: BucketKind::Ordinary,

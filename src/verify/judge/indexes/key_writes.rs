@@ -1,7 +1,7 @@
-//! Tells from the times of a key's writes what it surely holds, and what it surely no longer holds.
+//! Infers from the timing of a key's writes which values it must hold, and which it can no longer hold.
 //!
-//! A write replaces all that a read at quorum would return, unless it adds a sibling. A write in doubt may do that at any
-//! later time.
+//! A write replaces all values that a quorum read would return, unless it adds a sibling. A write in doubt may do so at
+//! any later time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -25,11 +25,11 @@ struct KeyWrite<'a> {
     json: Option<&'a String>,
     /// A delete has the default, which matches no query.
     value: IndexedValue,
-    /// From this time on, a majority has it: it was acknowledged, or a read has shown it.
+    /// From this time on, a majority has the write: it was acknowledged, or a read has shown it.
     stored_us: Option<u64>,
 }
 
-/// A value that a key had before some time, with the writes that may have replaced it until the end of that time.
+/// A value that a key held before an interval, and the writes that may have replaced it by the interval's end.
 pub(super) struct Holding<'a, 'k> {
     write: &'k KeyWrite<'a>,
     successors: Vec<&'k KeyWrite<'a>>,
@@ -50,7 +50,7 @@ impl<'a> Holding<'a, '_> {
         self.write.operation
     }
 
-    /// The matching terms that the key had all the time.
+    /// The matching terms that the key had throughout the interval.
     pub fn steady_terms(&self, query: &Query) -> BTreeSet<Term> {
         let mut terms = query.terms(&self.write.value);
         for successor in &self.successors {
@@ -59,7 +59,7 @@ impl<'a> Holding<'a, '_> {
         terms
     }
 
-    /// Whether the key matched all the time, with whichever terms.
+    /// Whether the key matched throughout the interval, even if its terms changed.
     pub fn always_matches(&self, query: &Query) -> bool {
         self.successors.iter().chain([&self.write]).all(|it| !query.terms(&it.value).is_empty())
     }

@@ -10,7 +10,7 @@ use crate::indexed::IndexedValue;
 use crate::judge::Evidence;
 use crate::report::Anomaly;
 
-/// A key from one state on.
+/// A key's value from state `since` on.
 struct KeyState<'a> {
     since: usize,
     write: &'a Operation,
@@ -74,7 +74,7 @@ impl<'a> BucketStates<'a> {
         keys.filter(|key| key.value.group == group).collect()
     }
 
-    /// A key that has the claim of a value in a state, and that this write leaves alone.
+    /// Finds a key outside this write that holds the same claim as `value` in the given state.
     fn rival(
         &self,
         write: &Operation,
@@ -165,8 +165,8 @@ impl<'a> BucketStates<'a> {
         write.items.iter().any(|item| self.rival(write, &value_of(item), state).is_some())
     }
 
-    /// Whether the results are a part of a state's matches, without a gap. A cursor does not say where it stands, so only the
-    /// beginning of the first page and the end of the last page are known.
+    /// Whether the results are a contiguous range of a state's matches. Cursors are opaque, so only the start of the
+    /// first page and the end of the last page are known.
     fn shows(&self, state: usize, page: &QueryPage, results: &[Item]) -> bool {
         let keys = self.group(&page.query.group, state).into_iter();
         let matches = keys

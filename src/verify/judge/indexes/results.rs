@@ -1,6 +1,6 @@
 //! The results of one query match, are sorted, and include each term that a key had all the time.
 //!
-//! A result does not say for which of its terms it has come. So a query is wrong only if no choice of terms explains it.
+//! A result does not say which of its terms matched. So a query is wrong only if no choice of terms explains it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ struct QueryResult<'a> {
     terms: BTreeSet<Term>,
 }
 
-/// `keys` are those of the query's group.
+/// `keys` are the keys that share the query's `group` field.
 pub(super) fn check<'a>(query: &QueryPages<'a>, keys: &[&KeyWrites<'a>]) -> Option<Violation<'a>> {
     let results = query.pages.iter().flat_map(|page| {
         page.items.iter().map(|it| QueryResult {
@@ -116,8 +116,8 @@ fn missing_key<'a>(
     })
 }
 
-/// Chooses a term for each result, so that the positions are in order and skip none that is required. Returns for how many
-/// results that is possible, and the furthest position that the last of them can have.
+/// Chooses a term for each result, so that the positions are sorted and skip no required position. Returns the number
+/// of results that can be explained, and the furthest possible position of the last one.
 fn explain<'a>(
     query: &QueryPages<'a>,
     results: &[QueryResult<'a>],

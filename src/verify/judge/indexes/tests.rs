@@ -104,7 +104,7 @@ fn results_are_sorted_by_term_and_key_and_come_once_for_each_term() {
 }
 
 #[test]
-fn a_query_that_was_given_up_is_judged_as_far_as_it_came() {
+fn an_abandoned_query_is_judged_up_to_its_last_page() {
     let (a, b) = (item("a", 1, &[1]), item("b", 2, &[2]));
     let writes = [write(0, &a), write(10, &b)];
     let with =
