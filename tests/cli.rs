@@ -119,7 +119,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // An error: it has ended already.
+        // Fails only if the process has ended already.
         let _ended = self.process.kill();
         let _status = self.process.wait();
     }
@@ -151,7 +151,7 @@ fn wrong_use_ends_with_2_and_failure_with_1() {
 }
 
 #[test]
-fn where_no_node_can_be_reached_every_command_fails_and_names_it() {
+fn every_command_fails_and_names_an_unreachable_node() {
     for words in [
         "get b k",
         "put b k v",
@@ -202,7 +202,7 @@ fn check_config_says_all_that_is_wrong() {
 }
 
 #[test]
-fn values_and_siblings_make_the_round_through_the_command_line() {
+fn values_and_siblings_round_trip_through_the_command_line() {
     let dev = Dev::start();
     assert_code(&dev.client(1, &["put", "b", "..", "one"]), 0);
     let got = dev.client(2, &["get", "b", "..", "--show-context"]);
@@ -264,7 +264,7 @@ fn keys_are_listed_exported_and_imported_as_they_are() {
     assert_eq!(lines(&dev.client(2, &["list", "log", "a b+"])), ["a b+c%d"]);
     assert_code(&dev.client(2, &["list", "log", "ada", "--reverse"]), 1);
 
-    // Siblings, one of them deleted, and any bytes.
+    // Add siblings, one of them a tombstone, and a binary value.
     assert_code(&dev.client(1, &["put", "log", "bob/1", "other", "--context", "none"]), 0);
     assert_code(&dev.client(1, &["delete", "log", "bob/1", "--context", "none"]), 0);
     let mut put = starling(&["put", "log", "ada/1", "-", "--node", &dev.url(1)]);
@@ -355,7 +355,7 @@ fn an_import_writes_all_of_a_good_file_and_nothing_of_a_bad_one() {
     let listed = stdout(&dev.client(2, &["list", "piped"]));
     assert_eq!(listed.lines().count(), 2, "{listed}");
 
-    // All of a table are checked first.
+    // All rows of a table are checked before any is written.
     let rows = from_stdin(&["rows", "--key", "ID"], b"id;name\n1 ;Ada\n1;Alan\n");
     assert_code(&rows, 0);
     let told = stderr(&rows);
@@ -443,7 +443,7 @@ fn values_expire_as_the_write_or_the_bucket_says() {
     assert!(shown(&dev.client(2, &["get", "b", "k", "--json"]))["expires"].is_string());
     assert_code(&dev.client(1, &["put", "b", "k", "v", "--ttl", "none"]), 0);
     assert!(shown(&dev.client(2, &["get", "b", "k", "--json"]))["expires"].is_null());
-    // An import keeps it without an end in a bucket with a default.
+    // An imported value without an expiry does not get the bucket's default `ttl`.
     let file = dev.folder.path().join("endless");
     let file = file.to_str().expect("UTF-8");
     assert_code(&dev.client(1, &["export", "b", file]), 0);
@@ -458,7 +458,7 @@ fn values_expire_as_the_write_or_the_bucket_says() {
 }
 
 #[test]
-fn writes_with_conditions_say_what_to_do_when_these_do_not_hold() {
+fn a_failed_conditional_write_says_what_to_do() {
     let dev = Dev::start();
     assert_code(&dev.client(1, &["put", "b", "k", "one", "--if-none-match", "*"]), 0);
     let again = dev.client(2, &["put", "b", "k", "two", "--if-none-match", "*"]);
@@ -477,7 +477,7 @@ fn writes_with_conditions_say_what_to_do_when_these_do_not_hold() {
 }
 
 #[test]
-fn dev_lets_the_dead_lie_stops_cleanly_and_keeps_its_data() {
+fn dev_does_not_restart_killed_nodes_stops_cleanly_and_keeps_its_data() {
     let mut dev = Dev::start();
     assert_code(&dev.client(1, &["put", "b", "k", "kept"]), 0);
     let killed = dev.pid(2);
@@ -524,7 +524,7 @@ fn nodes_end_with_a_dev_that_is_killed() {
 }
 
 #[test]
-fn fresh_empties_no_folder_that_is_not_its_own() {
+fn fresh_does_not_empty_a_foreign_folder() {
     let folder = tempfile::tempdir().expect("a folder");
     let precious = folder.path().join("precious");
     std::fs::write(&precious, "x").expect("written");

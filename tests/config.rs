@@ -1,5 +1,4 @@
-//! The example settings of `config/`: each loads as it is, and has the settings that it is there to
-//! show.
+//! Checks that each example in `config/` loads unchanged, and has the settings that it demonstrates.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +11,7 @@ fn examples() -> PathBuf {
 
 fn load(name: &str) -> Settings {
     let file = examples().join(name);
-    // In the examples stands a placeholder, of which every start warns.
+    // The examples have a placeholder secret, which would cause a warning.
     let secret = [("STARLING_CLUSTER_SECRET".into(), "a secret of this test".into())];
     let loaded = Settings::load(Some(&file), secret.into_iter(), Overrides::default());
     let loaded = loaded.unwrap_or_else(|errors| panic!("{errors}"));
@@ -89,7 +88,7 @@ fn the_page_on_limits_has_the_defaults() {
 fn the_single_node_forms_a_cluster_of_one() {
     let settings = load("single.toml");
     assert!(settings.initial_nodes.is_empty() && settings.join.is_empty());
-    // So that it has three replicas once others have joined it.
+    // The cluster then has three replicas once other nodes have joined.
     assert_eq!(settings.replication_factor.get(), 3);
 }
 

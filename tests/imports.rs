@@ -28,8 +28,8 @@ const LAYERS: [(&str, &str); 18] = [
 /// Dependencies that `protocol` must not have.
 const IMPURE: [&str; 5] = ["tokio", "axum", "hyper", "rocksdb", "rand"];
 
-/// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
-/// parts put them together.
+/// Each part of a node, and the parts that it may call besides itself and `view`. Files outside all parts assemble the
+/// node.
 const PARTS: [(&str, &[&str]); 16] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
@@ -112,7 +112,7 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// What the code of a file names right after `prefix`.
+/// Returns the identifiers that follow `prefix` in a file, ignoring comments.
 fn named_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
     let is_code = |line: &&str| !line.trim_start().starts_with("//");
     text.lines()
@@ -156,7 +156,7 @@ fn parts_of_a_node_call_only_those_below() {
     for (part, allowed) in PARTS {
         let files = sources(&node.join(part));
         assert!(!files.is_empty(), "{part} has no files");
-        // What tests set up is not shipped.
+        // Test code is exempt.
         for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
             let text = fs::read_to_string(file).expect("readable");
             for named in named_after(&text, "crate::") {

@@ -1,5 +1,5 @@
-//! Checks that what comments cite of docs/internals/correctness.md exists (sections, rules, names), and so do
-//! all documents that comments name, and the source files that documents name.
+//! Checks that references resolve: citations of docs/internals/correctness.md in comments (sections, rules, names),
+//! documents that comments name, and source files that documents name.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,13 @@ fn comments(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// What follows each mention of the document, up to the end of the parenthesis or sentence.
+/// Returns the text of each citation, up to the end of the parenthesis or sentence.
 fn citations(comments: &str) -> impl Iterator<Item = &str> {
     let after = comments.split("correctness, section").skip(1);
     after.map(|rest| rest.split([')', '.']).next().unwrap_or_default().trim_start_matches('s'))
 }
 
-/// Whether the document has what a part of a citation names, such as `7, rules 2 and 3`.
+/// Whether the document contains the target of a citation such as `7, rules 2 and 3`.
 fn is_there(document: &str, part: &str) -> bool {
     let number = part.split(|c: char| !c.is_ascii_digit()).find(|number| !number.is_empty());
     let Some(number) = number else { return false };
@@ -47,7 +47,7 @@ fn is_there(document: &str, part: &str) -> bool {
 }
 
 #[test]
-fn what_comments_cite_of_the_rules_is_there() {
+fn rules_cited_in_comments_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let document =
         fs::read_to_string(root.join("docs/internals/correctness.md")).expect("it is there");
@@ -69,7 +69,7 @@ fn what_comments_cite_of_the_rules_is_there() {
 }
 
 #[test]
-fn documents_that_comments_name_are_there() {
+fn documents_named_in_comments_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
@@ -98,11 +98,11 @@ fn named_files(page: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn files_that_the_documents_name_are_there() {
+fn files_named_in_documents_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
-    // A folder is named as it is written: its files begin with it.
+    // A folder exists if its name occurs in the path of a file.
     let is_there = |name: &str| {
         root.join(name).exists()
             || files.iter().any(|file| {

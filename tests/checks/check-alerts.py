@@ -1,4 +1,4 @@
-"""Checks what is there for Prometheus and Grafana: rules, their tests and pages, and the board.
+"""Checks the files for Prometheus and Grafana: rules, their tests and pages, and the dashboard.
 
 Takes a scrape of a node. Needs `promtool`.
 """
@@ -34,7 +34,7 @@ METRICS_IN = (
 )
 
 METRIC = re.compile(r"\b(?:starling|process)_[a-z0-9_]+\b")
-# Grafana has removed them, or will.
+# Panel types that Grafana has removed or deprecated.
 OLD_PANELS = {"graph", "singlestat", "table-old", "heatmap-old", "dashlist-old"}
 GRID_COLUMNS = 24
 
@@ -66,7 +66,7 @@ def check_alerts(named: dict[str, dict[str, Any]]) -> Iterator[str]:
 
 
 def check_tested(named: dict[str, dict[str, Any]]) -> Iterator[str]:
-    """Each alert is seen firing; that it does not always fire, the healthy cluster shows."""
+    """Each alert has a test in which it fires. The healthy cluster shows that it does not always fire."""
     checks = [check for test in load(TESTS)["tests"] for check in test.get("alert_rule_test", [])]
     fired = {check["alertname"] for check in checks if check["exp_alerts"]}
     yield from (f"{TESTS.name}: nothing makes {name} fire" for name in named.keys() - fired)
@@ -92,7 +92,7 @@ def check_board(board: dict[str, Any], queries: list[str]) -> Iterator[str]:
     known = {variable["name"] for variable in board["templating"]["list"]} | {"__rate_interval"}
     used = set(re.findall(r"\$\{?(\w+)", json.dumps(board["panels"])))
     yield from (f"the board has no variable {name}" for name in used - known)
-    # As rules, so that promtool parses them.
+    # Wrap the queries as rules, so that promtool parses them.
     rules = [
         {"record": f"query:{number}", "expr": query.replace("$__rate_interval", "1m")}
         for number, query in enumerate(queries)
@@ -104,13 +104,13 @@ def check_board(board: dict[str, Any], queries: list[str]) -> Iterator[str]:
 
 
 def check_names(texts: list[str], scrape: str) -> Iterator[str]:
-    """Rules, board and pages name only metrics that nodes have."""
+    """Rules, dashboard and pages name only metrics that nodes have."""
     exported: set[str] = set()
     for family in text_string_to_metric_families(scrape):
         ends = {"counter": ["_total"], "histogram": ["_bucket", "_sum", "_count"]}.get(family.type, [""])
         exported |= {family.name + end for end in ends}
     used = {name for text in texts for name in METRIC.findall(text)}
-    # Nodes show some only after the first such event: at least the source has to have them.
+    # Some metrics appear only after their first event, so also look in the source.
     source = "".join((ROOT / path).read_text("utf-8") for path in METRICS_IN)
     for name in sorted(used - exported):
         stem = re.sub(r"_(total|bucket|sum|count)$", "", name.removeprefix("starling_"))

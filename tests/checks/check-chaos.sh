@@ -26,7 +26,7 @@ expect() {
     grep '^Anomaly\|^Sound' "$WORK/output"
 }
 
-# A fault has to meet a write to do harm, so a run may find nothing.
+# A fault does harm only if it coincides with a write, so a single run may find nothing.
 expect_within_three_runs() {
     ends_with "$@" || ends_with "$@" || { expect "$@" && return; }
     grep '^Anomaly' "$WORK/output"

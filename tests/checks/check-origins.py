@@ -26,7 +26,7 @@ NODES = 3
 PACKAGE = "/node_modules/starling/"
 LIVE_PAGE = "/examples/live.html"
 
-# Sends what no browser asks about before, as a page that means harm would.
+# Sends a request that needs no preflight, as a malicious page would.
 FORGE = """
 const [url, done] = arguments;
 fetch(url, {method: "POST", mode: "no-cors"}).then(() => done("sent"), error => done(String(error)));
@@ -49,7 +49,7 @@ import("starling")
 """
 
 TABS, WRITES = 4, 6
-# Begins to write keys. What the client says of tries that have failed comes with the outcome.
+# Begins to write keys. The outcome includes the client's log of failed attempts.
 WRITE = """
 const said = [];
 const say = text => said.push(text);
@@ -79,7 +79,7 @@ class Site(SimpleHTTPRequestHandler):
         return None
 
     def do_PUT(self) -> None:
-        """Writes nothing, slowly: the last of all tabs' writes has to wait longer than a try may take."""
+        """Fakes a slow write, so that the last queued write waits longer than one attempt's timeout."""
         self.rfile.read(int(self.headers["Content-Length"]))
         Site.writes += 1
         time.sleep(0.5)
@@ -94,7 +94,7 @@ class Site(SimpleHTTPRequestHandler):
         return str(CLIENT / path.removeprefix(PACKAGE)) if path.startswith(PACKAGE) else os.devnull
 
     def log_message(self, format: str, *args: object) -> None:
-        """Says nothing."""
+        """Disables logging."""
 
 
 def page_of_the_readme(base_port: int) -> str:

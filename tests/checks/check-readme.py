@@ -15,7 +15,7 @@ BLOCK = re.compile(r"<!-- (tested|output) -->\n```(?:bash|text)\n(.*?)```", re.D
 
 
 def pattern_of(expected: str) -> re.Pattern[str]:
-    """What the output must match: the text, but anything for each `...`."""
+    """Builds the pattern for the expected output, in which `...` matches anything."""
     lines = [line.rstrip() for line in expected.strip().splitlines()]
     parts = [re.escape(part) for part in "\n".join(lines).split("...")]
     return re.compile(".*?".join(parts), re.DOTALL)

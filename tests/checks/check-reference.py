@@ -1,7 +1,7 @@
 """Compares docs/api.md and docs/limits.md with a running node, and the README with the pages that it quotes.
 
-The node has to run with the default limits. Each limit is tried: what is just within it is taken, and one
-more is not.
+The node has to run with the default limits. For each limit, a request at the limit must be accepted, and one
+just above it must be rejected.
 """
 
 import argparse
@@ -40,7 +40,7 @@ def read(page: str) -> str:
 
 
 def section(text: str, heading: str) -> str:
-    """What stands between a heading and the next one of its kind."""
+    """The text between a heading and the next one of the same level."""
     _, found, rest = text.partition(f"\n## {heading}\n")
     if not found:
         sys.exit(f"there is no section {heading}")
@@ -48,7 +48,7 @@ def section(text: str, heading: str) -> str:
 
 
 def rows(text: str) -> Iterator[list[str]]:
-    """The cells of all rows of tables, without their heads."""
+    """The cells of all table rows, except header rows."""
     for head, row in zip(text.splitlines(), text.splitlines()[1:], strict=False):
         if row.startswith("| ") and head.startswith("|"):
             yield [cell.strip() for cell in row.strip("|").split(" | ")]
@@ -59,13 +59,13 @@ def quoted(cell: str) -> list[str]:
 
 
 class Node:
-    """A node that is asked."""
+    """A client of the node under test."""
 
     def __init__(self, address: str) -> None:
         self.address = address.removeprefix("http://")
 
     def ask(self, method: str, path: str, body: str | None = None, headers: Headers | None = None) -> Any:
-        """The status, and the JSON of the answer if it is some."""
+        """Returns the status, and the parsed body if it is JSON."""
         connection = HTTPConnection(self.address, timeout=30)
         connection.request(method, path, body, headers or {})
         response = connection.getresponse()
@@ -132,7 +132,7 @@ def check_bodies(page: str, described: dict[str, Any]) -> None:
 
 
 def numbers(text: str) -> list[int]:
-    """All numbers of a text, those of bytes without their units."""
+    """All numbers in a text, with sizes converted to bytes."""
     found = NUMBER.findall(text)
     return [int(number.replace(",", "")) * UNITS.get(unit, 1) for number, unit in found if "." not in number]
 
@@ -148,13 +148,13 @@ def check_limits(page: str, node: Node) -> None:
         return node.ask("PUT", path, "x", headers)[0]
 
     def announced(path: str, method: str, length: int) -> Any:
-        """The answer to a body of which only the length is sent."""
+        """The response to a request that announces a body without sending it."""
         connection = HTTPConnection(node.address, timeout=30)
         connection.putrequest(method, path)
         for name, value in {**JSON, "Content-Length": str(length), "Expect": "100-continue"}.items():
             connection.putheader(name, value)
         connection.endheaders()
-        # An answer that is not final: the body may come.
+        # An interim response means that the node accepts the body.
         line = connection.sock.recv(64).split(b" ")
         connection.close()
         return int(line[1])
@@ -193,7 +193,7 @@ def check_limits(page: str, node: Node) -> None:
     }
     limits = {name: numbers(limit) for name, limit, *_ in rows(page)}
     for name, attempt in tried.items():
-        # The first number, unless the limit has two ends.
+        # Use the first number, or the upper bound of a range.
         limit = limits[name][1 if limits[name][0] == 1 and len(limits[name]) > 1 else 0]
         within, beyond = attempt(limit), attempt(limit + 1)
         is_right = within != beyond and beyond in (400, 409, 413, 414, 431)

@@ -1,6 +1,6 @@
-"""A gate before a node that lets nobody in without a token, as a cluster with `auth = "enforce"` does.
+"""A proxy in front of a node that requires a token, as a cluster with `auth = "enforce"` does.
 
-With it the page is tried on a cluster whose nodes ask for nothing, and under a path of its own.
+It lets the page's token handling be tested on a cluster without authentication, and under a path prefix.
 """
 
 import json
@@ -11,11 +11,11 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-# Where the node is for those who come through the gate.
+# The path under which the proxy serves the node.
 PREFIX = "/starling"
 OPEN = re.compile(r"/(healthz|readyz|ui(/.*)?|openapi\.json|errors/.*)?")
 KEYS = re.compile(r"/v1/(kv|kv64|keys|explain|explain64|batch)\b")
-# What belongs to one connection.
+# Per-connection headers, which are not forwarded.
 OF_CONNECTIONS = {"connection", "transfer-encoding", "content-length", "date", "server"}
 
 
@@ -59,7 +59,7 @@ class Passage(BaseHTTPRequestHandler):
     do_HEAD = do_POST = do_GET
 
     def pass_on(self, body: bytes) -> None:
-        """Lets the node answer."""
+        """Forwards the request to the node."""
         node = HTTPConnection("127.0.0.1", self.server.node_port, timeout=60)
         try:
             node.request(self.command, self.path, body or None, dict(self.headers.items()))
@@ -77,11 +77,11 @@ class Passage(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Says nothing."""
+        """Disables logging."""
 
 
 class Gate(ThreadingHTTPServer):
-    """Stands before a node of this machine until it is closed."""
+    """Proxies a local node until it is closed."""
 
     daemon_threads = True
     token = "starling_gate_all-rights"

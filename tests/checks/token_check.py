@@ -1,4 +1,4 @@
-"""What the page /ui does where the node asks for a token."""
+"""Checks the page /ui on a node that requires a token."""
 
 from browser import Browser
 from selenium.webdriver.common.keys import Keys
@@ -7,7 +7,7 @@ DESKTOP, PHONE = 1360, 360
 
 
 class TokenCheck:
-    """The page of a node that asks for a token, from the first look at it to the last."""
+    """Walks through the page's whole token flow."""
 
     def __init__(self, browser: Browser, page: str, token: str, weak_token: str | None) -> None:
         """`weak_token` is one that may not read keys."""
@@ -22,7 +22,7 @@ class TokenCheck:
         self.browser.press(token, Keys.ENTER)
 
     def looks_right(self, where: str) -> None:
-        """Checks the form on a desk and on a phone, by day and by night."""
+        """Checks the form at desktop and phone size, in the light and the dark theme."""
         browser = self.browser
         for width in (DESKTOP, PHONE):
             for is_dark in (True, False):
@@ -66,7 +66,7 @@ class TokenCheck:
         self.browser.wait("focus on the field", lambda: self.browser.focused() == "Token")
 
     def all(self) -> None:
-        """Goes through all of it."""
+        """Runs all checks."""
         browser = self.browser
         browser.driver.get(self.page)
         browser.wait_for("#say", "asks for a token")
@@ -85,6 +85,6 @@ class TokenCheck:
         browser.wait_for("#summary", "users/ada has ")
         self.is_kept_in_the_tab()
         self.forget()
-        # The browser itself notes each refusal.
+        # The browser itself logs each 401.
         others = [text for text in browser.complaints() if " 401 " not in text and " 403 " not in text]
         assert not others, others

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
 use crate::process::run;
 
-/// Three nodes that serve only callers whom they know.
+/// Starts three nodes that require authentication.
 async fn guarded() -> Cluster {
     let mut cluster = Cluster::planned(3, "auth = \"enforce\"\n");
     (0..3).for_each(|i| cluster.launch(i));

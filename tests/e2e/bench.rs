@@ -36,7 +36,7 @@ fn read(path: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bench_counts_what_it_asked_for_and_keeps_its_results() {
+async fn bench_counts_its_requests_and_saves_its_results() {
     let cluster = Cluster::start(1).await;
     let node = cluster.nodes[0].http.address().to_string();
     let folder = tempfile::tempdir().expect("a folder");
@@ -68,7 +68,7 @@ async fn bench_counts_what_it_asked_for_and_keeps_its_results() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_loop_sends_what_is_due_or_says_that_it_did_not() {
+async fn an_open_loop_keeps_its_rate_or_reports_the_shortfall() {
     let cluster = Cluster::start(1).await;
     let node = cluster.nodes[0].http.address().to_string();
     let arguments = "write --rate 700 --warm-up 0 --duration 1 --connections 4 --json";
@@ -95,10 +95,9 @@ async fn a_value_that_was_never_stored_fails_a_run_that_verifies() {
     assert!(text(&found.stdout).contains("wrong value"), "{}", text(&found.stdout));
 }
 
-/// While a node is busy, values to be stored before a run are retried, and measured requests are
-/// not.
+/// A busy node's rejections are retried during the preload, but not during the measurement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_busy_node_refuses_to_load_is_tried_again() {
+async fn preload_writes_are_retried_when_the_node_is_busy() {
     let node = BusyNode::start(3);
     let arguments = "read --keys 5 --connections 2 --warm-up 0 --count 2 --json";
     let measured = json(&bench(&node.address, arguments).await);
@@ -116,7 +115,7 @@ async fn what_a_busy_node_refuses_to_load_is_tried_again() {
     assert_eq!(busy.asked.load(Ordering::SeqCst), 4);
 }
 
-/// A server that answers the first requests with 429, and all others as if it had done them.
+/// A server that responds to the first requests with 429, and to all others with success.
 struct BusyNode {
     address: String,
     asked: Arc<AtomicUsize>,
@@ -168,7 +167,7 @@ fn answer(stream: TcpStream, asked: &AtomicUsize, refused: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_can_not_be_run_is_said_in_one_line() {
+async fn an_impossible_run_fails_with_a_one_line_error() {
     for (node, arguments, code, says) in [
         ("127.0.0.1:1", "read", 1, "can't reach 127.0.0.1:1"),
         ("127.0.0.1:1", "ycsb-e", 2, "ranges"),

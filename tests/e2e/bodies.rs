@@ -1,4 +1,4 @@
-//! Bodies of every size, and those that do not come.
+//! Request bodies of every size, and bodies that never arrive.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ async fn the_greatest_value_is_stored_and_one_byte_more_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_announced_body_is_refused_or_asked_for_before_it_is_sent() {
+async fn an_announced_body_is_rejected_or_gets_100_continue_before_it_is_sent() {
     let cluster = Cluster::with(1, SETTINGS).await;
     let head = |len: usize, more: &str| {
         format!(
@@ -102,7 +102,7 @@ async fn headers_byte_by_byte_are_408() {
     let request = Request::put("/v1/kv/slow/k", "value").to_bytes();
     let began = Instant::now();
     for byte in &request {
-        // At this pace the head would take ten times as long as it may.
+        // At this pace the headers would take ten times their timeout.
         tokio::time::sleep(Duration::from_millis(150)).await;
         if began.elapsed() > Duration::from_secs(3) || connection.send(&[*byte]).await.is_err() {
             break;

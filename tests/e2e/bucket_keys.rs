@@ -36,7 +36,7 @@ async fn any_bytes_are_a_key_and_none_is_normalised() {
         let request = Request::put(format!("/v1/kv/keys/{key}"), format!("value {number}"));
         cluster.ask(number % 3, request).await.expect(204);
     }
-    // All are different: no later one has replaced an earlier one.
+    // The keys are all distinct, so no write has replaced another.
     for (number, key) in keys.iter().enumerate() {
         let request = Request::get(format!("/v1/kv/keys/{key}"));
         let answer = cluster.ask((number + 1) % 3, request).await.expect(200);
@@ -52,7 +52,7 @@ async fn any_bytes_are_a_key_and_none_is_normalised() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_key_or_bucket_is_refused_for_every_method() {
+async fn invalid_keys_and_buckets_are_rejected_for_every_method() {
     let cluster = Cluster::start(1).await;
     let too_long = format!("/v1/kv/b/{}", "x".repeat(2_049));
     let too_long_encoded = format!("/v1/kv/b/{}", "%00".repeat(2_049));

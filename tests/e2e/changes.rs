@@ -154,7 +154,7 @@ async fn a_reader_gets_writes_deletions_and_expiries_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_of_an_exact_bucket_gets_the_same() {
+async fn a_reader_of_an_exact_bucket_gets_writes_deletions_and_expiries() {
     follow_all_kinds_of_changes(with_exact_bucket().await).await;
 }
 
@@ -180,7 +180,7 @@ async fn follow_all_kinds_of_changes(cluster: Cluster) {
     assert_eq!(some.has(), [("a/1", Some("second")), ("a/2", None)]);
     assert_eq!((all.resets, some.resets), (0, 0));
 
-    // The value was written before the bucket listed its changes.
+    // The value was written before the bucket's change feed was enabled.
     while copy.values.get("brief").is_some_and(Option::is_some) {
         let page = page(&cluster, 2, &format!("since={}&values=true&wait=50s", copy.since)).await;
         assert!(page["changes"] != json!([]) || page["caught_up"] == false, "no expiry came");
@@ -221,7 +221,7 @@ async fn wrong_requests_for_changes_say_what_is_right() {
     for target in ["/v1/changes/b?wait=1s", "/v1/kv/b/k?wait=1s"] {
         cluster.ask(0, Request::get(target)).await.expect_problem(429, "too-many-watchers");
     }
-    // The watcher is no request in flight.
+    // The watcher does not count as an in-flight request.
     page(&cluster, 0, "").await;
     let reset = cluster.ask(0, Request::delete("/v1/buckets/b")).await.expect(200).json();
     assert_eq!(reset["changes"], false);
@@ -271,7 +271,7 @@ async fn a_stream_outlasts_silence_ends_with_its_node_and_goes_on_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_waits_for_a_value_for_another_one_and_for_its_end() {
+async fn a_read_waits_for_a_value_to_appear_change_and_disappear() {
     wait_for_all_kinds_of_changes(Cluster::start(3).await).await;
 }
 
@@ -387,7 +387,7 @@ async fn follow(nodes: Vec<SocketAddr>, mut mirror: Mirror, stop: Arc<AtomicBool
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_ends_with_the_bucket_while_nodes_are_killed_and_one_joins() {
-    // A write that is sent again may stand beside its first attempt. With `lww` readers get one value.
+    // A retried write may become a sibling of its first attempt. With `lww` readers get one value.
     let mut cluster = Cluster::start(3).await;
     let lww = Request::put("/v1/buckets/b", r#"{"resolve": "lww"}"#)
         .header("Content-Type", "application/json");

@@ -22,7 +22,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// How long a node may take to stop.
 pub const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-/// One node: its place, and its process while it runs.
+/// One node: its ports and folder, and its process while it runs.
 #[derive(Debug)]
 pub struct Node {
     pub id: String,
@@ -45,7 +45,7 @@ impl Cluster {
         Self::with(n, "").await
     }
 
-    /// The same, with further lines in the settings of each.
+    /// Like `start`, with extra lines in each node's settings.
     pub async fn with(n: usize, settings: &str) -> Self {
         let mut cluster = Self::planned(n, settings);
         (0..n).for_each(|i| cluster.launch(i));
@@ -53,7 +53,7 @@ impl Cluster {
         cluster
     }
 
-    /// Settings only; nothing runs.
+    /// Writes the settings without starting any node.
     pub fn planned(n: usize, settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let nodes = (1..=n).map(|i| Node::new(i, folder.path())).collect();
@@ -64,7 +64,7 @@ impl Cluster {
         cluster
     }
 
-    /// Writes node i's settings: those of every node, and further lines.
+    /// Writes node i's settings: the common ones, and the `further` lines.
     pub fn write_settings(&self, i: usize, further: &str) {
         let node = &self.nodes[i];
         let mut text = format!(
@@ -114,7 +114,7 @@ impl Cluster {
         serde_json::json!({"id": node.id, "peer": node.peer.address().to_string()})
     }
 
-    /// Begins a change of the layout through node i, as soon as its candidates have shown themselves.
+    /// Begins a transition through node i, as soon as the cluster knows the candidates.
     pub async fn apply(&self, i: usize, change: Value) {
         let apply = Request::new("POST", "/v1/cluster/apply")
             .header("Content-Type", "application/json")
@@ -145,7 +145,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until the transition from this layout is in a phase, as node i sees it, or beyond.
+    /// Waits until node i sees the transition from `layout` reach or pass `phase`.
     pub async fn wait_phase(&self, i: usize, layout: u64, phase: &str) {
         const PHASES: [&str; 3] = ["prepare", "switch", "finish"];
         let place = |phase: &str| PHASES.iter().position(|known| *known == phase);
@@ -202,7 +202,7 @@ impl Cluster {
         node.process = Some(Process::server_under(&settings, &[], &log, variables));
     }
 
-    /// Waits until all that run are ready, and know each other to be up.
+    /// Waits until all running nodes are ready, and see each other as up.
     pub async fn wait_ready(&mut self) {
         for i in self.running() {
             self.wait_node_ready(i).await;
@@ -230,7 +230,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until node i takes another one to be `up` or `down`.
+    /// Waits until node i sees node `other` as `up` or `down`.
     pub async fn wait_state(&self, i: usize, other: usize, state: &str) {
         let what = format!("node {i} takes node {other} to be {state}");
         eventually(&what, READY_WITHIN, || async {
@@ -248,7 +248,7 @@ impl Cluster {
         node["state"].as_str().map(str::to_owned)
     }
 
-    /// The indices of those that have a process.
+    /// The indices of the running nodes.
     fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].process.is_some()).collect()
     }
@@ -267,7 +267,7 @@ impl Cluster {
         answer.unwrap_or_else(|error| panic!("node {i}, {request:?}: {error}"))
     }
 
-    /// Checks that nothing was ever written to the key, on any replica. `key` as in a path.
+    /// Checks that nothing was ever written to the key, on any replica. `key` must be percent-encoded.
     pub async fn assert_untouched(&self, bucket: &str, key: &str) {
         let answer = self.ask(0, Request::get(format!("/v1/explain/{bucket}/{key}"))).await;
         let replicas = answer.expect(200).json()["replicas"].as_array().cloned();
@@ -290,7 +290,7 @@ impl Cluster {
         self.nodes[i].process.take().expect("it runs").kill();
     }
 
-    /// Ends all that run, with as little as possible in between.
+    /// Kills all running nodes almost simultaneously.
     pub fn kill9_all(&mut self) {
         for i in self.running() {
             self.signal(i, Signal::KILL);
@@ -323,7 +323,7 @@ impl Cluster {
         status
     }
 
-    /// Stops all that run, cleanly and at once.
+    /// Stops all running nodes gracefully, at the same time.
     pub async fn sigterm_all(&mut self) {
         for i in self.running() {
             self.signal(i, Signal::TERM);

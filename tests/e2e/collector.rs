@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 
 use crate::process::eventually;
 
-/// A span as it came, with the attributes of its node beside its own.
+/// A received span, with its own attributes and its node's.
 #[derive(Clone, Debug)]
 pub struct Received {
     pub span: Span,
@@ -29,7 +29,7 @@ pub struct Received {
 
 type Spans = Arc<Mutex<Vec<Received>>>;
 
-/// See the module. It ends when it is dropped.
+/// Stops serving when dropped.
 #[derive(Debug)]
 pub struct Collector {
     address: SocketAddr,
@@ -63,7 +63,7 @@ impl Collector {
         trace
     }
 
-    /// Waits until a trace has all that a condition asks for.
+    /// Waits until a trace satisfies `is_whole`.
     pub async fn wait(&self, id: &str, is_whole: impl Fn(&[Received]) -> bool) -> Vec<Received> {
         eventually("the trace is whole", Duration::from_secs(30), || async {
             is_whole(&self.trace(id))
@@ -105,7 +105,7 @@ fn text_of(attribute: &KeyValue) -> (String, String) {
     (attribute.key.clone(), value)
 }
 
-/// Bytes as the headers of HTTP write them.
+/// Encodes bytes as lower-case hex, as in trace headers.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -109,7 +109,7 @@ async fn dev_runs_three_nodes_of_which_one_can_be_killed_and_stops_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dev_keeps_its_data_and_begins_anew_when_asked() {
+async fn dev_keeps_its_data_unless_started_fresh() {
     let mut dev = Dev::start().await;
     let put = Request::put("/v1/kv/dev/k", "kept");
     ask(dev.ports[0].address(), &put).await.expect("an answer").expect(204);
@@ -126,7 +126,7 @@ async fn dev_keeps_its_data_and_begins_anew_when_asked() {
     dev.assert_logs_clean();
 }
 
-/// Runs a command for a key at node i; its output.
+/// Runs a command against node i, and returns its output.
 async fn run(dev: &Dev, i: usize, arguments: &[&str]) -> Output {
     process::run(&[arguments, &["--node", &dev.url(i)]].concat()).await
 }
@@ -139,7 +139,7 @@ fn check(output: &Output, code: i32, stdout: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_go_round_by_the_command_line_and_siblings_exit_with_3() {
+async fn keys_round_trip_through_the_command_line_and_siblings_exit_with_3() {
     let mut dev = Dev::start().await;
     check(&run(&dev, 1, &["put", "cli", "k", "first"]).await, 0, "");
     check(&run(&dev, 2, &["get", "cli", "k"]).await, 0, "first");

@@ -1,4 +1,4 @@
-//! A crowd of connections from another process, which has a limit of open files of its own.
+//! Thousands of connections from a child process, the "crowd", which has its own limit of open files.
 
 use std::io::{BufRead, BufReader, ErrorKind, Lines, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,9 +13,9 @@ use crate::process::eventually;
 
 const MAX_CONNECTIONS: usize = 2_000;
 const CROWD: usize = 5_000;
-/// The variable that makes this binary the crowd, and says where to.
+/// If this variable is set, the test binary acts as the crowd, and connects to that address.
 const ADDRESS: &str = "CROWD_ADDRESS";
-/// Stands before the counts that the crowd prints.
+/// The prefix of the counts that the crowd prints.
 const COUNTS: &str = "connected/turned away: ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,7 @@ async fn five_thousand_connections_are_served_or_turned_away() {
     assert_eq!(read.expect(200).text(), "after");
 }
 
-/// The other process: this very binary, told by a variable to be the crowd.
+/// The child process: this test binary, with `CROWD_ADDRESS` set.
 struct Crowd {
     child: Child,
     /// Held open, so that the crowd can print the rest.
@@ -91,7 +91,7 @@ impl Drop for Crowd {
     }
 }
 
-/// No test of its own: what the other process does.
+/// Not a real test, but the entry point of the child process.
 #[test]
 fn be_a_crowd() {
     let Ok(address) = std::env::var(ADDRESS) else { return };
@@ -102,11 +102,11 @@ fn be_a_crowd() {
     let turned_away = connections.iter().filter(|connection| is_turned_away(connection)).count();
     println!("{COUNTS}{}/{turned_away}", connections.len());
     std::io::stdout().flush().expect("the parent listens");
-    // Until the parent has seen enough.
+    // Keep the connections open until the parent is done.
     let _ = std::io::stdin().read(&mut [0]);
 }
 
-/// Connects, and asks something at once: whoever has done so keeps its place.
+/// Connects and sends a request at once, because the node may evict silent connections.
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect_timeout(&address, Duration::from_secs(30));
     let mut stream = stream.expect("the node accepts everybody, if only to say no");
@@ -115,8 +115,8 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Accepted connections get their answer. The others are told why they get none, unless they are closed so soon that
-/// the request undoes the answer.
+/// An accepted connection gets a normal response. A rejected one gets an error, or a reset if the node closes it with
+/// the request unread.
 fn is_turned_away(mut connection: &TcpStream) -> bool {
     connection.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
     let mut said = [0; 512];
@@ -134,7 +134,7 @@ fn is_turned_away(mut connection: &TcpStream) -> bool {
 
 fn raise_file_limit() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    // Where it can't be raised, the crowd is as large as it may be.
+    // If the limit can't be raised, use as many connections as it allows.
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
     let limit = if raised { maximum } else { current };
     limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX))

@@ -41,7 +41,7 @@ fn settings_of_copy(cluster: &Cluster, i: usize, ports: &[Port; 2]) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_running_node_ends_and_says_where_that_one_runs() {
+async fn a_copy_of_a_running_node_exits_and_names_the_original() {
     let mut cluster = Cluster::start(3).await;
     cluster.ask(2, Request::put("/v1/kv/b/k?consistency=all", "before")).await.expect(204);
     let settings = settings_of_copy(&cluster, 2, &[Port::any(), Port::any()]);
@@ -56,7 +56,7 @@ async fn a_copy_of_a_running_node_ends_and_says_where_that_one_runs() {
     cluster.ask(2, Request::put("/v1/kv/b/k?consistency=all", "after")).await.expect(204);
     let read = cluster.ask(2, Request::get("/v1/kv/b/k")).await;
     assert_eq!(read.expect(200).text(), "after");
-    // The others would not vouch for the last stop if they had heard of another start.
+    // The peers would not confirm the last clean stop if they had recorded the copy's start.
     assert!(cluster.sigterm(2).await.success());
     cluster.launch(2);
     cluster.wait_ready().await;
@@ -137,7 +137,8 @@ async fn folders_that_were_saved_one_after_the_other_start_as_a_new_cluster() {
     }
     cluster.kill9_all();
     (0..3).for_each(|i| put_back(&cluster, i));
-    // Only the last folder knows that the second is older. A node that hears this only after its start takes itself for replaced.
+    // Only the last folder knows that the second is older. A node that learns this only after starting assumes that it
+    // was replaced.
     cluster.launch(2);
     eventually("the last folder answers greetings", Duration::from_secs(60), || async {
         cluster.nodes[2].log().contains("actors were retired")

@@ -62,7 +62,7 @@ async fn a_stop_takes_at_most_ten_seconds_even_under_load_and_with_a_dead_peer()
         let address = cluster.http(0);
         async move { ask(address, &request).await }
     });
-    // Without node 0 there is one of three, which is no quorum.
+    // Without node 0, only one of three nodes is left, which is not a quorum.
     load.tolerate(0);
     load.tolerate(1);
     let began = Instant::now();

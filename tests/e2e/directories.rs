@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::http::{Request, ask};
 use crate::process::{self, Process, eventually};
 
-/// Runs node i's settings with flags to its end; what the last line says.
+/// Runs node i with `flags` until it exits. Returns the last line of its output.
 async fn refusal(cluster: &Cluster, i: usize, flags: &[&str]) -> String {
     let settings = cluster.nodes[i].settings();
     let mut arguments = vec!["server", "--config", settings.to_str().expect("UTF-8")];
@@ -38,7 +38,7 @@ async fn a_directory_of_another_node_is_refused() {
     let others = text(cluster.nodes[1].data_dir());
     let said = refusal(&cluster, 0, &["--data-dir", &others]).await;
     assert!(said.contains("belongs to node node-2"), "{said}");
-    // Nothing of it was changed.
+    // The directory is unchanged.
     (0..2).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     let read = cluster.ask(1, Request::get("/v1/kv/b/k?consistency=all")).await;
@@ -61,7 +61,7 @@ async fn a_directory_of_another_cluster_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_or_a_port_in_use_is_refused() {
     let cluster = Cluster::start(1).await;
-    // It tells which process the node is, and stays true.
+    // A failed start must not overwrite the running node's pid file.
     let pid_file = cluster.folder().join("pid");
     fs::write(&pid_file, "1\n").expect("written");
     let spare = Cluster::planned(1, &format!("pid_file = {pid_file:?}\n"));
@@ -83,9 +83,9 @@ async fn a_directory_or_a_port_in_use_is_refused() {
     cluster.ask(0, Request::put("/v1/kv/b/k", "value")).await.expect(204);
 }
 
-/// As where the disk is full that the log goes to.
+/// Simulates a full disk under the log file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_log_takes_nothing_serves_all_the_same() {
+async fn a_node_serves_even_if_its_log_is_unwritable() {
     if !cfg!(target_os = "linux") {
         return;
     }
@@ -102,7 +102,7 @@ async fn a_node_whose_log_takes_nothing_serves_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_that_can_not_be_one_is_refused() {
+async fn an_unusable_data_directory_path_is_rejected() {
     let cluster = Cluster::planned(1, "");
     let file = cluster.folder().join("file");
     fs::write(&file, "not a directory").expect("written");

@@ -14,7 +14,7 @@ use crate::process::eventually;
 
 const KEYS: usize = 1_500;
 
-/// Some KiB that no compression makes smaller.
+/// A few KiB of incompressible data.
 pub fn value(key: usize, round: u64) -> Vec<u8> {
     let mut state = (round << 32 | key as u64) + 1;
     let mut next = || {
@@ -162,11 +162,12 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     })
     .await;
     cluster.wait_ready().await;
-    // Nor does a stop: what it would bring from memory into data files is in the log.
+    // A hanging disk does not block a shutdown either, because unflushed data is in the log.
     let of_data_files = hangs.with_extension("sst");
     fs::write(&of_data_files, "").expect("written");
     assert!(cluster.sigterm(2).await.success());
-    // A node that can't open its data says so. Clients go on to others, and nobody ends it for its silence.
+    // A node that is stuck opening its data still responds. So clients fail over, and no supervisor kills it as
+    // unresponsive.
     fs::rename(&of_data_files, &hangs).expect("there");
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
     eventually("it answers", Duration::from_secs(60), || async {

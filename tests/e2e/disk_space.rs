@@ -12,19 +12,19 @@ use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
 const DISK: &str = "size=160m";
-/// More files than a node has, and not many more.
+/// Allows slightly more files than a node needs.
 const DISK_FOR_FEW_FILES: &str = "size=160m,nr_inodes=200";
-/// More than is written between two looks at the free space.
+/// More than the test writes between two checks of the free space.
 const FLOOR: &str = "storage.min_free_bytes = \"64MiB\"\n";
 const NO_FLOOR: &str = "storage.min_free_bytes = 0\n";
 const BALLAST: usize = 32 << 20;
 const VALUE: usize = 256 << 10;
 
-/// A mounted tmpfs; unmounted when dropped, which must be after the nodes on it.
+/// A mounted tmpfs. Dropping it unmounts it, so stop its nodes first.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None` where that takes rights that the test does not have.
+    /// Returns `None` if the test lacks the right to mount.
     fn mount(at: &Path, options: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             eprintln!("SKIPPED: a small disk can only be mounted by root");
@@ -43,12 +43,12 @@ impl SmallDisk {
         self.0.join("ballast")
     }
 
-    /// Adds to the ballast until this much room is left, so that the room which the store frees by
-    /// itself does not let writes go on.
+    /// Grows the ballast file until only `bytes` are free. Otherwise space that the store frees would let writes
+    /// resume.
     fn leave(&self, bytes: u64) {
         const PIECE: u64 = 1 << 20;
         let mut file = fs::File::options().append(true).open(self.ballast()).expect("it is there");
-        // By pieces: the store may be writing files too.
+        // Write in small pieces, because the store may be writing too.
         while self.free() >= bytes + PIECE {
             file.write_all(&[0; PIECE as usize]).expect("there is room for it");
         }
@@ -62,7 +62,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: where a test failed, the node may be alive until the cluster is dropped.
+        // Unmount lazily: after a test failure, the node may run until the cluster is dropped.
         let unmounted = Command::new("umount").arg("-l").arg(&self.0).status();
         if !unmounted.is_ok_and(|status| status.success()) {
             eprintln!("{} stays mounted", self.0.display());
@@ -89,7 +89,6 @@ async fn cluster_on_disk(
     Some((cluster, disk))
 }
 
-/// A value that takes as much room in files as it is long.
 fn incompressible(number: usize) -> Vec<u8> {
     let mut state = number as u64 + 1;
     let mut next = || {
@@ -102,7 +101,7 @@ fn incompressible(number: usize) -> Vec<u8> {
     (0..VALUE).map(|_| next()).collect()
 }
 
-/// Writes through a node until it is refused; how many it took, and the refusal.
+/// Writes through a node until it rejects a write. Returns the number of accepted writes, and the rejection.
 async fn fill(cluster: &Cluster, i: usize, query: &str) -> (usize, Answer) {
     for number in 0..1_000 {
         let target = format!("/v1/kv/full/{number}{query}");
@@ -110,7 +109,7 @@ async fn fill(cluster: &Cluster, i: usize, query: &str) -> (usize, Answer) {
         if answer.status != 204 {
             return (number, answer);
         }
-        // A tmpfs is faster than any disk that the floor is made for.
+        // A tmpfs fills faster than the disks that `min_free_bytes` is designed for.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     panic!("the disk does not fill up");
@@ -130,7 +129,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     }
     cluster.assert_untouched("full", &written.to_string()).await;
     eventually("deletes are refused too", Duration::from_secs(30), || async {
-        // A log that has gone into files is deleted at any time, which makes room again.
+        // A flushed log may be deleted at any time, which frees space again.
         disk.leave(16 << 20);
         let delete = cluster.ask(0, Request::delete("/v1/kv/full/0")).await;
         delete.status != 204 && delete.expect_problem(507, "disk-full").status == 507
@@ -146,7 +145,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_full_disk_of_three_costs_only_the_level_all() {
+async fn one_full_disk_of_three_fails_only_writes_at_all() {
     let Some((mut cluster, disk)) = cluster_on_small_disk(3, FLOOR).await else { return };
     let (written, refusal) = fill(&cluster, 0, "?consistency=all").await;
     assert!(written > 10, "it took {written} values");
@@ -185,7 +184,7 @@ async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
         let answer = cluster.ask(0, Request::get(format!("/v1/kv/full/{number}"))).await;
         assert_eq!(answer.expect(200).body.len(), VALUE);
     }
-    // The start has moved the log into files; where the log was not removed yet, both filled the disk.
+    // Startup has flushed the log into data files. Until the log is deleted, the two may fill the disk.
     eventually("writes go on", Duration::from_secs(30), || async {
         cluster.ask(0, Request::put("/v1/kv/full/again", "value")).await.status == 204
     })
@@ -206,7 +205,7 @@ async fn delete_all(cluster: &Cluster, written: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_can_be_deleted_from_a_full_disk_which_takes_writes_again_then() {
+async fn deleting_values_from_a_full_disk_lets_writes_resume() {
     let Some((mut cluster, disk)) = cluster_on_small_disk(1, FLOOR).await else { return };
     let (written, refusal) = fill(&cluster, 0, "").await;
     refusal.expect_problem(507, "disk-full");
@@ -223,7 +222,7 @@ async fn values_can_be_deleted_from_a_full_disk_which_takes_writes_again_then() 
     drop(cluster);
 }
 
-/// A node that opens its store anew takes no connections for a moment.
+/// A node briefly refuses connections while it reopens its store.
 async fn takes_writes(cluster: &Cluster) -> bool {
     let request = Request::put("/v1/kv/full/again", "value");
     ask(cluster.http(0), &request).await.is_ok_and(|answer| answer.status == 204)
@@ -252,8 +251,7 @@ async fn a_disk_without_room_for_files_serves_reads_and_recovers() {
     drop(cluster);
 }
 
-/// The log is fsynced by a thread of its own then, which must not turn a passing failure into a
-/// lasting one.
+/// In this mode a separate thread fsyncs the log. It must not turn a transient failure into a permanent one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_that_is_synced_at_intervals_recovers_without_a_restart() {
     let settings = format!("{NO_FLOOR}durability = \"interval\"\n");

@@ -1,4 +1,4 @@
-//! What the commands show of exact buckets.
+//! Exact buckets in the output of commands.
 
 use std::time::Duration;
 

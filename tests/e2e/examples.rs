@@ -1,5 +1,5 @@
-//! The programs in `examples/` that need no library, each as its head says to run it. The others are
-//! tested in `examples/tests`.
+//! Runs the programs in `examples/` that need no library, as their docstrings describe. The others are tested in
+//! `examples/tests`.
 
 use std::path::Path;
 use std::process::Command;

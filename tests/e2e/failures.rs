@@ -1,4 +1,4 @@
-//! One of three nodes fails under load: no request through the others does.
+//! One of three nodes fails under load. Requests through the other two must all succeed.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::process::eventually;
 const CLIENTS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_node_costs_only_what_was_in_flight_through_it() {
+async fn a_killed_node_fails_only_its_own_in_flight_requests() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, CLIENTS);
     load.progress(300).await;
@@ -30,7 +30,7 @@ async fn a_killed_node_costs_only_what_was_in_flight_through_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_node_costs_only_what_was_in_flight_through_it() {
+async fn a_paused_node_fails_only_its_own_in_flight_requests() {
     let seconds = std::env::var("STARLING_TEST_PAUSE_SECONDS").ok();
     let pause = seconds.map_or(10, |seconds| seconds.parse().expect("a number of seconds"));
     let mut cluster = Cluster::start(3).await;

@@ -1,4 +1,4 @@
-//! Bytes that are no requests, on both ports: the node stays well.
+//! Malformed input on both ports must leave the node healthy.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use crate::cluster::Cluster;
 use crate::http::{Connection, Request};
 
-/// What is sent, besides random bytes.
+/// Fixed malformed inputs, which are sent in addition to random bytes.
 fn nonsense() -> Vec<Vec<u8>> {
     vec![
         b"\0".to_vec(),
@@ -36,10 +36,10 @@ fn nonsense() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Sends bytes; then ends its side, hangs up, or waits for the end, by turns.
+/// Sends bytes. Then, depending on `turn`, half-closes, disconnects, or waits for the node to close.
 async fn throw(address: SocketAddr, bytes: &[u8], turn: usize) {
     let mut connection = Connection::open(address).await.expect("the node accepts");
-    // It may hang up in the middle.
+    // The node may close the connection midway.
     let _ = connection.send(bytes).await;
     if turn.is_multiple_of(3) {
         let _ = connection.finish_sending().await;

@@ -93,12 +93,11 @@ enum Victim {
     Leaving,
     /// A node that stays, and sends its data to others.
     Source,
-    /// The node through which the operator has begun.
+    /// The node through which the operator started the transition.
     Starter,
 }
 
-/// A node takes another's place three times; in each phase once, a process is killed and started
-/// again.
+/// Replaces a node three times. Each time, the victim is killed and restarted in a different phase.
 async fn nodes_are_replaced_though_one_is_killed(victim: Victim) {
     let (starter, source) = (0, 1);
     let mut cluster = Cluster::start(3).await;
@@ -161,7 +160,7 @@ async fn a_node_is_replaced_though_a_source_is_killed_in_each_phase() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_replaced_though_who_began_it_is_killed_in_each_phase() {
+async fn a_node_is_replaced_though_the_initiating_node_is_killed_in_each_phase() {
     nodes_are_replaced_though_one_is_killed(Victim::Starter).await;
 }
 

@@ -7,7 +7,7 @@ use crate::http::{Connection, Request};
 use crate::process::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_hangs_up_in_the_middle_of_a_body_has_written_nothing() {
+async fn a_disconnect_in_the_middle_of_a_body_writes_nothing() {
     let cluster = Cluster::start(3).await;
     let request = Request::put("/v1/kv/hang/half", vec![b'x'; 200_000]).to_bytes();
     for (round, len) in [60, 100, 1_000, 100_000, request.len() - 1].into_iter().enumerate() {
@@ -26,7 +26,7 @@ async fn who_hangs_up_in_the_middle_of_a_body_has_written_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_wait_for_the_answer_has_written_all_or_nothing() {
+async fn a_disconnect_before_the_response_writes_all_or_nothing() {
     const SIZE: usize = 50_000;
     let cluster = Cluster::start(3).await;
     for round in 0..40_usize {
@@ -49,7 +49,7 @@ async fn who_does_not_wait_for_the_answer_has_written_all_or_nothing() {
             }
             false => drop(answer.expect_problem(404, "not-found")),
         }
-        // What was read at `all` stays.
+        // The result of a read at `all` must be stable.
         let again = cluster.ask(round % 3, Request::get(&target)).await;
         assert_eq!(again.status == 200, is_there, "{target}");
     }

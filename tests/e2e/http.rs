@@ -1,4 +1,4 @@
-//! A client that sends exactly what it is given, and takes answers apart.
+//! A raw HTTP client that sends requests verbatim, and parses responses.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -10,10 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take where a test does not say: longer than any deadline of a request.
+/// The default response timeout, which is longer than any request's deadline.
 const PATIENCE: Duration = Duration::from_secs(70);
 
-/// A request.
 #[derive(Clone, Debug)]
 pub struct Request {
     method: String,
@@ -70,7 +69,7 @@ impl Request {
     }
 }
 
-/// An answer. A 500 never gets here: reading one fails the test.
+/// A response. Reading a 500 fails the test.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: u16,
@@ -79,7 +78,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// From a head alone.
+    /// Parses a status line and headers, without a body.
     pub fn parse(head: &[u8]) -> io::Result<Self> {
         parse_head(head)
     }
@@ -108,7 +107,7 @@ impl Answer {
         self
     }
 
-    /// Checks status and code, and all that every error must have.
+    /// Checks the status, the code, and the fields that every error must have.
     #[track_caller]
     pub fn expect_problem(self, status: u16, code: &str) -> Self {
         let of = format!("{self:?}: {}", self.text());
@@ -148,7 +147,7 @@ impl Answer {
     }
 }
 
-/// A client of one node, over one connection at a time, which it keeps while it lasts.
+/// A client of one node, with a single keep-alive connection.
 #[derive(Debug)]
 pub struct Client {
     address: SocketAddr,
@@ -161,7 +160,7 @@ impl Client {
         Self { address, patience: PATIENCE, connection: None }
     }
 
-    /// With how long an answer may take.
+    /// Sets the response timeout.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -172,7 +171,7 @@ impl Client {
         self.connection = None;
     }
 
-    /// Sends a request and reads the answer; no second try.
+    /// Sends a request and reads the response, without retries.
     pub async fn send(&mut self, request: &Request) -> io::Result<Answer> {
         let exchange = async {
             let mut connection = match self.connection.take() {
@@ -195,7 +194,7 @@ pub async fn ask(address: SocketAddr, request: &Request) -> io::Result<Answer> {
     Client::new(address).send(request).await
 }
 
-/// A connection, byte by byte.
+/// A connection for sending raw bytes.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -217,17 +216,17 @@ impl Connection {
         self.stream.shutdown().await
     }
 
-    /// Everything until the server closes, or resets.
+    /// Reads until the server closes or resets the connection.
     pub async fn rest(&mut self) -> Vec<u8> {
         while timeout(PATIENCE, self.fill()).await.is_ok_and(|filled| filled.is_ok()) {}
         std::mem::take(&mut self.buffer)
     }
 
-    /// The next answer, to a request with this method.
+    /// Reads the next response. `method` is the request's method.
     pub async fn answer(&mut self, method: &str) -> io::Result<Answer> {
         loop {
             let answer = timeout(PATIENCE, self.next_answer(method)).await??;
-            // 100 Continue stands before the answer.
+            // Skip interim responses such as 100 Continue.
             if answer.status >= 200 {
                 assert_ne!(answer.status, 500, "{method}: {answer:?}: {}", answer.text());
                 return Ok(answer);

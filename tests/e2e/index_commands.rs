@@ -283,7 +283,7 @@ async fn create_outlasts_an_absent_node_and_notices_a_drop_or_a_change() {
     ] {
         let requests = AtomicUsize::new(0);
         let terminal = fake_node(move |_, _| match requests.fetch_add(1, Ordering::Relaxed) {
-            // The second of these comes from a node that has not caught up yet.
+            // Response 5 simulates a node that has not caught up yet.
             0 | 5 => (200, properties(None)),
             1 | 4 => (503, Value::Null),
             2 => (202, properties(Some(("/a", "building")))),

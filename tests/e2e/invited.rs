@@ -11,7 +11,7 @@ use crate::ports::Port;
 use crate::process::{Process, eventually, run};
 use crate::secured::Secured;
 
-/// Where a new node runs.
+/// The ports and the folder of a new node.
 struct Place {
     http: Port,
     peer: Port,
@@ -82,7 +82,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let invitation = invite(&secured, "node-2").await;
     let invitation = invitation.to_str().expect("UTF-8");
     let place = Place::new(secured.cluster.folder(), "second");
-    // It is not spent where another node lives that nobody has invited.
+    // A start in the directory of another, uninvited node does not use up the invitation.
     let other = Place::new(secured.cluster.folder(), "other");
     let mut process = other.start(&["--id", "node-9"]);
     let url = format!("http://{}/readyz", other.http.address());
@@ -96,7 +96,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && said.contains("data directory of node-9"), "{said}");
     assert!(!other.folder.join("data/invited.toml").exists());
-    // Nor by a start that can't keep what it brings.
+    // Neither does a start that can't store the certificates.
     let in_the_way = place.folder.join("data/authority.new");
     fs::create_dir_all(&in_the_way).expect("a folder");
     let flags = place.flags(&["--invitation", invitation]);
@@ -107,7 +107,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let mut process = place.start(&["--invitation", invitation]);
     wait_for_member(&secured, "node-2").await;
     assert!(!place.folder.join("data/invitation-key.pem").exists());
-    // Somebody else comes too late with it.
+    // A second node can't reuse the invitation.
     let thief = Place::new(secured.cluster.folder(), "thief");
     let flags = thief.flags(&["--invitation", invitation]);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -115,7 +115,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && said.contains("invitation-used"), "{said}");
     assert!(!thief.folder.join("data/node-key.pem").exists());
-    // Nor does it help to have been invited by another one before.
+    // Reuse also fails for a node that has accepted a different invitation before.
     let kept = fs::read_to_string(place.folder.join("data/invited.toml")).expect("it was invited");
     let others = kept.replace("# Invitation ", "# Invitation 0");
     fs::create_dir_all(thief.folder.join("data")).expect("a folder");
@@ -123,7 +123,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let output = run(&flags).await;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && said.contains("invitation-used"), "{said}");
-    // A later start needs no invitation, and minds none.
+    // A restart works with or without the used invitation.
     let url = format!("https://{}/readyz", place.http.address());
     for flags in [&["--invitation", invitation][..], &[]] {
         process.kill();

@@ -1,9 +1,8 @@
-//! Clients that write and read without a pause while nodes fail, and notice what must not happen:
-//! a failure of a node that lives, and a read that shows less than was acknowledged.
+//! Clients that write and read continuously while nodes fail. They detect errors from live nodes, and reads that miss
+//! an acknowledged write.
 //!
-//! Each client has a key of its own and writes 1, 2, 3, ... to it, so that what is lost shows. A
-//! write whose outcome the client does not know may still come, as long as a paused node has it: then it stands beside
-//! later ones, or in their place.
+//! Each client writes 1, 2, 3, ... to its own key, so that a lost write is visible. A write with an unknown outcome may
+//! still arrive from a paused node. It then becomes a sibling of later values, or replaces them.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,10 +19,10 @@ use crate::process::eventually;
 /// How long a client waits before it gives a paused node up.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// What one client has written.
+/// The write progress of one client.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// Its key's path.
+    /// The path of the client's key.
     pub target: String,
     /// The last value that was acknowledged.
     pub acknowledged: u64,
@@ -80,7 +79,7 @@ impl Load {
         self.shared.may_fail.fetch_or(1 << i, Ordering::SeqCst);
     }
 
-    /// From now on node i is not asked, and what it was asked may fail.
+    /// Stops sending requests to node i, and tolerates failures of its in-flight requests.
     pub fn avoid(&self, i: usize) {
         self.tolerate(i);
         self.shared.avoided.fetch_or(1 << i, Ordering::SeqCst);
@@ -92,7 +91,7 @@ impl Load {
         self.shared.avoided.store(0, Ordering::SeqCst);
     }
 
-    /// Waits until so many more operations have succeeded.
+    /// Waits for `operations` more successes.
     pub async fn progress(&self, operations: u64) {
         let goal = self.shared.done.load(Ordering::SeqCst) + operations;
         let what = format!("{operations} more operations");
@@ -129,7 +128,7 @@ impl Drop for Load {
 struct Worker {
     shared: Arc<Shared>,
     clients: Vec<Client>,
-    /// Whose turn it is.
+    /// The round-robin index of the nodes.
     turn: usize,
     written: Written,
 }
@@ -219,14 +218,14 @@ fn is_set(bits: &AtomicU64, i: usize) -> bool {
     bits.load(Ordering::SeqCst) & 1 << i != 0
 }
 
-/// The greatest value of an answer; 0 where there is none.
+/// The greatest value in a response, or 0 if it has none.
 pub fn newest(answer: &Answer) -> u64 {
     let number = |value: &Vec<u8>| String::from_utf8_lossy(value).parse::<u64>().expect("a number");
     answer.values().iter().map(number).max().unwrap_or(0)
 }
 
-/// Checks through every node that each acknowledged write is there. A level that can't be reached
-/// yet is waited for; a wrong answer is not.
+/// Checks through every node that each acknowledged write exists. Retries while the consistency level is unavailable,
+/// but fails at once on a wrong value.
 pub async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: &str) {
     for client in written {
         for i in 0..cluster.nodes.len() {
@@ -237,7 +236,7 @@ pub async fn assert_nothing_lost(cluster: &Cluster, written: &[Written], level: 
     }
 }
 
-/// An answer at the level asked for.
+/// Retries a request until its consistency level is available.
 async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

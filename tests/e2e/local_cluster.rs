@@ -56,7 +56,7 @@ impl LocalCluster {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Waits until each node reaches so many replicas, and no more.
+    /// Waits until each node reaches exactly the expected number of replicas.
     async fn assert_reach(&self, expected: [usize; 3]) {
         let reached = async |node| {
             let explain = Request::get("/v1/explain/a/b?timeout=1s");

@@ -1,4 +1,4 @@
-//! What a node logs.
+//! A node's log output.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,7 +1,7 @@
 //! Whole processes: the binary, real ports on loopback, real signals, real disks.
 //!
-//! One test binary, so that it links once. Each test has a cluster of its own ([`cluster`]), whose
-//! end checks every log: no panic, no internal error.
+//! This is one test binary, so that it links once. Each test has its own [`cluster`]. Dropping the cluster checks every
+//! log for panics and internal errors.
 
 mod cluster;
 mod collector;

@@ -1,4 +1,4 @@
-//! Plain and conditional writes of many clients, which meet at each key's first live replica.
+//! Concurrent plain and conditional writes, which each key's first live replica serializes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn two_plain_writes_at_once_leave_one_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_that_is_kept_by_conditions_is_exact() {
+async fn a_counter_with_conditional_writes_is_exact() {
     const CLIENTS: usize = 6;
     const EACH: u64 = 20;
     let cluster = Cluster::start(3).await;

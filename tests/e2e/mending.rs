@@ -1,7 +1,7 @@
-//! A node gets what it missed: by hints, by anti-entropy alone, after its disk was lost. Deletes
-//! stay deleted (correctness, sections 4 to 6 and 8).
+//! A node recovers missed writes: by hints, by anti-entropy alone, and after losing its disk. Deleted keys stay deleted
+//! (correctness, sections 4 to 6 and 8).
 //!
-//! With `STARLING_TEST_KEYS` these run with as many keys as asked for.
+//! `STARLING_TEST_KEYS` overrides the number of keys.
 
 use std::fs;
 use std::time::Duration;
@@ -51,7 +51,7 @@ async fn write_all(cluster: &Cluster, through: &[usize], value: &str) {
     }
 }
 
-/// Whether a node holds all keys, as it says itself. Repairs nothing.
+/// Checks on a sample of keys whether a node holds them all. Triggers no read repair.
 async fn holds_all(cluster: &Cluster, node: usize) -> bool {
     let sample = (0..count()).step_by((count() / 100).max(1));
     for i in sample {
@@ -122,7 +122,7 @@ async fn a_node_with_a_lost_disk_is_filled_and_no_quorum_read_misses_anything_me
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_that_can_not_be_opened_names_the_way_out_and_is_rebuilt() {
+async fn an_unreadable_directory_reports_the_remedy_and_is_rebuilt() {
     let mut cluster = Cluster::start(3).await;
     write_all(&cluster, &[0, 1, 2], "v").await;
     cluster.sigterm(2).await;
@@ -148,7 +148,7 @@ async fn a_directory_that_can_not_be_opened_names_the_way_out_and_is_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_deleted_for_a_rebuild_that_has_nobody_to_take_from() {
+async fn a_rebuild_without_a_source_deletes_nothing() {
     for (count, why) in [(1, "no other node is named"), (2, "answers, so no data can be copied")]
     {
         let mut cluster = Cluster::start(count).await;
@@ -211,7 +211,7 @@ async fn deleted_keys_are_gone_from_all_replicas_after_the_grace_and_never_come_
     for answer in each(&cluster, &[0, 1], 0..deleted, |i| Request::delete(target(i))).await {
         answer.expect(204);
     }
-    // A grace and more, with one replica down.
+    // Wait beyond the grace period, with one replica down.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(cluster.metric(0, "starling_purged_keys_total").await, 0.0);
     cluster.launch(2);
@@ -248,7 +248,7 @@ async fn repair_on_request_compares_all_replicas() {
     assert!(text.contains("repair debt") && text.contains("node-3"), "{text}");
     let begun = cluster.ask(1, Request::new("POST", "/v1/repair")).await;
     assert_eq!(begun.expect(202).json()["released"], 0);
-    // Whoever waits for all of them hears that one was left out.
+    // With `--wait`, the command reports that a replica was skipped.
     cluster.kill9(2);
     cluster.wait_state(0, 2, "down").await;
     let output = crate::process::run(&["cluster", "repair", "--wait", "--node", &node]).await;

@@ -1,4 +1,5 @@
-//! What a cluster says of itself in several situations: by the API, by `starling cluster status`, and while that watches.
+//! The cluster's status in several situations: through the API, and through `starling cluster status`, once and in
+//! watch mode.
 
 use std::fs;
 use std::time::Duration;
@@ -15,14 +16,14 @@ const JOINING: &str = "All data is safe. node-4 and node-5 are joining, nothing 
 const DOWN: &str = "All data is safe. Start node-5 again.";
 const AT_RISK: &str = "Data is at risk. Start node-4 or node-5 now.";
 
-/// The writes that all nodes say they have answered.
+/// The sum of the write counts that the nodes report.
 async fn written(cluster: &Cluster) -> u64 {
     let view = cluster.ask(0, Request::get("/v1/cluster")).await.expect(200).json();
     let writes = |node: &Value| node["status"]["requests"]["writes"].as_u64();
     view["nodes"].as_array().expect("nodes").iter().filter_map(writes).sum()
 }
 
-/// Waits until node i says this.
+/// Waits until node i reports this verdict.
 async fn says(cluster: &Cluster, i: usize, sentence: &str) {
     eventually(sentence, Duration::from_secs(60), || async {
         let answer = ask(cluster.http(i), &Request::get("/v1/cluster")).await;
@@ -32,7 +33,7 @@ async fn says(cluster: &Cluster, i: usize, sentence: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_right_sentence_stands_at_the_head_in_every_situation() {
+async fn the_status_begins_with_the_right_verdict_in_every_situation() {
     let mut cluster = Cluster::start(3).await;
     for key in 0..200 {
         let put = Request::put(format!("/v1/kv/b/{key}"), "v");

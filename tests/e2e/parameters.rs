@@ -58,7 +58,7 @@ async fn wrong_levels_are_refused_and_name_n() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_ask_like_parameters_and_contradictions_are_refused() {
+async fn headers_work_like_parameters_and_contradictions_are_rejected() {
     let cluster = Cluster::start(3).await;
     let put = || Request::put(format!("{KEY}?w=2"), "value");
     for (name, value) in [

@@ -1,6 +1,5 @@
-//! Ports for nodes. Below the range that the system takes for outgoing connections, so that none
-//! of them gets the port of a node that is down; and reserved among all tests of all processes by
-//! a UDP socket on the same number, which nobody else here uses.
+//! Reserves ports for nodes. They lie below the ephemeral range, so no outgoing connection takes the port of a stopped
+//! node. A UDP socket with the same number reserves each port across all test processes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +12,7 @@ const COUNT: u32 = 12_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A port of a test's own, until it is dropped.
+/// A port that is reserved until dropped.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
@@ -21,7 +20,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// Any free one.
+    /// Reserves any free port.
     pub fn any() -> Self {
         let port = (0..COUNT).find_map(|_| Self::reserve(candidate()));
         port.expect("a free port")
@@ -63,7 +62,7 @@ impl Port {
     }
 }
 
-/// Processes begin at different places, so that they seldom meet.
+/// Each process starts at a different port, so collisions are rare.
 fn candidate() -> u16 {
     let start = std::process::id().wrapping_mul(7_919);
     let step = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_mul(31);

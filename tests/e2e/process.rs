@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 /// The binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_starling");
 
-/// How often a condition is looked at.
 const POLL: Duration = Duration::from_millis(20);
 
 /// A running process; killed when dropped.
@@ -33,7 +32,7 @@ pub fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end. What a node says goes to stderr.
+/// Runs a command until it exits. A node's log goes to stderr.
 pub async fn run(arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::from(command(arguments));
     let output = command.kill_on_drop(true).output();
@@ -47,15 +46,15 @@ impl Process {
         Self::server_under(settings, flags, log, &[])
     }
 
-    /// The same with further variables in its environment.
+    /// Like `server`, with extra environment variables.
     pub fn server_under(
         settings: &Path,
         flags: &[&str],
         log: &Path,
         variables: &[(&str, &Path)],
     ) -> Self {
-        // The node ends with this process, even if that is killed. The system watches the thread
-        // that starts it: tests start nodes from the one that they run in.
+        // The node exits with this process, even after a kill. The kernel watches the spawning thread, so a test must
+        // start nodes from its own thread.
         let parent = std::process::id().to_string();
         let settings = settings.to_str().expect("UTF-8");
         let arguments = ["server", "--config", settings, "--parent-pid", &parent];

@@ -183,7 +183,7 @@ async fn restart_all_then_hang_one(program: &str) {
     let delayed = clients.stop().await;
     assert!(delayed <= 2 * CLIENTS, "{delayed} requests waited for the node that hangs");
 
-    // A node's own 503 reaches the client, and takes no node out.
+    // A node's own 503 reaches the client, and the proxy does not mark the node as failed.
     cluster.kill9(2);
     let mut client = Client::new(proxy.port.address()).patience(WITHIN);
     for _ in 0..3 {
@@ -205,7 +205,7 @@ async fn behind_haproxy_no_request_fails_while_nodes_restart_or_hang() {
     restart_all_then_hang_one("haproxy").await;
 }
 
-/// Stands for a node that is ready, but dies between a request of a key and its response. Counts those requests.
+/// Simulates a ready node that dies before responding to each key request. Counts those requests.
 async fn lose_responses(listener: TcpListener, received: Arc<AtomicU64>) {
     while let Ok((mut connection, _)) = listener.accept().await {
         let mut head = Vec::new();
@@ -217,7 +217,7 @@ async fn lose_responses(listener: TcpListener, received: Arc<AtomicU64>) {
         if String::from_utf8_lossy(&head).contains(" /v1/kv") {
             received.fetch_add(1, Ordering::SeqCst);
         } else {
-            // A health check may have gone already.
+            // The health check may have disconnected already.
             let ready = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
             let _ = connection.write_all(ready).await;
         }

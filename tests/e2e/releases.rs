@@ -1,4 +1,4 @@
-//! Data of earlier releases opens whole, and what their nodes gave to clients still works.
+//! Data of earlier releases opens intact, and their contexts, cursors and positions still work.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -278,7 +278,7 @@ async fn a_cluster_of_the_third_release_opens_whole() {
 async fn a_finish_that_a_crash_interrupted_is_reported_and_then_completed() {
     let fixture = Fixture::of(Release::THIRD);
     let mut cluster = fixture.cluster().await;
-    // The first step of a promise. The node is killed before the second one.
+    // Do only the first step of raising the feature level, as if the node had crashed before the second.
     let store = RocksStore::open(&cluster.nodes[0].data_dir(), &RocksOptions::default());
     let store = store.expect("it opens");
     store.require(Release::THIS.level).await.expect("it is stored");

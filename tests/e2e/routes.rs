@@ -1,4 +1,4 @@
-//! Paths, methods, forms and types that are not there.
+//! Unknown paths, methods and media types.
 
 use crate::cluster::Cluster;
 use crate::http::Request;

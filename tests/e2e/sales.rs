@@ -24,7 +24,7 @@ const SALES_OF_A_FAULT: usize = 20;
 const PATIENCE: Duration = Duration::from_secs(2);
 const NO_NODE: usize = usize::MAX;
 
-/// What the buyers and the test share.
+/// The state that the buyers and the test share.
 struct Shop {
     nodes: Vec<SocketAddr>,
     /// The node that is killed or paused. Buyers send it no new requests.
@@ -39,7 +39,7 @@ struct Buyer {
     clients: Vec<Client>,
     name: usize,
     orders: Vec<String>,
-    /// The times of the writes that were not sent to the failed node.
+    /// The latencies of the writes that were not sent to the failed node.
     times: Vec<Duration>,
 }
 

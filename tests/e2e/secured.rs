@@ -14,14 +14,14 @@ use crate::process::{eventually, run};
 /// How long a cluster may take to be ready, on a machine that does other things too.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// An authority, and what it has signed, in a folder.
+/// A folder with a certificate authority and the certificates that it has signed.
 #[derive(Debug)]
 pub struct Certificates {
     pub folder: PathBuf,
 }
 
 impl Certificates {
-    /// Makes an authority.
+    /// Creates a certificate authority.
     pub async fn new(folder: PathBuf) -> Self {
         let certificates = Self { folder };
         certificates.cert(&["init"]).await;
@@ -44,7 +44,7 @@ impl Certificates {
         PairFiles { certificate: self.file(name), key: self.file(&format!("{name}-key")) }
     }
 
-    /// A client that trusts the authority, and shows a certificate if one is named.
+    /// A client that trusts the certificate authority, and presents the certificate `shown`, if any.
     pub fn client(&self, shown: Option<&str>) -> reqwest::Client {
         let shown = shown.map(|name| self.pair(name));
         let tls = trust::client(Some(&self.file("authority")), shown.as_ref()).expect("readable");
@@ -96,7 +96,7 @@ impl Secured {
         .await;
     }
 
-    /// The token of this machine's administrator, if nodes want one.
+    /// Node i's admin token, if it has one.
     pub fn token(&self, i: usize) -> Option<String> {
         fs::read_to_string(self.cluster.nodes[i].data_dir().join("admin-token")).ok()
     }

@@ -1,4 +1,4 @@
-//! Wrong settings: all told at once, before anything is started.
+//! Invalid settings are all reported at once, before the node starts.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ const KEYS: [&str; 9] = [
 ];
 
 #[tokio::test]
-async fn a_wrong_settings_file_is_told_with_all_its_errors() {
+async fn all_errors_of_a_settings_file_are_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("starling.toml");
     fs::write(&file, WRONG).expect("written");
@@ -58,7 +58,7 @@ async fn wrong_flags_are_wrong_usage() {
 }
 
 #[tokio::test]
-async fn missing_and_unreadable_files_are_told() {
+async fn missing_and_unreadable_files_are_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let missing = folder.path().join("missing.toml");
     let broken = folder.path().join("broken.toml");

@@ -1,5 +1,4 @@
-//! Concurrent writers: siblings where both must stay, one value where a context joins them, never
-//! siblings in an `lww` bucket.
+//! Concurrent writes create siblings, a write with their context resolves them, and an `lww` bucket never shows any.
 
 use tokio::task::JoinSet;
 
@@ -7,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::http::{Client, Request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_writers_with_one_stale_context_leave_two_siblings_and_the_joined_one_leaves_one() {
+async fn a_stale_context_creates_siblings_and_their_joint_context_resolves_them() {
     let cluster = Cluster::start(3).await;
     for key in ["a", "b", "c"] {
         let target = format!("/v1/kv/fork/{key}");
@@ -56,7 +55,7 @@ async fn siblings_come_raw_one_by_one_or_in_parts() {
     cluster.ask(1, request).await.expect_problem(406, "not-acceptable");
 }
 
-/// They are shown as one, which lives as long as the last of them.
+/// Equal siblings are shown as one value, with the latest expiry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equal_values_that_expire_at_other_times_have_one_expiry_in_every_answer() {
     let cluster = Cluster::start(1).await;
@@ -83,7 +82,7 @@ async fn an_lww_bucket_never_answers_300() {
             for round in 0..30 {
                 let target = format!("/v1/kv/lww/key-{}", round % 3);
                 let put = Request::put(&target, format!("{task}/{round}"));
-                // Half of the writes ask to become siblings of what is there.
+                // Half of the writes use the context `none`, which would create a sibling.
                 let put = if round % 2 == 0 { put.context("none") } else { put };
                 let (writer, reader) = ((task + round) % 3, (task + round + 1) % 3);
                 clients[writer].send(&put).await.expect("an answer").expect(204);

@@ -1,4 +1,4 @@
-//! What signals do to a node.
+//! A node's handling of signals.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -55,7 +55,7 @@ async fn ask_site(site: &Cluster, request: Request) -> Answer {
     retried(&site.http_all(), request).await
 }
 
-/// The site with the keys comes first.
+/// Shares a bucket between two sites. Pass the site that has the keys first.
 async fn share(sites: [&Cluster; 2], bucket: &str) {
     for site in sites {
         ask_site(site, patch_bucket(bucket, &json!({"sites": ["other"]}))).await.expect(200);
@@ -193,7 +193,7 @@ async fn a_migration_under_load_to_five_nodes_with_another_n_loses_no_write() {
 
 const COUNTER: &str = "/v1/kv/counters/visits";
 
-/// The keys of the cut, and their values after it.
+/// The keys that change while the link is cut, and their values after the merge.
 const MERGED: [(&str, &[&str]); 5] = [
     ("written-at-both", &["fra", "nyc"]),
     ("written-at-one", &["fra"]),

@@ -144,7 +144,7 @@ async fn a_wait_or_a_stream_holds_a_place_until_its_client_has_gone() {
             .header("Accept", "text/event-stream")
             .header("Authorization", format!("Bearer {token}"));
         let mut connections = Vec::new();
-        // The probe may take the place from a wait, which is refused then.
+        // The probe may hold the slot when the wait arrives. The wait is then rejected, so retry.
         while node.get(&token, "/v1/kv/own/k").await.status != 429 {
             assert!(connections.len() < 200, "{target} holds no place");
             let mut connection = Connection::open(node.cluster.http(0)).await.expect("it listens");

@@ -1,4 +1,4 @@
-//! TLS on both ports of real nodes: who is let in, how a cluster moves over, and what crowds of silent clients do.
+//! TLS on both ports of real nodes: authentication, the migration of a cluster, and floods of silent clients.
 
 use std::fs;
 use std::io;
@@ -23,11 +23,11 @@ use crate::cluster::Cluster;
 use crate::process::eventually;
 use crate::secured::{Certificates, Secured};
 
-/// What a node of release 0.1.0 begins a connection with.
+/// The upgrade request with which a node of release 0.1.0 opens a connection.
 const UPGRADE: &[u8] = b"GET /v1/peer HTTP/1.1\r\nHost: node\r\nConnection: Upgrade\r\n\
     Upgrade: starling-peer/1\r\nStarling-Lane: control\r\n\r\n";
 
-/// What the peer port says to whoever shows this certificate.
+/// Returns the peer port's response to a client with this certificate.
 async fn knock(peer: SocketAddr, shown: Option<&PairFiles>) -> io::Result<String> {
     let mut config = trust::anybody();
     if let Some(PairFiles { certificate, key }) = shown {
@@ -63,7 +63,7 @@ async fn expired(certificates: &Certificates, name: &str) -> PairFiles {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_certificates_serve_and_strangers_hear_nothing() {
+async fn nodes_with_certificates_serve_and_untrusted_peers_get_no_response() {
     let secured = Secured::start(3, "").await;
     let (cluster, certificates) = (&secured.cluster, &secured.certificates);
     for i in 0..3 {
@@ -127,7 +127,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes() {
 
 const NOBODY: usize = usize::MAX;
 
-/// What the clients of a cluster that moves over are told.
+/// The state that the test shares with its clients during the migration.
 #[derive(Debug)]
 struct Told {
     /// The node that is being restarted, or [`NOBODY`].
@@ -156,7 +156,7 @@ async fn load(client: reqwest::Client, nodes: Vec<SocketAddr>, told: Arc<Told>) 
         let value = done.to_string();
         let put = request(Method::PUT).body(value.clone()).send().await;
         let read = request(Method::GET).send().await;
-        // What had begun when the node was asked to stop may end with it.
+        // A request may fail if it was in flight when its node began to stop.
         if told.restarting.load(Ordering::SeqCst) != i {
             assert_eq!(put.expect("an answer").status(), 204, "PUT {done} through node {i}");
             let read = read.expect("an answer");
@@ -235,7 +235,7 @@ async fn silent_connections_and_half_handshakes_leave_others_unharmed() {
         }
         crowd.push(stream);
     }
-    // From then on they have been silent for long enough.
+    // Wait until the connections count as silent.
     sleep(Duration::from_millis(1_100)).await;
     for round in 0..20 {
         // A connection of its own each time.
@@ -243,14 +243,14 @@ async fn silent_connections_and_half_handshakes_leave_others_unharmed() {
         let answer = client.get(secured.url(0, "/v1/buckets")).send().await;
         assert_eq!(answer.expect("an answer").status(), 200, "round {round}");
     }
-    // A slow handshake ends well beside them, as long as something comes.
+    // A slow handshake still succeeds, as long as it keeps sending.
     let slow = slow_client(address, secured.certificates.file("authority")).await;
     assert!(slow.starts_with("HTTP/1.1 200 "), "{slow}");
     drop(crowd);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_node_still_knows_whom_it_shows_its_metrics() {
+async fn a_node_at_its_connection_limit_still_authenticates_metrics_requests() {
     const PLACES: usize = 8;
     let settings = format!("max_connections = {PLACES}\nauth = \"enforce\"\n");
     let secured = Secured::start(1, &settings).await;
@@ -260,13 +260,13 @@ async fn a_full_node_still_knows_whom_it_shows_its_metrics() {
         r#"{"name": "m", "rights": ["read"], "buckets": ["none"], "certificate": "prometheus"}"#;
     let (status, made) = secured.ask(0, Method::POST, "/v1/tokens", wanted).await;
     assert_eq!(status, 201, "{made}");
-    // Each keeps its connection.
+    // Each client keeps its connection open.
     let crowd: Vec<_> = (0..PLACES).map(|_| certificates.client(None)).collect();
     for client in &crowd {
         // The last ones find the node full.
         let _ = client.get(secured.url(0, "/healthz")).send().await;
     }
-    // Whoever comes to a full node has little time, which a busy machine may take.
+    // A node at its connection limit gives new clients a short timeout, so retry on a busy machine.
     let ask = async |shown, path| {
         for _ in 0..50 {
             let answer = certificates.client(shown).get(secured.url(0, path)).send().await;

@@ -62,7 +62,7 @@ async fn tokens_that_are_not_of_this_key_and_cluster_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conditions_keep_a_write_from_what_has_changed() {
+async fn a_conditional_write_fails_if_the_key_has_changed() {
     let cluster = Cluster::start(3).await;
     let first = cluster.ask(0, Request::put(KEY, "first").header("If-None-Match", "*")).await;
     let etag = first.expect(204).header("ETag").expect("one version has a tag").to_owned();
@@ -81,8 +81,8 @@ async fn conditions_keep_a_write_from_what_has_changed() {
 /// The secret of a cluster whose tokens this test makes itself.
 const SECRET: &str = "a secret of tests";
 
-/// The longest token that nodes accept, for [`KEY`]; older releases made tokens as long as that. It
-/// names hundreds of actors, as after so many crashes.
+/// The longest token that nodes accept, for [`KEY`]. Older releases made such tokens. It names hundreds of actors, as
+/// after hundreds of crashes.
 fn long_token() -> String {
     let actors = (1..=670u64).map(|n| ActorId::new(n << 50));
     let context: Context = actors.map(|actor| Dot::new(actor, 1).expect("in range")).collect();
@@ -91,7 +91,7 @@ fn long_token() -> String {
     ContextToken::seal(&context, &path, &TokenKey::from_secret(SECRET.as_bytes()))
 }
 
-/// Sends a request; the answer and how long its head was.
+/// Sends a request. Returns the response and the size of its headers.
 async fn head_of(cluster: &Cluster, request: Request) -> (Answer, usize) {
     let mut connection = Connection::open(cluster.http(0)).await.expect("it listens");
     let request = request.header("Starling-Request-Id", "r".repeat(128));
@@ -102,7 +102,7 @@ async fn head_of(cluster: &Cluster, request: Request) -> (Answer, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn heads_stay_below_four_kibibytes_however_many_actors_have_written_a_key() {
+async fn headers_stay_below_4_kib_however_many_actors_have_written_a_key() {
     let cluster = Cluster::with(1, &format!("cluster.secret = '{SECRET}'\n")).await;
     let long = long_token();
     assert!(long.len() > MAX_TOKEN_CHARS - 200, "{}", long.len());

@@ -1,4 +1,4 @@
-//! Writes that depend on what the key holds: a new `ttl` for its value, and those that are guarded by a date.
+//! Writes that read the key first: a touch, and a write with `If-Unmodified-Since`.
 
 use tokio::task::JoinSet;
 
@@ -7,7 +7,7 @@ use crate::http::{Answer, Client, Request};
 use crate::sites::retried;
 
 fn touch(target: &str, ttl: &str) -> Request {
-    // A touch begins again after each other write, so on a busy machine it can last as long as all of them together.
+    // A touch retries after every concurrent write, so on a busy machine it can last until all writes are done.
     Request::new("PATCH", format!("{target}?ttl={ttl}&timeout=30s"))
 }
 

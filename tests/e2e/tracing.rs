@@ -111,7 +111,7 @@ async fn a_collector_that_does_not_answer_harms_nothing() {
     for i in 0..200 {
         cluster.ask(0, Request::put(format!("/v1/kv/traces/{i}"), "value")).await.expect(204);
     }
-    // It is asked, and takes the request without a word.
+    // The collector accepts the connection, and never responds.
     let (_asked, _) = silent.accept().await.expect("a connection");
     cluster.ask(0, Request::get("/v1/kv/traces/199")).await.expect(200);
     let metrics = cluster.ask(0, Request::get("/metrics")).await.expect(200).text();
@@ -122,7 +122,7 @@ async fn a_collector_that_does_not_answer_harms_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_collector_in_the_settings_none_is_connected_to() {
+async fn no_spans_are_sent_unless_the_settings_name_a_collector() {
     let other = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     other.set_nonblocking(true).expect("a socket");
     let url = format!("http://{}", other.local_addr().expect("bound"));
@@ -133,7 +133,7 @@ async fn without_a_collector_in_the_settings_none_is_connected_to() {
         .header("traceparent", format!("00-{TRACE}-{CLIENT}-01"));
     cluster.ask(0, put).await.expect(204);
     assert!(!cluster.ask(0, Request::get("/metrics")).await.text().contains("trace_spans"));
-    // Spans would be sent now at the latest.
+    // A shutdown would flush any pending spans.
     assert!(cluster.sigterm(0).await.success());
     let asked = other.accept().map_err(|error| error.kind());
     assert_eq!(asked.map(drop), Err(std::io::ErrorKind::WouldBlock));

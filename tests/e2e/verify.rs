@@ -173,7 +173,7 @@ async fn a_bucket_in_use_and_nodes_of_two_clusters_are_refused() {
     let with_ttl = run(&["bucket", "set", "sessions", "--ttl", "1h", "--node", &node]).await;
     assert!(with_ttl.status.success(), "{with_ttl:?}");
     let output = run(&["verify", "--node", &node, "--bucket", "sessions"]).await;
-    assert!(stderr(&output).contains("sessions has other properties"), "{output:?}");
+    assert!(stderr(&output).contains("sessions lacks the properties"), "{output:?}");
 
     let output = run(&["verify", "--node", &format!("{node},{}", other.http(0))]).await;
     assert_eq!(output.status.code(), Some(2), "{output:?}");

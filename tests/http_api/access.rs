@@ -14,7 +14,7 @@ use starling_types::{AuthMode, CallerName, Right, Rights, TokenId};
 use crate::client::{Client, Reply, head};
 use crate::node::Server;
 
-/// Those who call, by the id of their tokens: what they may do, and where.
+/// The test callers: description, token id, rights and bucket pattern.
 const CALLERS: [(&str, Option<u64>, &[Right], &str); 10] = [
     ("nobody", None, &[], ""),
     ("a stranger", Some(99), &[], ""),
@@ -32,7 +32,7 @@ fn token(id: u64) -> BearerToken {
     BearerToken::new(TokenId::new(id), [7; SECRET_BYTES])
 }
 
-/// What the scripted node says of a caller.
+/// The scripted node's authentication.
 pub fn identify(proof: Proof<'_>) -> Result<Caller, CallerError> {
     let given = match proof {
         Proof::Token(given) => given,
@@ -59,7 +59,7 @@ pub fn identify(proof: Proof<'_>) -> Result<Caller, CallerError> {
     Ok(Caller { id, entry: Arc::new(entry), by_certificate: false })
 }
 
-/// What the contract says that a call needs, each time anew: the server's own table is what is tested.
+/// The right that each call needs. Deliberately independent of the server's table, which is under test.
 fn needed(method: &Method, template: &str) -> &'static str {
     let is_read = [Method::GET, Method::HEAD].contains(method);
     match template {
@@ -85,7 +85,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
     }
 }
 
-/// How a call is refused, if it is.
+/// The expected error code, or `None` if the call is allowed.
 fn refusal(needed: &str, auth: AuthMode, caller: usize) -> Option<&'static str> {
     let is_bound = needed == "admin always" || auth == AuthMode::Enforce;
     if !is_bound || needed == "nothing" {
@@ -175,7 +175,7 @@ async fn a_list_ends_where_its_reader_loses_the_right_to_it() {
 }
 
 #[tokio::test]
-async fn nobody_has_to_send_a_body_to_be_refused() {
+async fn an_unauthorized_request_is_rejected_before_its_body_is_sent() {
     let server = Server::start().await;
     *server.script.auth.lock().expect("no panic") = AuthMode::Enforce;
     let mut client = server.client().await;
@@ -210,7 +210,7 @@ async fn operations_of_a_batch_are_judged_one_by_one() {
 }
 
 #[tokio::test]
-async fn what_would_be_refused_is_counted() {
+async fn requests_that_enforcement_would_reject_are_counted() {
     let server = Server::start().await;
     *server.script.auth.lock().expect("no panic") = AuthMode::Warn;
     let mut client = server.client().await;

@@ -73,7 +73,7 @@ async fn each_operation_has_the_result_of_a_request_of_its_own() {
     assert_eq!(results[1], found);
     assert_eq!(results[2]["versions"][0]["value"], "cw==");
     assert_eq!(results[2]["versions"][1]["deleted"], true);
-    // As a listed key has them.
+    // Siblings have the same form as in a list.
     let mut several = results[2].clone();
     several.as_object_mut().expect("an object").remove("versions");
     let found = json!({
@@ -96,7 +96,7 @@ async fn each_operation_has_the_result_of_a_request_of_its_own() {
 }
 
 #[tokio::test]
-async fn what_a_write_needs_comes_with_it() {
+async fn write_options_in_a_batch_reach_the_node() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let full = json!({
@@ -184,7 +184,7 @@ async fn operations_on_one_key_wait_for_one_another_and_for_no_others() {
     let server = Server::start().await;
     let mut client = server.client().await;
     server.script.then(Step::Waits);
-    // The second one fails by itself, and lets nobody pass the first.
+    // The second operation fails early, but must not let the third overtake the first.
     let mut refused = put("k");
     refused["context"] = "foreign".into();
     let operations = json!([get("k"), refused, put("k"), get("other")]);
@@ -203,7 +203,7 @@ async fn operations_on_one_key_wait_for_one_another_and_for_no_others() {
 }
 
 #[tokio::test]
-async fn an_operation_waits_for_its_own_key_though_the_one_before_is_done_together_with_others() {
+async fn an_operation_does_not_wait_for_other_keys_that_are_read_together_with_its_own() {
     let server = Server::start().await;
     let mut client = server.client().await;
     server.script.then(Step::Waits);
@@ -222,7 +222,7 @@ async fn an_operation_waits_for_its_own_key_though_the_one_before_is_done_togeth
 }
 
 #[tokio::test]
-async fn a_batch_that_can_not_be_read_is_not_begun() {
+async fn a_malformed_batch_is_not_started() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let lines = format!("{}\n{}\n{{\"method\": \"PUT\"}}\n", put("a"), put("b"));
@@ -270,7 +270,7 @@ async fn requests_and_answers_have_at_most_16_mib() {
     let answer = reply.json();
     assert_eq!((&answer["failed"], &answer["results"][1]["retry_after"]), (&json!(1), &json!(1)));
     assert!(reply.body.len() <= 16 << 20);
-    // Errors need room, too.
+    // Errors count towards the response size, too.
     (0..1_000).for_each(|_| server.script.then(one(vec![0; 20_000])));
     let all: Vec<Value> = (0..1_000).map(get).collect();
     let reply = ask(&mut client, "", &json!(all)).await;

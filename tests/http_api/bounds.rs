@@ -1,4 +1,4 @@
-//! What clients can't do to a node: stall it, fill it, or confuse it.
+//! Limits that protect a node from slow, oversized and malformed requests.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::client::{Client, head};
 use crate::node::{SHORT, Server, Step, limits, one};
 
 #[tokio::test]
-async fn what_is_no_http_is_answered_with_a_problem() {
+async fn invalid_http_gets_a_problem_document() {
     let server = Server::start().await;
     let many: String = (0..101).map(|i| format!("h{i}: x\r\n")).collect();
     let large = format!("GET / HTTP/1.1\r\nX-Large: {}\r\n\r\n", "x".repeat(60_000));
@@ -83,7 +83,7 @@ async fn headers_that_stop_arriving_are_408() {
     let reply = client.reply("GET").await;
     assert_eq!((reply.status, reply.problem().as_str()), (408, "body-timeout"));
     client.closed().await;
-    // Byte by byte it is no better: the time is for the whole head.
+    // Sending byte by byte does not help, because the timeout covers all headers.
     let mut client = server.client().await;
     assert_eq!(client.ask("GET", "/healthz", &[]).await.status, 200);
     for byte in head("PUT", "/v1/kv/b/k", &[]).as_bytes() {
@@ -100,7 +100,7 @@ async fn headers_that_stop_arriving_are_408() {
 }
 
 #[tokio::test]
-async fn idle_connections_are_closed_without_a_word() {
+async fn idle_connections_are_closed_silently() {
     let server = Server::with(HttpLimits { idle_timeout: SHORT, ..limits() }).await;
     let mut client = server.client().await;
     for _ in 0..3 {
@@ -111,7 +111,7 @@ async fn idle_connections_are_closed_without_a_word() {
 }
 
 #[tokio::test]
-async fn slow_answers_are_no_idleness() {
+async fn a_slow_response_does_not_trigger_the_idle_timeout() {
     let limits =
         HttpLimits { idle_timeout: SHORT, header_timeout: SHORT, body_timeout: SHORT, ..limits() };
     let server = Server::with(limits).await;
@@ -172,7 +172,7 @@ async fn a_client_that_has_finished_sending_is_still_answered() {
 #[tokio::test]
 async fn too_large_values_are_413_by_their_announcement_and_by_their_size() {
     let server = Server::start().await;
-    // An announced length is refused before the body comes. What comes of it is read and dropped.
+    // An excessive `Content-Length` is rejected before the body arrives. Any body bytes are discarded.
     let mut client = server.client().await;
     client.send(head("PUT", "/v1/kv/b/k", &[("Content-Length", "5000000")])).await;
     let reply = client.reply("PUT").await;
@@ -295,7 +295,7 @@ async fn a_flood_of_connections_hurts_nobody_within_the_limit() {
     assert_eq!(within.ask("GET", "/v1/kv/b/k", &[]).await.status, 200);
 }
 
-/// A server that takes one request at once, and the client whose request it has taken.
+/// Returns a server with a limit of one concurrent request, and the client that occupies it.
 async fn busy_server() -> (Server, Client) {
     let server = Server::with(HttpLimits { max_requests: 1, ..limits() }).await;
     server.script.then(Step::Waits);
@@ -333,9 +333,9 @@ async fn the_largest_request_of_another_site_reaches_a_busy_node() {
     assert_eq!(reply.problem(), "upgrade-unfinished");
 }
 
-/// A simple request is refused before it is parsed as others are.
+/// The fast path rejects a simple request without parsing it fully.
 #[tokio::test]
-async fn refusals_say_the_same_by_the_short_way_and_the_long_one() {
+async fn rejections_are_identical_on_the_fast_and_the_normal_path() {
     let (server, mut busy) = busy_server().await;
     let mut other = server.client().await;
     let key = &[("Idempotency-Key", "a")][..];
@@ -368,7 +368,7 @@ async fn refusals_say_the_same_by_the_short_way_and_the_long_one() {
             assert_eq!(short, long, "{method}");
         }
     }
-    // What looks like a request may be the body of the one before.
+    // Bytes that look like a request may be the previous request's body.
     let inner = head("GET", "/v1/kv/b/k", &[]);
     let len = inner.len().to_string();
     let outer = head("PUT", "/v1/kv/b/k", &[("Content-Length", &len)]);
@@ -382,9 +382,9 @@ async fn refusals_say_the_same_by_the_short_way_and_the_long_one() {
     assert_eq!(other.ask("GET", "/v1/kv/b/k", &[]).await.status, 200);
 }
 
-/// One request after the other is answered, so that each waits for all before it.
+/// The node serves requests one at a time, so they queue.
 #[tokio::test]
-async fn while_requests_queue_fewer_are_taken_at_once() {
+async fn the_concurrency_limit_falls_while_requests_queue() {
     const AT_ONCE: usize = 80;
     let server = Server::start().await;
     let mut clients = Vec::new();
@@ -419,7 +419,7 @@ async fn while_requests_queue_fewer_are_taken_at_once() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_no_answer_is_dropped() {
+async fn a_client_that_does_not_read_its_response_is_dropped() {
     let server = Server::with(HttpLimits { body_timeout: SHORT, ..limits() }).await;
     let mut client = server.client().await;
     server.script.then(one(vec![0; 50_000_000]));

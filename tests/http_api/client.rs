@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long a test waits for what must come.
+/// The timeout for expected data.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// One connection.
@@ -18,7 +18,7 @@ pub struct Client {
     buffer: Vec<u8>,
 }
 
-/// One answer, taken apart.
+/// A parsed response.
 #[derive(Debug)]
 pub struct Reply {
     pub status: u16,
@@ -42,7 +42,7 @@ impl Reply {
         serde_json::from_slice(&self.body).expect("a JSON body")
     }
 
-    /// Checks all that every error must have, and gives its code.
+    /// Checks the fields that every error must have, and returns the error code.
     pub fn problem(&self) -> String {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         let code = self.header("starling-error").expect("Starling-Error").to_owned();
@@ -110,7 +110,7 @@ impl Client {
         n
     }
 
-    /// Takes some bytes of an answer, at most so many; 0: the connection has ended.
+    /// Reads up to `most` bytes. Returns their number, or 0 if the connection has ended.
     pub async fn receive(&mut self, most: usize) -> usize {
         let mut bytes = vec![0; most];
         timeout(PATIENCE, self.stream.read(&mut bytes)).await.expect("in time").unwrap_or(0)
@@ -195,7 +195,7 @@ impl Client {
     }
 }
 
-/// A request's head.
+/// Formats a request line and headers.
 pub fn head(method: &str, target: &str, headers: &[(&str, &str)]) -> String {
     let lines: String =
         headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();

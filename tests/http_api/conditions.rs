@@ -8,7 +8,7 @@ use crate::client::Reply;
 use crate::node::{SET, Server, Step, answered, one, siblings};
 
 #[tokio::test]
-async fn a_read_of_what_the_client_has_is_304() {
+async fn a_read_with_a_current_etag_is_304() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let (plain, json) = (format!("\"{SET}\""), format!("\"{SET}.j\""));
@@ -53,7 +53,7 @@ fn detail(reply: &Reply) -> String {
     reply.json()["detail"].as_str().expect("a sentence").to_owned()
 }
 
-/// A proxy that compresses answers changes their tags.
+/// A proxy that compresses responses changes their ETags.
 #[tokio::test]
 async fn a_tag_that_can_match_nothing_is_pointed_out() {
     let server = Server::start().await;
@@ -62,7 +62,7 @@ async fn a_tag_that_can_match_nothing_is_pointed_out() {
     let (changed, both) = (format!("\"{SET}-gzip\""), format!("{weak}, {own}"));
     for (tags, part) in [
         (&weak, "without the W/"),
-        (&changed, "none of the store's"),
+        (&changed, "Starling did not issue"),
         (&own, "the key has changed"),
         (&both, "the key has changed"),
     ] {
@@ -125,7 +125,7 @@ async fn a_date_becomes_the_condition_that_the_key_is_as_it_was_read() {
 }
 
 #[tokio::test]
-async fn a_date_is_ignored_beside_if_match_and_if_it_is_none() {
+async fn a_date_is_ignored_with_if_match_or_if_it_is_invalid() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let date = ("If-Unmodified-Since", WRITTEN);
@@ -185,7 +185,7 @@ async fn a_failed_create_says_that_the_key_exists() {
 }
 
 #[tokio::test]
-async fn a_failed_condition_is_412_with_what_is_there() {
+async fn a_failed_condition_is_412_with_the_current_state() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for set in [Some(EtagSet(0xab)), None] {

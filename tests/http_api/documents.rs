@@ -1,4 +1,4 @@
-//! Everything besides keys.
+//! The endpoints other than reads and writes of keys.
 
 use serde_json::json;
 use starling_http::error::ABOUT;
@@ -26,7 +26,7 @@ async fn health_readiness_and_metrics() {
 }
 
 #[tokio::test]
-async fn a_bucket_takes_merge_patches_and_null_is_no_missing_field() {
+async fn a_bucket_takes_merge_patches_and_null_differs_from_a_missing_field() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let mut patch = async |content_type, body: &str| {
@@ -181,7 +181,7 @@ async fn a_bucket_whose_data_moves_is_202() {
 }
 
 #[tokio::test]
-async fn repair_shows_what_is_owed_and_begins_on_request() {
+async fn repair_shows_pending_work_and_begins_on_request() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let reply = client.ask("GET", "/v1/repair", &[]).await;
@@ -230,7 +230,7 @@ async fn every_code_has_its_page() {
 }
 
 #[tokio::test]
-async fn the_description_names_what_the_server_answers() {
+async fn the_openapi_description_matches_the_server() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let description = client.ask("GET", "/openapi.json", &[]).await.json();

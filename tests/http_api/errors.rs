@@ -1,4 +1,4 @@
-//! Every way an operation fails, as an answer.
+//! The response for each way in which an operation can fail.
 
 use starling_node::operation::{OperationError, Reached};
 use starling_types::{Epoch, NodeId};
@@ -82,7 +82,7 @@ async fn every_failure_has_its_status_and_code() {
 }
 
 #[tokio::test]
-async fn what_replicas_said_is_told() {
+async fn an_error_includes_the_outcome_of_each_replica() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let (error, ..) = failures().remove(7);
@@ -154,7 +154,7 @@ async fn the_observer_hears_of_every_request() {
     );
 }
 
-/// A batch is a success as such. Whoever watches the nodes has to learn what they have failed to do all the same.
+/// The batch itself succeeds, but monitoring must still see its failed operations.
 #[tokio::test]
 async fn operations_of_a_batch_that_the_nodes_fail_to_do_are_counted() {
     let server = Server::start().await;

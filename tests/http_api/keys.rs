@@ -51,7 +51,7 @@ async fn a_raw_number_sign_does_not_cut_a_key() {
 }
 
 #[tokio::test]
-async fn what_is_no_key_or_bucket_is_refused_by_name() {
+async fn invalid_keys_and_buckets_are_rejected_with_specific_errors() {
     let server = Server::start().await;
     for target in [
         "/v1/kv/b",
@@ -157,7 +157,7 @@ async fn a_refusal_waits_for_the_answers_before_it() {
 }
 
 #[tokio::test]
-async fn offers_to_upgrade_are_passed_over() {
+async fn upgrade_headers_are_ignored() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let offer = [("Connection", "Upgrade, HTTP2-Settings"), ("Upgrade", "h2c")];

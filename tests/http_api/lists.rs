@@ -109,7 +109,7 @@ async fn an_empty_cursor_means_the_first_page() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_reaches_the_node() {
+async fn list_parameters_reach_the_node() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let target =
@@ -148,7 +148,7 @@ async fn what_is_asked_for_reaches_the_node() {
 }
 
 #[tokio::test]
-async fn lines_go_on_over_pages_and_say_how_they_end() {
+async fn a_streamed_list_spans_pages_and_reports_how_it_ended() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let accept = [("Accept", "application/x-ndjson")];
@@ -184,7 +184,7 @@ async fn a_slow_page_does_not_end_the_list() {
     assert_eq!(lines(&reply.body).len(), 3);
 }
 
-/// As where very many keys in a row are deleted.
+/// Empty pages occur after a long run of deleted keys.
 #[tokio::test]
 async fn pages_without_keys_do_not_end_the_list() {
     let limits = HttpLimits { body_timeout: SHORT, ..limits() };
@@ -200,7 +200,7 @@ async fn pages_without_keys_do_not_end_the_list() {
 }
 
 #[tokio::test]
-async fn a_prefix_that_is_no_utf8_is_not_taken_for_none() {
+async fn a_non_utf8_prefix_is_not_ignored() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for name in ["Prefix", "Start", "End"] {

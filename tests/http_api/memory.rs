@@ -49,7 +49,7 @@ async fn large_values_that_do_not_fit_are_429_and_small_ones_are_taken() {
     assert_eq!(small.ask("GET", "/v1/kv/b/k", &[]).await.status, 200);
     first.send(vec![0; LARGE]).await;
     assert_eq!(first.reply("PUT").await.status, 204);
-    // The script keeps what it was given, and with it the memory.
+    // The scripted node keeps the recorded writes, and so holds their memory.
     assert!(server.script.memory.held_bytes() >= LARGE);
     server.script.writes.lock().expect("no panic").clear();
     assert_eq!(server.script.memory.held_bytes(), 0);
@@ -73,7 +73,7 @@ async fn a_body_of_unknown_length_counts_as_the_largest_until_it_is_whole() {
 }
 
 #[tokio::test]
-async fn whoever_sends_slowly_keeps_no_others_out() {
+async fn a_slow_sender_does_not_block_other_clients() {
     let server = Server::with(HttpLimits { max_requests: 1, ..limits() }).await;
     let mut slow = server.client().await;
     slow.send(head("PUT", "/v1/kv/b/k", &[("Content-Length", "4")])).await;
@@ -95,7 +95,7 @@ fn impatient() -> HttpLimits {
     HttpLimits { body_timeout: SHORT, least_bytes_per_second: u32::MAX, ..limits() }
 }
 
-/// Stores a large value, however often that takes.
+/// Stores a large value, retrying until it is accepted.
 async fn store_large(server: &Server) {
     for attempt in 0.. {
         let mut client = server.client().await;
@@ -108,7 +108,7 @@ async fn store_large(server: &Server) {
     }
 }
 
-/// Goes on with a slow upload, a part at a time, until another client has stored a large value. Returns its answer.
+/// Continues a slow upload until another client has stored a large value. Returns the response to the slow upload.
 async fn until_it_gives_way(server: &Server, mut slow: Client, part: &str) -> Reply {
     let sending = async {
         while slow.try_send(part).await {
@@ -137,7 +137,7 @@ async fn a_slow_upload_gives_way_once_others_wait() {
     assert!(reply.json()["detail"].as_str().is_some_and(|text| text.contains("too slowly")));
 }
 
-/// It holds the memory of the largest value, but has no more time than what it sends takes.
+/// The upload reserves memory for the largest value, but earns time only for the bytes that it sends.
 #[tokio::test]
 async fn a_slow_upload_of_unknown_length_gives_way_soon() {
     let limits = HttpLimits { body_timeout: SHORT, least_bytes_per_second: 40_000, ..limits() };
@@ -180,14 +180,14 @@ async fn a_slow_download_gives_way_once_others_wait() {
 }
 
 #[tokio::test]
-async fn a_slow_taker_of_what_is_made_meanwhile_gives_way_too() {
+async fn a_slow_reader_of_a_streamed_response_gives_way_too() {
     let server = Server::within(Memory::new(64 << 20), impatient()).await;
-    // More than the buffers of a connection take, which may be 32 MiB.
+    // Exceed the socket buffers, which may hold 32 MiB.
     server.script.partitions.store(1_000_000, Ordering::Relaxed);
     let mut slow = server.client().await;
     slow.send(head("GET", "/v1/cluster/ring", &[])).await;
     assert!(slow.receive(1).await > 0, "it begins");
-    // The system tells the server only now and then that the client has taken something: after a third of a buffer.
+    // The kernel wakes the server only after the client has read a third of a buffer.
     let begun = Instant::now();
     while begun.elapsed() < 4 * SHORT {
         assert!(slow.receive(256 << 10).await > 0, "nobody waits");

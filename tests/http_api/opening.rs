@@ -1,4 +1,4 @@
-//! What clients are told while the node opens its data.
+//! Responses while the node opens its data.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use starling_node::{Randomness, SystemClock};
 use crate::client::Client;
 
 #[tokio::test]
-async fn a_node_that_opens_its_data_works_and_is_not_ready() {
+async fn a_node_that_opens_its_data_is_healthy_but_not_ready() {
     let listener = listen(([127, 0, 0, 1], 0).into()).expect("a free port");
     let address = listener.local_addr().expect("bound");
     let opening = Arc::new(Opening {

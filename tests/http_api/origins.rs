@@ -1,4 +1,4 @@
-//! Pages in browsers: what they may change, and which answers they can read.
+//! Cross-origin requests: what a browser page may change, and which responses it can read.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn is_readable(reply: &Reply) {
     assert!(vary.split(", ").any(|name| name == "Origin"), "{vary}");
     let exposed = reply.header("access-control-expose-headers").expect("names");
     let exposed: BTreeSet<&str> = exposed.split(", ").collect();
-    // Browsers show some always, and some never.
+    // Browsers either always or never expose these headers.
     let others = ["content-length", "transfer-encoding", "connection"];
     for name in reply.names() {
         let is_meant = !name.starts_with("access-control-") && !others.contains(&name);
@@ -38,7 +38,7 @@ fn is_closed(reply: &Reply) {
     assert!(!names.iter().any(|name| name.starts_with("access-control-")), "{names:?}");
 }
 
-/// Requests that change something, but for their bodies.
+/// The methods and paths of requests that change state.
 const CHANGES: [(&str, &str); 11] = [
     ("PUT", "/v1/kv/b/k"),
     ("DELETE", "/v1/kv/b/k"),
@@ -82,7 +82,7 @@ async fn a_page_of_another_origin_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_nodes_own_page_and_clients_that_are_no_browsers_do_all() {
+async fn same_origin_pages_and_non_browser_clients_are_unrestricted() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for headers in [
@@ -100,7 +100,7 @@ async fn the_nodes_own_page_and_clients_that_are_no_browsers_do_all() {
     }
 }
 
-/// A foreign name may be made to lead to the node, after a page has come from it.
+/// DNS rebinding can point a foreign name at the node after a page was loaded from that name.
 #[tokio::test]
 async fn a_name_is_the_nodes_own_only_if_it_is_advertised() {
     let server = server_with(limits()).await;
@@ -130,7 +130,7 @@ async fn a_refused_page_sends_no_body() {
 }
 
 #[tokio::test]
-async fn a_page_that_is_let_in_reads_every_answer() {
+async fn an_allowed_origin_can_read_every_response() {
     let server = server_with(limits()).await;
     let mut client = server.client().await;
     let page = [("Origin", SHOP), ("Sec-Fetch-Site", "cross-site")];
@@ -170,7 +170,7 @@ async fn a_page_that_is_let_in_reads_every_answer() {
 }
 
 #[tokio::test]
-async fn other_pages_read_nothing_though_some_are_let_in() {
+async fn origins_outside_the_allow_list_can_read_nothing() {
     let server = server_with(limits()).await;
     let mut client = server.client().await;
     for headers in [&[][..], &[("Origin", OTHER)], &[("Origin", "null")], &[("Origin", "*")]] {
@@ -184,7 +184,7 @@ async fn other_pages_read_nothing_though_some_are_let_in() {
 }
 
 #[tokio::test]
-async fn a_browser_may_ask_first_and_others_get_the_answer_of_the_path() {
+async fn preflights_are_answered_and_other_options_requests_are_routed_normally() {
     let server = server_with(limits()).await;
     let mut client = server.client().await;
     let asked = "authorization,starling-context,starling-meta-colour";
@@ -230,7 +230,7 @@ async fn refusals_of_a_busy_node_are_readable() {
         let reply = ask_as_shop(&mut client, method, "/v1/kv/b/k").await;
         assert_eq!((reply.status, reply.problem().as_str()), (429, "overloaded"));
         is_readable(&reply);
-        // By the short way.
+        // This rejection takes the fast path.
         let reply = client.ask(method, "/v1/kv/b/k", &[]).await;
         assert_eq!((reply.status, reply.header("vary")), (429, Some("Accept, Origin")));
         is_closed(&reply);
@@ -252,7 +252,7 @@ async fn refusals_of_connections_are_readable() {
     let reply = server.client().await.ask("PUT", "/v1/kv/b/k", &[("Origin", OTHER)]).await;
     assert_eq!(reply.status, 503);
     is_closed(&reply);
-    // More of them are refused before they have sent anything.
+    // Further connections are rejected before they have sent anything.
     let mut silent = Vec::new();
     for _ in 0..80 {
         silent.push(server.client().await);
@@ -262,7 +262,7 @@ async fn refusals_of_connections_are_readable() {
 }
 
 #[tokio::test]
-async fn refusals_of_heads_are_readable() {
+async fn rejections_of_bad_headers_are_readable() {
     let server = server_with(HttpLimits { header_timeout: SHORT, ..limits() }).await;
     let begin = format!("GET /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nOrigin: {SHOP}\r\n");
     let many: String = (0..100).map(|i| format!("X-{i}: 1\r\n")).collect();

@@ -1,4 +1,4 @@
-//! What a request can ask for.
+//! Request options in the query and in headers.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::node::Server;
 
 #[tokio::test]
-async fn terms_reach_the_node_from_the_query_and_from_headers() {
+async fn options_reach_the_node_from_the_query_and_from_headers() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let before = Instant::now();
@@ -121,7 +121,7 @@ async fn fixed_routes_take_no_unknown_parameters() {
 }
 
 #[tokio::test]
-async fn request_ids_come_back_where_they_are_usable() {
+async fn valid_request_ids_are_echoed() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let id = |reply: crate::client::Reply| {

@@ -1,4 +1,4 @@
-//! Answers to GET and HEAD.
+//! Responses to GET and HEAD.
 
 use base64::Engine;
 use starling_protocol::causality::{Content, New, Shown, Text, Value, Version};
@@ -67,7 +67,7 @@ async fn the_default_type_is_octet_stream_and_accept_does_not_matter() {
 }
 
 #[tokio::test]
-async fn nothing_is_404_with_the_context() {
+async fn a_missing_key_is_404_with_the_context() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for deleted in [false, true] {
@@ -118,7 +118,7 @@ async fn siblings_are_300_as_json() {
 async fn siblings_are_300_as_multipart_where_that_is_wanted() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    // The first name that the node draws is 32 zeros: it occurs in the value.
+    // The node's first random boundary is 32 zeros, which occurs in this value.
     let body = b"\xff\r\n--starling-00000000000000000000000000000000\r\n\r\nx\r\n";
     server.script.then(siblings(body));
     let headers = [("Accept", "multipart/mixed, application/json;q=0.5"), ("X-Request-Id", "r")];
@@ -144,7 +144,7 @@ async fn siblings_are_300_as_multipart_where_that_is_wanted() {
     }
 }
 
-/// RFC 2046, section 5.1.1: heads and bodies of the parts.
+/// Returns the headers and the body of each part (RFC 2046, section 5.1.1).
 fn parse_multipart(body: &[u8], boundary: &str) -> Vec<(String, Vec<u8>)> {
     let delimiter = format!("\r\n--{boundary}").into_bytes();
     let whole = [b"\r\n", body].concat();
@@ -166,7 +166,7 @@ fn parse_multipart(body: &[u8], boundary: &str) -> Vec<(String, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn siblings_that_nothing_can_show_are_406() {
+async fn siblings_without_an_acceptable_type_are_406() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for accept in ["text/plain", "*/*;q=0", "application/json;q=0"] {

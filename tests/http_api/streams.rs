@@ -1,4 +1,4 @@
-//! Answers whose length is not known beforehand: the ring of a cluster with many partitions.
+//! Responses of unknown length: the ring of a cluster with many partitions.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,6 @@ use crate::node::{SHORT, Server, limits};
 
 const RING: &str = "/v1/cluster/ring";
 
-/// A server whose ring has so many partitions.
 async fn server_with(partitions: u32, limits: HttpLimits) -> Server {
     let server = Server::with(limits).await;
     server.script.partitions.store(partitions, Ordering::Relaxed);
@@ -41,7 +40,7 @@ async fn a_long_table_comes_in_chunks_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
-async fn a_client_that_knows_no_chunks_reads_to_the_end() {
+async fn a_client_without_chunked_encoding_reads_until_the_close() {
     let server = server_with(5_000, limits()).await;
     let mut client = server.client().await;
     client.send(format!("GET {RING} HTTP/1.0\r\n\r\n")).await;
@@ -69,6 +68,6 @@ async fn a_client_that_stops_taking_its_answer_is_dropped_and_holds_no_memory() 
         assert!(attempt < 100, "it is still held");
         sleep(SHORT / 3).await;
     }
-    // Its connection was open to the end.
+    // The client has kept its connection open until now.
     drop(client);
 }

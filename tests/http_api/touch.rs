@@ -8,7 +8,7 @@ use crate::node::{SET, Server, Step, answered, one, siblings, value, version, wr
 
 const KEY: &str = "/v1/kv/b/k?ttl=30m";
 
-/// What a write is refused with if the key holds this set of versions.
+/// The precondition failure of a key that holds this set of versions.
 fn holds(set: u128) -> Step {
     Step::Fails(OperationError::PreconditionFailed {
         set: Some(EtagSet(set)),
@@ -44,7 +44,7 @@ async fn the_value_is_written_again_with_its_type_and_metadata_and_a_new_ttl() {
 }
 
 #[tokio::test]
-async fn it_begins_again_if_another_write_came_first_and_not_if_its_own_condition_fails() {
+async fn a_touch_retries_after_a_concurrent_write_but_not_if_its_own_condition_fails() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for step in [one("old"), holds(0xcd), one("new"), wrote()] {
@@ -87,7 +87,7 @@ async fn without_exactly_one_value_nothing_is_written() {
 
 /// The value may be gone when the request is sent again.
 #[tokio::test]
-async fn a_request_that_was_done_before_gets_its_first_answer_though_the_key_has_changed() {
+async fn a_replayed_touch_gets_its_first_response_though_the_key_has_changed() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let again = [("Idempotency-Key", "once")];
@@ -102,7 +102,7 @@ async fn a_request_that_was_done_before_gets_its_first_answer_though_the_key_has
 }
 
 #[tokio::test]
-async fn what_it_can_not_do_is_refused() {
+async fn unsupported_patches_are_rejected() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for (target, headers, code) in [

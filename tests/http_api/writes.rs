@@ -14,7 +14,7 @@ fn written(server: &Server) -> Value {
 }
 
 #[tokio::test]
-async fn put_stores_the_body_with_what_belongs_to_it() {
+async fn put_stores_the_body_with_its_type_and_metadata() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let headers = [
@@ -66,7 +66,7 @@ async fn empty_types_and_encodings_count_as_absent() {
     assert_eq!(client.ask_with(("PUT", "/v1/kv/b/k"), &empty, "v").await.status, 204);
     let stored = written(&server);
     assert_eq!((stored.content_type, stored.content_encoding), (None, None));
-    // Such values may be stored nevertheless.
+    // Stored values may still have empty types and encodings.
     let text = Some(Text::from(""));
     let old = Value { content_type: text.clone(), content_encoding: text, ..value("v") };
     server.script.then(Step::Found(Shown::One(version(1, Content::Value(old.clone()))), 1));
@@ -104,7 +104,7 @@ async fn bodies_come_in_any_framing() {
 }
 
 #[tokio::test]
-async fn what_the_writer_has_seen_is_what_it_says() {
+async fn the_context_of_a_write_reaches_the_node() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for (token, seen) in [
@@ -168,7 +168,7 @@ async fn malformed_writes_are_refused_before_the_body_is_looked_at() {
 }
 
 #[tokio::test]
-async fn a_write_with_a_key_says_whether_it_had_been_done() {
+async fn a_write_with_an_idempotency_key_reports_a_replay() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let key = [("Idempotency-Key", "order-17")];

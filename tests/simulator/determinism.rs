@@ -30,7 +30,7 @@ fn more_seeds_give_the_same_trace_twice() {
 }
 
 #[test]
-fn what_is_kept_as_text_does_not_change_a_run() {
+fn the_trace_detail_does_not_change_a_run() {
     for seed in 0..3 {
         let hashes = [Detail::Hash, Detail::Timeline].map(|detail| play(seed, detail).traced.hash);
         assert_eq!(hashes[0], hashes[1], "seed {seed}");
@@ -52,7 +52,7 @@ fn runs_are_as_large_as_promised() {
         operations += outcome.operations;
         succeeded += outcome.succeeded;
     }
-    // Some worlds are so hostile that little gets through; on the whole most does.
+    // In some seeds few operations succeed, but overall most must.
     assert!(succeeded * 2 > operations, "{succeeded} of {operations}");
 }
 

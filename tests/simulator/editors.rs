@@ -1,4 +1,4 @@
-//! P17: documents show what their writes give.
+//! P17: a document shows the result of its writes and edits.
 
 use starling_sim::scenario::{EDITORS_FROM, Scenario};
 use starling_sim::{Options, run};

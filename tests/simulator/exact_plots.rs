@@ -1,4 +1,4 @@
-//! E5: the manual's promises hold when faults meet the short moments of an exact bucket.
+//! E5: the manual's promises hold when faults hit the short critical windows of an exact bucket.
 
 use starling_sim::scenario::PLOTS_FROM;
 use starling_sim::{Options, exact};

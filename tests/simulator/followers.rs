@@ -3,7 +3,7 @@
 use starling_sim::scenario::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM, Scenario};
 use starling_sim::{Detail, Options, run};
 
-/// In how many random worlds readers are checked.
+/// The number of random simulations with readers.
 const WORLDS: usize = 20;
 
 fn assert_good(seed: u64) {

@@ -1,4 +1,4 @@
-//! What docs/consistency.md says of N, R and W.
+//! Checks the claims of docs/consistency.md about N, R and W.
 
 use starling_sim::levels::{Row, measure};
 use starling_sim::scenario::Levels;
@@ -26,7 +26,7 @@ fn reads_and_writes_go_on_while_enough_replicas_live() {
 }
 
 #[test]
-fn an_acknowledged_write_outlives_fewer_disks_than_w() {
+fn an_acknowledged_write_survives_the_loss_of_fewer_than_w_disks() {
     for w in 1..=3 {
         let row = row(3, 1, w);
         assert!(row.lost_disks >= usize::from(w) - 1, "{row:?}");

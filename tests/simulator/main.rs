@@ -1,5 +1,5 @@
-//! What the simulator itself must hold: the same seed gives the same run, and bugs are found. And a short run of
-//! what fuzzes the parsers. `starling-sim` checks that no seed fails.
+//! Tests of the simulator itself: the same seed gives the same run, and planted bugs are found. Also fuzzes the parsers
+//! briefly. `starling-sim` checks that no seed fails.
 
 mod determinism;
 mod editors;

@@ -34,7 +34,7 @@ fn no_input_of_a_short_run_fails() {
 }
 
 #[test]
-fn what_once_failed_no_longer_does() {
+fn regression_inputs_pass() {
     for line in FAILED.lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split_whitespace();
         let (name, digits) = (words.next(), words.next().and_then(parse_hex));

@@ -17,7 +17,7 @@ const LAST_SEEDS: &str =
 
 const HEADING: &str = "# The seed that found each planted bug last. planted_bugs.rs writes this file: commit it when it changes.\n";
 
-/// The property that a node's own alarm breaks: it does not prove that the other properties can
+/// The property that fails when a node raises an alarm. Such a failure does not prove that the other properties can
 /// fail.
 const ALARM: &str = "no false alarm";
 

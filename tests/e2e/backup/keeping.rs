@@ -85,12 +85,12 @@ struct FakeS3 {
     is_full: bool,
     /// The status of a bulk delete.
     for_bulk_deletes: u16,
-    /// So many of the next uploads get `503 SlowDown`.
+    /// The number of upcoming uploads that get `503 SlowDown`.
     slow_downs: u32,
 }
 
 impl FakeS3 {
-    /// It has no bulk deletes.
+    /// Handles one request. Bulk deletes are not implemented.
     fn respond(&mut self, head: &Parts, body: Bytes) -> (u16, Bytes) {
         let key = head.uri.path().trim_start_matches("/shop/").to_owned();
         let has_checksum = head.headers.contains_key("x-amz-checksum-sha256");

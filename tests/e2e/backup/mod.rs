@@ -93,7 +93,7 @@ async fn fill(cluster: &Cluster, bucket: &str, count: usize, level: &str) {
     }
 }
 
-/// All keys of a bucket as an export has them, without what a restore changes.
+/// Exports all keys of a bucket, without the fields that a restore changes.
 async fn contents(shell: &Shell, bucket: &str) -> BTreeMap<String, Value> {
     fn lasting(mut entry: Value) -> Value {
         let fields = entry.as_object_mut().expect("an object");

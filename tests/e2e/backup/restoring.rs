@@ -1,4 +1,4 @@
-//! Restores off the straight path: after mistakes, into clusters that are in use, and in a terminal.
+//! Unusual restores: after mistakes, into clusters that are in use, and in a terminal.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ async fn after_a_mistake_only_the_wanted_keys_come_back() {
     assert_eq!(shell.ends(0, &format!("backup restore {good} --yes")).await.1, "");
 }
 
-/// Runs a command in a terminal. If it asks, `answer` is typed. Returns whether it has succeeded, and what it has shown.
+/// Runs a command in a terminal, and types `answer` at its prompt. Returns whether it succeeded, and its output.
 async fn in_terminal(
     shell: &Shell,
     line: &str,
@@ -226,7 +226,7 @@ async fn a_small_default_n_stays_behind_and_a_stuck_transition_fails_only_its_bu
 }
 
 #[tokio::test]
-async fn a_drop_has_not_ended_because_a_stale_node_shows_none() {
+async fn a_stale_node_does_not_make_a_drop_look_finished() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let shell = Shell::default().with("STARLING_NODE", listener.local_addr().expect("bound"));
     let asked = Arc::new(AtomicU64::new(0));

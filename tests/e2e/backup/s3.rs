@@ -18,7 +18,7 @@ use crate::process::eventually;
 
 const TARGET: &str = "s3://backups/shop";
 
-/// Sends all requests for S3 to this address, and also those for credentials if there should be any.
+/// Directs all S3 requests and any credential requests to this address.
 fn using(shell: &Shell, address: SocketAddr) -> Shell {
     let url = format!("http://{address}");
     shell.clone().with("AWS_ENDPOINT_URL", &url).with("AWS_METADATA_ENDPOINT", &url)
@@ -105,7 +105,7 @@ async fn a_backup_that_is_killed_half_way_continues_and_is_restored() {
 }
 
 #[tokio::test]
-async fn without_credentials_or_with_a_wrong_address_nothing_is_asked() {
+async fn no_request_is_sent_without_credentials_or_with_a_wrong_address() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let shell = using(&Shell::default(), listener.local_addr().expect("bound"));
     for (target, why) in [
