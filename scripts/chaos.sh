@@ -14,5 +14,5 @@ checked="$(python3 -P -m chaos.arguments "$@")"
 
 BINARY="${CLUSTER_BINARY:-}"
 [[ -n "$BINARY" ]] || { ensure_build_tools && build release; }
-[[ -f "$BINARY" && -x "$BINARY" ]] || (die "$BINARY is no program; name another one in CLUSTER_BINARY") || exit 2
+[[ -f "$BINARY" && -x "$BINARY" ]] || (die "$BINARY is not an executable; name another one in CLUSTER_BINARY") || exit 2
 exec python3 -P -m chaos "$(realpath "$BINARY")" "$@"

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# A cluster on this machine whose nodes run in the background: for trying things out, and for
-# hurting it. Nodes are numbered from 1.
+# Runs a local cluster in the background, for experiments and fault injection. Nodes are numbered from 1.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -9,7 +8,7 @@ source "$ROOT/scripts/network.sh"
 # shellcheck source=scripts/sites.sh
 source "$ROOT/scripts/sites.sh"
 
-# As it was called, also where another script takes its functions.
+# This script's path, even if another script sources it.
 SELF="${BASH_SOURCE[0]}"
 DIR="${CLUSTER_DIR:-$ROOT/.starling/cluster}"
 BASE_PORT="${CLUSTER_BASE_PORT:-7070}"
@@ -66,7 +65,7 @@ http_port() {
     printf '%s' $((BASE_PORT + 10 * (($1 - 1 - column) * site_count + column)))
 }
 peer_port() { printf '%s' $(($(http_port "$1") + 1)); }
-# Whether the nodes speak TLS and want to know who calls.
+# Whether the nodes use TLS and require authentication.
 is_secure() { [[ -e "$DIR/certs/authority.pem" ]]; }
 url() {
     local scheme=http
@@ -75,14 +74,14 @@ url() {
 }
 # The highest number that was given to a node.
 last() { cat "$DIR/nodes" 2>/dev/null || printf 0; }
-# Whether node I was sent away or replaced: it serves nothing any more.
+# Whether node I was removed or replaced.
 has_left() { [[ -e "$(node_dir "$1")/left" ]]; }
 # The numbers of the nodes that have not left.
 present() {
     local i
     for ((i = 1; i <= $(last); i++)); do has_left "$i" || printf '%s\n' "$i"; done
 }
-# Prints the file with this script's token; else that of a node that has not left.
+# Prints the path of this script's token file, or otherwise the token file of a remaining node.
 token_file() {
     local i
     [[ ! -s "$DIR/token" ]] || { printf '%s/token' "$DIR" && return; }
@@ -101,7 +100,7 @@ ask() {
 }
 check_cluster() { [[ "$(last)" -gt 0 ]] || die "there is no cluster in $DIR; make one with: $SELF up"; }
 
-# Prints the process id of node I if it runs: only if the noted process is that very node.
+# Prints the process id of node I, if the recorded process still is that node.
 running_pid() {
     local dir pid
     dir="$(node_dir "$1")"
@@ -130,7 +129,7 @@ check_node() {
     ! has_left "$1" || die "node-$1 has left the cluster; take in a new one with: $SELF add"
 }
 
-# Node I as one of N founders; or, with "join", as one that comes later.
+# Writes the settings of node I: as one of N founders, or with "join" as a later node.
 write_settings() {
     local i="$1" n="$2" how="${3:-}" j dir
     dir="$(node_dir "$i")"
@@ -171,7 +170,7 @@ variables_for_nodes() {
 # Prints the variables that node I was last ready with, as lines of a shell script.
 kept_variables() { cat "$(node_dir "$1")/environment" 2>/dev/null || true; }
 
-# Prints what those are with the variables of this environment added. An empty variable removes one.
+# Prints the kept variables, updated from this environment. An empty value removes a variable.
 wanted_variables() {
     local name kept
     kept="$(kept_variables "$1")"
@@ -189,15 +188,15 @@ find_binary() {
         BINARY="$CARGO_TARGET_DIR/release/starling"
         [[ -x "$BINARY" ]] || { ensure_build_tools && build release; }
     fi
-    [[ -x "$BINARY" ]] || die "$BINARY is no program; name another one in CLUSTER_BINARY"
+    [[ -x "$BINARY" ]] || die "$BINARY is not an executable; name another one in CLUSTER_BINARY"
 }
 
-# start I [VARIABLES]: starts node I with these variables; without them, with those that it is to have.
+# start I [VARIABLES]: starts node I with these variables, which default to wanted_variables.
 start() {
     local i="$1" variables="${2-$(wanted_variables "$1")}" dir behind_relay
     dir="$(node_dir "$i")"
     behind_relay="$(relay_variables "$i")" || die "the relay can't take the peer port of node-$i"
-    # They may hold secrets.
+    # The variables may hold secrets.
     (umask 077 && printf '%s\n' "$variables" >"$dir/environment.new")
     (
         # shellcheck disable=SC2046 # names of variables, one a word
@@ -205,7 +204,7 @@ start() {
         # shellcheck source=/dev/null
         source "$dir/environment.new"
         eval "$behind_relay"
-        # Its own session: it outlives this script and its terminal.
+        # In its own session, the node outlives this script and its terminal.
         exec setsid nohup "$BINARY" server --config "$dir/starling.toml" </dev/null >>"$dir/log" 2>&1
     ) &
     printf '%s\n' "$!" >"$dir/pid"
@@ -229,13 +228,13 @@ has_started() {
 wait_ready() {
     local i="$1" tenths
     for ((tenths = 0; tenths < READY_SECONDS * 5; tenths++)); do
-        # Another node may have the port: then this one ends.
+        # Another node may be responding on this port, so check the process too.
         if has_started "$i" && running_pid "$i" >/dev/null; then
             # Variables that keep a node from starting are not kept.
             [[ ! -e "$(node_dir "$i")/environment.new" ]] || mv "$(node_dir "$i")"/environment{.new,}
             return 0
         fi
-        # The process is not there before setsid has become the node: a second is plenty.
+        # The node's process appears only after setsid has executed it, so allow a moment.
         if ((tenths > 5)) && ! running_pid "$i" >/dev/null; then
             die "node-$i ended while it started; the end of $(node_dir "$i")/log: $(tail -n 1 "$(node_dir "$i")/log")"
         fi
@@ -248,7 +247,7 @@ stop() {
     local i="$1" pid
     pid="$(running_pid "$i")" || return 0
     kill -TERM "$pid" 2>/dev/null || true
-    # A paused one hears of it only when it goes on.
+    # A paused node handles the signal only after it resumes.
     kill -CONT "$pid" 2>/dev/null || true
     wait_gone "$i" && return 0
     say "node-$i did not stop within $STOP_SECONDS s and is killed"
@@ -290,14 +289,15 @@ restart() {
     die "node-$1 does not start with the new settings, and runs with its old ones again"
 }
 
-# Lets the commands of $BINARY in, and says how others get in.
+# Exports the certificate authority and the token file for the commands of $BINARY.
 let_in() {
     is_secure || return 0
     STARLING_TOKEN_FILE="$(token_file)"
     export STARLING_CA="$DIR/certs/authority.pem" STARLING_TOKEN_FILE
 }
 
-# Makes this script a token through node I, unless it has one that is good: those of the nodes end when their nodes leave.
+# Creates a token for this script through node I, unless it has a valid one. A node's own token ends when that node
+# leaves.
 make_token() {
     is_secure || return 0
     if [[ -s "$DIR/token" ]]; then
@@ -368,7 +368,7 @@ restart_in_turn() {
     done
 }
 
-# Says which variables the nodes keep: they also count where this environment no longer has them.
+# Prints the variables that the nodes keep. They apply even if this environment no longer has them.
 show_variables() {
     local i names
     names="$(for i in $(present); do kept_variables "$i"; done | sed 's/^export \([^=]*\)=.*/\1/' | sort -u)"
@@ -378,7 +378,7 @@ show_variables() {
 cmd_down() {
     local i pids=()
     [[ "$(last)" -gt 0 ]] || { say "there is no cluster in $DIR" && return; }
-    # All at once: one after the other, the last would wait for nodes that are gone.
+    # Stop all nodes at once. Otherwise the last would wait for nodes that are gone.
     for ((i = 1; i <= $(last); i++)); do
         stop "$i" &
         pids+=("$!")
@@ -445,7 +445,7 @@ ready_other_than() {
     die "no ${1:+other }node is ready; see: $SELF status"
 }
 
-# Ends this script while the layout changes: one change runs at a time.
+# Exits if a transition is running, because only one can run at a time.
 refuse_while_changing() {
     local node
     node="$(url "$1")"
@@ -454,22 +454,21 @@ refuse_while_changing() {
     die "another change is running; wait for its end, or give it up with: $BINARY cluster abort --node $node"
 }
 
-# Whether node I is in the cluster, or about to be, as node J says. Where J says nothing: yes.
+# Whether node J sees node I as a member or as joining. True if J does not respond.
 is_taken_in() {
     local cluster
     cluster="$("$BINARY" cluster status --json --node "$(url "$2")" 2>/dev/null)" || return 0
     tr -d '\n' <<<"$cluster" | grep -Eq "\"id\": \"node-$1\"[^{}]*\"role\": \"(member|joining)\""
 }
 
-# Applies a change through node J once its candidate, node I, has shown itself. If that fails, nothing is
-# left of the candidate.
+# Begins a transition through node J once the cluster knows the candidate, node I. Removes the candidate on failure.
 apply_through() {
     local i="$1" through="$2" node tenths said="" fits=""
     shift 2
     node="$(url "$through")"
     for ((tenths = 0; tenths < READY_SECONDS * 10; tenths++)); do
         said="$("$BINARY" cluster plan --node "$node" "$@" 2>&1 >/dev/null)" && fits=1 && break
-        # It has yet to start; anything else would not get better.
+        # Retry only while the candidate is still starting. Other errors are permanent.
         [[ "$said" == *"does not answer as a node that wants to join"* ]] || break
         running_pid "$i" >/dev/null || ((tenths < 10)) || break
         sleep 0.1
@@ -488,7 +487,7 @@ apply_through() {
     die "nothing was changed, and node-$i is gone again"
 }
 
-# Starts a node more with the variables of node J, which waits to be taken in; prints its number.
+# Starts a candidate node with the variables of node J, and prints its number.
 start_candidate() {
     local i
     i=$(($(last) + 1))
@@ -559,15 +558,15 @@ cmd_wipe() {
     say "The end of its log: $(tail -n 1 "$dir/log")"
 }
 
-# takes MOST GIVEN...: refuses what a command would ignore.
+# takes MOST GIVEN...: rejects surplus arguments.
 takes() {
     [[ $(($# - 1)) -le $1 ]] || die "too many arguments: ${*:2}; see: $SELF help"
 }
 
-# Checks what the environment says of where the cluster is.
+# Validates the environment variables that locate the cluster.
 check_place() {
     [[ "$BASE_PORT" =~ ^[1-9][0-9]{0,4}$ && "$BASE_PORT" -lt 65000 ]] ||
-        die "CLUSTER_BASE_PORT=$BASE_PORT is no port below 65000"
+        die "CLUSTER_BASE_PORT=$BASE_PORT is not a port below 65000"
     DIR="$(realpath -m -- "$DIR")"
     local settings port
     settings="$(node_dir 1)/starling.toml"
@@ -578,7 +577,7 @@ check_place() {
         die "the cluster in $DIR has its first port at $port: set CLUSTER_BASE_PORT=$port, or another CLUSTER_DIR"
 }
 
-# Prints the numbers of nodes that serve nothing, and that a node which serves does not know of.
+# Prints the numbers of the nodes that don't serve, and are unknown to a serving node.
 unknown() {
     local i cluster=""
     for i in $(present); do
@@ -591,11 +590,11 @@ unknown() {
     done
 }
 
-# Notes which nodes have left the cluster, though the command that sent them away was interrupted.
+# Records the nodes that have left the cluster, in case the command that removed them was interrupted.
 note_left() {
     local i
     [[ -n "$(unknown)" ]] || return 0
-    # One that was just started shows itself within a moment.
+    # Give a node that has just started time to appear.
     sleep 3
     for i in $(unknown); do
         say "node-$i has left the cluster meanwhile"
@@ -647,5 +646,5 @@ main() {
     esac
 }
 
-# Other scripts take its functions.
+# Other scripts source this file for its functions.
 [[ "${BASH_SOURCE[0]}" != "$0" ]] || main "$@"

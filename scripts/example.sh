@@ -18,7 +18,7 @@ USAGE
 
 names() { (cd "$ROOT/examples" && printf '%s\n' *.py) | sed 's/\.py$//' | paste -sd ' '; }
 
-# Makes the virtual environment, unless it is there and this clone's.
+# Creates the virtual environment, unless this clone already has one.
 ensure_client() {
     "$VENV/bin/python" -c 'import starling' 2>/dev/null && return
     rm -rf "$VENV"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What the scripts have in common: finding or installing what a build needs, and building.
-# To be sourced by scripts that have set -euo pipefail.
+# Shared functions of the scripts: finding or installing build dependencies, and building.
+# Source it after set -euo pipefail.
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 readonly ROOT
@@ -37,7 +37,7 @@ is_installed() {
 }
 
 has_libclang() {
-    # Where the crate that loads it looks.
+    # Search the same folders as the crate that loads libclang.
     [[ -n "$(find "${LIBCLANG_PATH:-/usr/lib}" /usr/lib64 /usr/local/lib "$(llvm-config --libdir 2>/dev/null)" \
         -maxdepth 4 -name 'libclang*.so*' ! -name 'libclang-cpp*' ! -name 'libclang_rt*' -print -quit 2>/dev/null)" ]]
 }
@@ -145,7 +145,7 @@ ensure_rust() {
         ensure_packages rustup
     fi
     if command -v rustup >/dev/null; then
-        # What fails here shows below, in one line.
+        # A failure here is reported below, in one line.
         rustup toolchain install stable --profile minimal -c clippy -c rustfmt || true
         rustup default stable || true
     else
@@ -172,7 +172,7 @@ fresh_debian() {
     fi
     ensure_packages debootstrap
     say "installing Debian 12 into a folder; this takes a minute, once"
-    # Its own mounts, so that none is left behind if it fails.
+    # Use a separate mount namespace, so that a failure leaves no mounts behind.
     as_root unshare --mount debootstrap --variant=minbase --include=systemd,dbus,curl bookworm "$1" >/dev/null
     mkdir -p "$CACHE_DIR"
     as_root tar --create --numeric-owner --exclude '*.deb' --directory "$1" . >"$archive.new"

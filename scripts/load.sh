@@ -34,19 +34,19 @@ if [[ -z "$BINARY" ]]; then
     ensure_build_tools
     build dist
 fi
-[[ -x "$BINARY" ]] || die "$BINARY is no program"
+[[ -x "$BINARY" ]] || die "$BINARY is not an executable"
 export CLUSTER_BINARY="$BINARY"
 
 [[ ! -e "$REPORT" ]] || die "$REPORT is there already; name another folder"
 mkdir -p "$REPORT"
-# Not the system's folder for temporary files, which may be memory: fsync must cost.
+# The system's temporary folder may be in memory, where fsync is free.
 export CLUSTER_DIR="$REPORT/cluster"
 finish() {
     "$ROOT/scripts/cluster.sh" down >/dev/null || true
     rm -rf "$CLUSTER_DIR"
 }
 trap finish EXIT
-# `starling bench` ends well when it is interrupted, with what it has measured by then.
+# An interrupted `starling bench` exits successfully with partial results, so the script must exit itself.
 trap 'exit 130' INT
 
 "$ROOT/scripts/cluster.sh" up "$NODES" >/dev/null
@@ -55,7 +55,7 @@ for ((i = 1; i <= NODES; i++)); do
     ASKED+=(--node "http://127.0.0.1:$((CLUSTER_BASE_PORT + 10 * (i - 1)))")
 done
 
-# Runs one load: its name, then what to ask of `starling bench`.
+# Runs one load. Takes its name, and then the arguments of `starling bench`.
 load() {
     local name="$1"
     shift

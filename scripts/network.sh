@@ -120,7 +120,7 @@ cmd_split() {
     local group i named=" "
     [[ $# -ge 2 ]] || die "name two groups of nodes or more: $SELF split 1,2 3,4,5"
     for group in "$@"; do
-        [[ "$group" =~ ^[0-9]+(,[0-9]+)*$ ]] || die "'$group' is no group of nodes; write it as 1,2"
+        [[ "$group" =~ ^[0-9]+(,[0-9]+)*$ ]] || die "'$group' is not a group of nodes; write it as 1,2"
         for i in ${group//,/ }; do
             check_node "$i"
             [[ "$named" != *" $i "* ]] || die "node-$i is named twice"

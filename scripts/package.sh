@@ -5,7 +5,7 @@ shopt -s inherit_errexit
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-# That of Debian 12.
+# The glibc version of Debian 12.
 readonly OLDEST_GLIBC=2.36
 
 usage() {
@@ -118,7 +118,7 @@ if [[ -z "$BINARY" ]]; then
 fi
 BINARY="$(realpath -m "$BINARY")"
 VERSION="$("$BINARY" --version </dev/null 2>/dev/null | sed -n 's/^starling //p')" || true
-[[ -n "$VERSION" ]] || die "$BINARY is no binary of starling that runs on this machine"
+[[ -n "$VERSION" ]] || die "$BINARY is not a binary of starling that runs on this machine"
 ensure_packages binutils dpkg-dev
 
 mkdir -p "$FOLDER"

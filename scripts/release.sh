@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the binary as it is to be shipped: once to see what its code does under load, and once more with
-# that knowledge (profile-guided optimisation).
+# Builds the release binary with profile-guided optimisation: one build to collect a profile under load, and one that
+# uses it.
 set -euo pipefail
 shopt -s inherit_errexit
 # shellcheck source=scripts/lib.sh
@@ -24,12 +24,12 @@ case "${1:-}" in
     -*) usage >&2; exit 2 ;;
 esac
 
-# build_with FLAG...: builds with these flags for the compiler too. In a folder of its own, as all is built
-# anew whenever flags change.
+# build_with FLAG...: builds with extra compiler flags. Uses a separate folder, because changed flags rebuild
+# everything.
 build_with() {
     local build=(build --locked --profile dist --bin starling --target-dir "$TARGET")
     if [[ -n "${RUSTFLAGS:-}" ]]; then
-        # It replaces what .cargo/config.toml says.
+        # RUSTFLAGS overrides the flags in .cargo/config.toml.
         (cd "$ROOT" && RUSTFLAGS="$RUSTFLAGS $*" cargo "${build[@]}")
     else
         (cd "$ROOT" && cargo --config "target.$HOST.rustflags = [$(printf '"%s",' "$@")]" "${build[@]}")
@@ -47,7 +47,7 @@ fi
 mkdir -p "$CACHE_DIR"
 WORK="$(mktemp -d "$CACHE_DIR/release.XXXXXX")"
 trap 'rm -rf "$WORK"' EXIT
-# Always at the same place: where it changes, all is built anew.
+# Use a fixed path, because a changed path rebuilds everything.
 readonly PROFILE="$TARGET/starling.profdata"
 
 heading "a build that counts"
@@ -56,8 +56,8 @@ rm -rf "$TARGET/counts"
 heading "load"
 CLUSTER_BINARY="$TARGET/dist/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
 "$PROFDATA" merge -o "$PROFILE" "$TARGET/counts"
-heading "the build with what was counted"
-# What was compiled otherwise this time is compiled as if it had not been counted; that needs no warning.
+heading "the build with the profile"
+# Functions that don't match the profile are compiled without it, which needs no warning.
 build_with "-Cprofile-use=$PROFILE" -Cllvm-args=--no-pgo-warn-mismatch
 if [[ -n "${1:-}" ]]; then
     cp "$TARGET/dist/starling" "$1"

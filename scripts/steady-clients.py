@@ -72,7 +72,7 @@ class Client:
         wanted = self.acknowledged.get(key)
         if body is None or wanted is None:
             return
-        # Of siblings, which a cut connection may leave, each is a part of the answer.
+        # A cut connection may leave siblings, and the response then contains each of them.
         numbers = [int(word) for word in body.split() if word.isdigit()]
         if max(numbers, default=0) < wanted:
             self.problems.append(f"{key}: {wanted} was acknowledged, and {numbers} is there")

@@ -26,14 +26,14 @@ upgrade() {
         "") usage >&2 && exit 2 ;;
     esac
     [[ $# -eq 1 ]] || die "it takes one binary"
-    [[ -x "$1" && ! -d "$1" ]] || die "$1 is no program"
+    [[ -x "$1" && ! -d "$1" ]] || die "$1 is not an executable"
     check_place
     ! has_sites || die "$DIR holds several sites; upgrade each one, with its folder in CLUSTER_DIR"
     check_cluster
     [[ -z "$(network_faults)" ]] || die "an upgrade needs all nodes to reach each other, but $(network_faults)"
     ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/topology.md says how to upgrade without it"
     BINARY="$(realpath "$1")"
-    [[ "$("$BINARY" --version </dev/null 2>/dev/null)" == "starling "* ]] || die "$1 is no binary of starling"
+    [[ "$("$BINARY" --version </dev/null 2>/dev/null)" == "starling "* ]] || die "$1 is not a binary of starling"
     say "to $("$BINARY" --version)"
     for i in $(present); do
         fetch -o /dev/null "$(url "$i")/readyz" 2>/dev/null ||

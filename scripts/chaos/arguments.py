@@ -86,7 +86,7 @@ def parse_sites(text: str) -> list[str]:
     names = text.split(",")
     are_valid = all(re.fullmatch(r"[a-z][a-z0-9-]{0,31}", name) and name != "none" for name in names)
     if not are_valid or not 2 <= len(set(names)) == len(names) <= 8:
-        raise argparse.ArgumentTypeError(f"'{text}' is no list of 2 to 8 different names, such as fra,nyc")
+        raise argparse.ArgumentTypeError(f"'{text}' is not a list of 2 to 8 different names, such as fra,nyc")
     return names
 
 
@@ -94,7 +94,7 @@ def parse_seconds(text: str) -> int:
     found = re.fullmatch(r"([0-9]+)([smh]?)", text)
     seconds = int(found[1]) * {"m": 60, "h": 3600}.get(found[2], 1) if found else 0
     if not 1 <= seconds <= 3600:
-        raise argparse.ArgumentTypeError(f"'{text}' is no time from 1s to 1h, such as 90s or 5m")
+        raise argparse.ArgumentTypeError(f"'{text}' is not a time from 1s to 1h, such as 90s or 5m")
     return seconds
 
 

@@ -56,7 +56,7 @@ def call(
 
 
 def until(attempt: Callable[[], T], seconds: float, pause: float = 0.1) -> T | None:
-    """The first true result of the attempts, or None after so many seconds."""
+    """The first true result of the attempts, or None after `seconds`."""
     end = time.monotonic() + seconds
     while not (result := attempt()):
         if time.monotonic() > end:

@@ -60,7 +60,7 @@ def names(nodes: Iterable[int]) -> str:
 
 
 def reserve_ports() -> tuple[int, socket.socket]:
-    """Finds a free row of ports, below those of outgoing connections. The socket keeps other runs away."""
+    """Finds a free range below the ephemeral ports. The returned socket reserves it against other runs."""
     # The tests of the clients take ports below these, and may run at the same time.
     for base in random.sample(range(26_000, 32_000, 20), 100):
         with contextlib.suppress(OSError):

@@ -27,7 +27,7 @@ class Operator:
         self.findings: list[str] = []
         # The labels of the advice that applies. A scenario adds those whose conditions it has made true.
         self.labels = set(UNCONDITIONAL)
-        # Whether the faults are more than the manual says are survived.
+        # Whether the faults exceed the manual's fault tolerance.
         self.may_lose = False
         self.has_accepted_loss = False
         self.acknowledged: dict[str, set[str]] = {ORDINARY: set(), EXACT: set()}

@@ -35,7 +35,7 @@ def rounds(seed: int, chosen: Sequence[str]) -> Iterator[Round]:
     of_links = [SITE_FAULTS[name] for name in sorted(chosen) if name in SITE_FAULTS]
     if not faults:
         faults, of_links = of_links, []
-    # Faults of links accompany most rounds. Their own dice keep the seeds of runs without sites valid.
+    # Link faults accompany most rounds. A separate generator keeps the seeds of runs without sites valid.
     link_dice, turn = random.Random(seed), [*of_links, None]
     companions = (it for _ in itertools.count() for it in link_dice.sample(turn, len(turn)))
 
@@ -59,7 +59,7 @@ def go_together(first: Fault, second: Fault) -> bool:
 
 
 def play(operators: Sequence[Operator], seed: int, chosen: Sequence[str], seconds: float) -> bool:
-    """Plays rounds for so long, and at least one. Returns false if the cluster did not recover from one.
+    """Plays rounds for `seconds`, at least one. Returns false if the cluster did not recover from one.
 
     Each site has an operator. The rounds go to the sites in turn.
     """

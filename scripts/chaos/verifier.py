@@ -35,7 +35,7 @@ class Verifier:
         arguments: Sequence[str],
         suffix: str = "",
     ) -> None:
-        """Starts the workloads for so many seconds. The suffix goes into the names of the files."""
+        """Starts the workloads for the given time. The suffix goes into the file names."""
         lab = labs[0]
         self.lab, self.labs, self.suffix = lab, labs, suffix
         self.history, self.log = lab.folder / f"history{suffix}.jsonl", lab.folder / f"verify{suffix}.log"
