@@ -1,7 +1,7 @@
 """A cache beside a slow service: answers are kept for a while and then expire by themselves.
 
-Levels: `one` for the first look, as the nearest replica nearly always has the answer. It may have missed it,
-so a quorum is asked before the service is: that takes a millisecond, and the service a second.
+Levels: `one` for the first lookup, because the nearest replica nearly always has the answer. After a miss, a
+quorum read comes before the service: the read takes a millisecond, and the service a second.
 Gives up: callers that miss the same answer at the same moment all ask the service. When the service's answer
 changes, the old one is shown until it expires.
 
@@ -23,7 +23,7 @@ PATIENCE_SECONDS = 0.5
 class Cache:
     def __init__(self, db: starling.Client, ask: Callable[[str], str], ttl: str) -> None:
         self.ask = ask
-        # Two that ask at the same time may get different answers. Either will do, if all take the same one.
+        # Concurrent callers may store different answers. Either will do, if all readers pick the same one.
         self.answers = db.text("cache", merge=lambda a, b: max(a, b), ttl=ttl, timeout=PATIENCE_SECONDS)
 
     def get(self, question: str) -> str:

@@ -1,7 +1,7 @@
 """A consumer that books each payment once, however often a queue delivers it.
 
-The id of each payment stands in the account's own record, beside its amount. One write has both, so there is
-no moment in which a payment is booked and not yet known, or known and not yet booked.
+The account's record stores each payment's id with its amount. So one write both books a payment and marks it
+as seen.
 
 Levels: quorum, the default. With less, a consumer may not see that a payment is booked already.
 Gives up: an account's record grows with each payment, by the length of its id. Begin a new one before it has
@@ -29,7 +29,7 @@ Booked = dict[str, int]
 
 class Accounts:
     def __init__(self, db: starling.Client) -> None:
-        # Where nodes could not see each other, the payments of both sides count: each has its id.
+        # After a network partition, merging by id keeps the payments of both sides.
         self.bucket: starling.Bucket[Booked] = db.json("accounts", default={}, merge=lambda a, b: a | b)
 
     def consume(self, payment: Payment) -> None:

@@ -4,7 +4,7 @@ A worker claims a job by writing a key that must not exist yet (`If-None-Match: 
 meet in one place, so one worker wins. If the answer to a claim is lost, the worker sends it again with the
 same `Idempotency-Key` and learns whether the job is its own.
 
-In a failure two workers may both win a claim, so jobs should bear to run twice.
+During a failure two workers may both win a claim, so jobs must tolerate running twice.
 
     python3 examples/jobs.py http://127.0.0.1:7070 http://127.0.0.1:7080 http://127.0.0.1:7090
 """

@@ -1,7 +1,7 @@
 """An outbox: one write changes an order and notes the event, so neither is ever there without the other.
 
-The event stands in the order's own record until it is published. Whoever dies in between leaves it there, and
-the next `publish_all` finds it.
+The event stays in the order's record until it is published. If the process dies before that, the next
+`publish_all` finds the event.
 
 Levels: quorum, the default. With less, an order could be paid and nobody would ever hear of it.
 Gives up: an event may be published twice, under the same id (consumer.py shows how to count it once), and the
@@ -22,7 +22,7 @@ Order = dict[str, Any]
 
 
 def merge(a: Order, b: Order) -> Order:
-    """The order as far as it has come, with the events of both."""
+    """Keeps the later state of the order, and the events of both versions."""
     return {"state": max(a["state"], b["state"], key=STATES.index), "events": a["events"] | b["events"]}
 
 
@@ -43,7 +43,7 @@ class Shop:
         self.orders.update(number, change)
 
     def publish_events(self, number: str) -> None:
-        """Publishes what stands in the order's outbox, and only then takes it out."""
+        """Publishes the events in the order's outbox, and only then removes them."""
         events = self.orders.get(number).value["events"]
         for event, text in events.items():
             self.publish(event, text)
@@ -54,7 +54,7 @@ class Shop:
         self.orders.update(number, change)
 
     def publish_all(self) -> None:
-        """Publishes what others have left. Let it run now and then."""
+        """Publishes the events that crashed processes have left. Run it periodically."""
         for order in self.orders.list():
             if order.value["events"]:
                 self.publish_events(order.key)

@@ -1,4 +1,4 @@
-"""A saga: a trip is booked with three services or with none of them, whoever dies in the middle.
+"""A saga: a trip is booked with three services or with none, even if a worker dies midway.
 
 The trip's record says whether it is being booked or cancelled. Any worker goes on from there and asks all
 services again: each gives the same answer as before, and what is cancelled stays cancelled.
@@ -20,7 +20,7 @@ STATES = ["", "booking", "booked", "cancelling", "cancelled"]
 
 
 class Services:
-    """Stands for the systems of others."""
+    """Simulates the external services."""
 
     def __init__(self, db: starling.Client) -> None:
         # Of siblings the last one in the alphabet counts: "cancelled" and "sold out" before "booked".
@@ -54,7 +54,7 @@ class Trips:
         return state
 
     def move(self, trip: str, before: str, after: str) -> str:
-        """Takes a trip from one state to another, unless it is in a third one. Returns its state."""
+        """Moves a trip to `after` if its state is `before`. Returns its state."""
 
         def change(state: starling.Draft[str]) -> None:
             state.value = after if state.value == before else state.value

@@ -1,8 +1,8 @@
 """Sessions that expire by themselves when they are not used.
 
-Each use has the session expire later. It does not store the session again, so a session that somebody ends at
-the same time stays ended. Nothing has to be cleaned up: an expired session reads as deleted at once, on every
-node, and its space is given back later.
+Each use extends the session's expiry. It does not store the session again, so a concurrent logout stays in
+effect. No cleanup is needed: an expired session reads as deleted at once, on every node, and its space is
+reclaimed later.
 
     ./scripts/example.sh sessions
 """
@@ -28,7 +28,7 @@ class Sessions:
         return session
 
     def user_of(self, session: str) -> Optional[str]:
-        """Who has logged in; keeps the session alive. `None`: it has expired or ended, or never was."""
+        """Returns the user, and extends the session. `None` for an expired, ended or unknown session."""
         found = self.users.get(session)
         if found and self.users.touch(session, TTL_SECONDS):
             return found.value

@@ -45,7 +45,7 @@ class Bank:
                 continue  # Another transfer was faster. Nothing was written.
 
     def balances(self, *accounts: str) -> list[int]:
-        """What these accounts have at one moment."""
+        """Reads the balances of these accounts atomically."""
         read = self.bucket.atomic()
         for account in accounts:
             read.get(self._key(account))

@@ -1,6 +1,6 @@
 # promtool test rules alerts.test.yaml
 #
-# Each alert fires in its situation, and neither in a healthy cluster nor when that was short.
+# Each alert fires in its situation, but not in a healthy cluster or after a brief incident.
 rule_files:
   - alerts.yaml
 

@@ -171,7 +171,7 @@ groups:
             overloaded.
           runbook_url: docs/alerts.md#starlinghintsstuck
 
-      # For several minutes: a few dropped hints are repaired before anybody looks.
+      # Must last several minutes, because a few dropped hints are repaired before anybody looks.
       - alert: StarlingHintsDropped
         expr: sum by (cluster, job) (increase(starling_hints_total{outcome="dropped"}[10m])) > 0
         for: 15m

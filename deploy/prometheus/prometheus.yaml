@@ -17,16 +17,16 @@ rule_files:
 #         - targets: ["127.0.0.1:9093"]
 
 scrape_configs:
-  # The rules go by this name.
+  # The alert rules expect this job name.
   - job_name: starling
-    # Where nodes speak TLS:
+    # If the nodes use TLS:
     # scheme: https
     # tls_config:
     #   ca_file: starling-certs/authority.pem
-    # Where they ask for a token:
+    # If the nodes require a token:
     # authorization:
     #   credentials_file: prometheus.token
-    # Prometheus looks for these two files from the folder of this one.
+    # Both paths are relative to this file.
     static_configs:
       - targets: ["127.0.0.1:7070", "127.0.0.1:7080", "127.0.0.1:7090"]
         labels:

@@ -1,4 +1,4 @@
-"""What the tests of the patterns need: three nodes, and load while one of them dies."""
+"""Fixtures for the patterns: three nodes, and load while one of them dies."""
 
 from __future__ import annotations
 

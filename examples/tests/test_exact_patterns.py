@@ -1,4 +1,4 @@
-"""What the patterns in exact buckets promise holds while a node dies."""
+"""The patterns in exact buckets keep their promises while a node dies."""
 
 from __future__ import annotations
 

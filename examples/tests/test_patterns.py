@@ -1,4 +1,4 @@
-"""What each pattern promises holds while a node dies."""
+"""Each pattern keeps its promise while a node dies."""
 
 from __future__ import annotations
 
@@ -189,7 +189,7 @@ def test_no_cached_answer_is_older_than_its_ttl(db: starling.Client, load: Load)
     def look(_: int) -> None:
         began = time.time()
         answer = answers.get("the time")
-        # Whoever has asked for it knows when it was in the cache; others may be faster than that.
+        # The answer was cached before a caller first saw it, so it must expire within one ttl of that.
         until = cached_until.setdefault(answer, time.time() + ttl_seconds)
         assert began <= until
 
