@@ -112,8 +112,8 @@ impl LoopbackNetwork {
         self.lock().set_witness(witness);
     }
 
-    /// Breaks the connection on which one node calls another: calls in flight end at once as
-    /// broken; requests that were delivered are still worked on.
+    /// Breaks the connection from one node to another. Calls in flight fail at once, but the handlers of delivered
+    /// requests keep running.
     pub fn break_calls(&self, from: &PeerAddress, to: &PeerAddress) {
         self.lock().break_calls(from, to);
     }

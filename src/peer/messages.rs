@@ -146,13 +146,13 @@ pub enum Request {
         after: Option<KeyPath>,
         /// At most this many bytes, but at least one record.
         max_bytes: u32,
-        /// If set, only the keys that this table will have, including husks.
+        /// If set, returns only the keys that will belong to this table, including husks.
         to: Option<ReplicationFactor>,
     },
     /// Reads a page of a vnode's record digests in leaf order, for a replica that is receiving the vnode.
     Digests {
         vnode: VnodeId,
-        /// Only the keys that this table will have.
+        /// Returns only the keys that will belong to this table.
         to: ReplicationFactor,
         /// Resume after this key.
         after: Option<KeyPath>,
@@ -163,7 +163,7 @@ pub enum Request {
     /// Reads a page of a vnode's husks, for a replica that is receiving the vnode.
     Husks {
         vnode: VnodeId,
-        /// Only the keys that this table will have.
+        /// Returns only the keys that will belong to this table.
         to: ReplicationFactor,
         /// Resume after this key.
         after: Option<KeyPath>,

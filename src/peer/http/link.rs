@@ -62,7 +62,7 @@ impl Link {
         }
     }
 
-    /// Marks the link as used and gives the connection, waiting while one is being made.
+    /// Marks the link as used and returns its connection. Waits if one is being established.
     ///
     /// # Errors
     /// No connection was established before the deadline or the connect timeout.
@@ -147,8 +147,8 @@ impl Link {
         matches!(*self.state.borrow(), LinkState::Waiting)
     }
 
-    /// Whether the peer is silent on this link. That lasts while a silent connection is being replaced. Otherwise requests
-    /// would choose the peer again, and wait for the attempt to connect.
+    /// Whether the peer is silent on this link. Stays true while a silent connection is being replaced, so that
+    /// requests don't choose this peer and wait for the reconnect.
     pub(super) fn is_stalled(&self, now: Instant, after: Duration) -> bool {
         match self.standing() {
             Some(connection) => connection.quiet_for(now) >= after,

@@ -274,7 +274,7 @@ impl Service {
         }
     }
 
-    /// Serves HTTP until an upgrade request arrives. Returns `None` if the connection ends first.
+    /// Serves the connection's HTTP request. Returns `None` unless the connection is upgraded.
     async fn upgraded(&self, stream: Stream) -> Option<Upgraded> {
         let asked: Mutex<Option<OnUpgrade>> = Mutex::new(None);
         let service = service_fn(|mut request: Request<Incoming>| {

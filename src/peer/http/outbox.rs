@@ -16,9 +16,9 @@ use crate::http::frame::{Frame, FrameKind};
 use crate::http::options::HttpOptions;
 use crate::transport::{BreakReason, NotSentReason};
 
-/// How many bytes one [`Outbox::take`] returns, unless the first frame alone is larger.
+/// [`Outbox::take`] stops adding frames once it has this many bytes.
 const TAKE_BYTES: usize = 256 << 10;
-/// How many frames one [`Outbox::take`] returns.
+/// The most frames that one [`Outbox::take`] returns.
 const TAKE_FRAMES: usize = 1024;
 
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl Outbox {
         self.writer.register(context.waker());
     }
 
-    /// For the writer: moves the next frames into `batch`. False if none wait.
+    /// Moves the next frames into `batch`. Returns false if the queue is empty.
     ///
     /// # Errors
     /// The connection has ended.

@@ -30,7 +30,7 @@ const HELD: &[u8] = b"hold this";
 /// A request that makes the handler panic.
 const PANIC: &[u8] = b"panic";
 
-/// Echoes; holds [`HELD`] at its gate.
+/// Echoes requests. A [`HELD`] request first waits for a permit from `gate`.
 struct Echo {
     gate: Semaphore,
     events: mpsc::UnboundedSender<Event>,
@@ -129,7 +129,7 @@ fn call(
     transport.call(to, Lane::Data, written(request), Instant::now() + LONG)
 }
 
-/// Spawns a call and lets it begin.
+/// Runs a call in a task of its own.
 fn spawned(
     transport: &HttpTransport,
     to: &PeerAddress,

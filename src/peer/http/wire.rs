@@ -128,8 +128,8 @@ impl Wire {
         }
     }
 
-    /// Grows the buffer for the rest of a frame, to at most twice the bytes received. A peer cannot force a large
-    /// allocation just by announcing a large frame.
+    /// Grows the buffer for the rest of a frame, by at most the bytes received or `READ_BYTES`, whichever is more. A
+    /// peer cannot force a large allocation just by announcing a large frame.
     fn make_room(&mut self, size: usize) {
         let missing = size.saturating_sub(self.incoming.len());
         let room = self.incoming.capacity() - self.incoming.len();

@@ -15,7 +15,7 @@ use crate::address::PeerAddress;
 use crate::transport::{Condition, Handler, PeerStatistics};
 use starling_types::MessageVersions;
 
-/// As for the real transport.
+/// Matches the real transport's default.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
 /// From one node to another.
@@ -70,7 +70,7 @@ pub struct Link {
     pub delay: RangeInclusive<Duration>,
     /// The probability of being lost.
     pub loss: f64,
-    /// The probability of travelling for a time of [`Link::late_by`] instead.
+    /// The probability that a message is delayed by [`Link::late_by`] instead of `delay`.
     pub late: f64,
     /// The delay of late messages. It may exceed every timeout.
     pub late_by: RangeInclusive<Duration>,

@@ -192,7 +192,7 @@ pub struct SameRoot {
 pub struct WriteFailure {
     /// The error for the client.
     pub error: Box<OperationError>,
-    /// Nothing was minted: another replica may be asked.
+    /// Nothing was minted, so the write may be retried at another replica.
     pub is_unbegun: bool,
 }
 

@@ -10,19 +10,19 @@ use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::register::{Ask, Vote};
 use starling_types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
 
-/// The number of the field with the sender's time.
+/// The tag of `Aside::time_ms`.
 const TIME: u32 = 1;
 
-/// The number of the field with the span that a request belongs to.
+/// The tag of `Aside::trace`.
 const TRACE: u32 = 2;
 
-/// The number of the field with the sender's start and position.
+/// The tag of `Aside::mark`.
 const MARK: u32 = 3;
 
-/// The number of the field with the sender's data directory.
+/// The tag of `Aside::sender`.
 const SENDER: u32 = 4;
 
-/// The number of the field with the strain of the sender's clients, and the first version that has it.
+/// The tag of `Aside::strain`.
 const STRAIN: u32 = 5;
 const STRAIN_SINCE: u8 = 14;
 

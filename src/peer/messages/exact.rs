@@ -284,7 +284,7 @@ impl ExactAsk {
         }
     }
 
-    /// Wraps the request for forwarding to the leader. `None` if any member can serve it.
+    /// Wraps a transaction or a leader read for forwarding to the leader. `None` for other requests.
     pub fn relayed(&self) -> Option<Self> {
         match self {
             Self::Transact(transaction) => {

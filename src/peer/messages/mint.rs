@@ -8,7 +8,7 @@ use starling_protocol::document::{Sender, WriteKind};
 use starling_protocol::operation::WriteAnswer;
 use starling_types::Lifespan;
 
-/// A write that must reach the same minter as the writes that other nodes accept for its key.
+/// A write for the key's first live replica. All nodes forward such writes of a key to the same minter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Mint {
     pub write: ForwardedWrite,

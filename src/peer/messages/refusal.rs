@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use starling_types::PurgeNumber;
 
-/// Why a request was refused; nothing was done.
+/// Why a request was refused. The request had no effect, unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Written in a version that the receiver does not know.

@@ -49,7 +49,8 @@ impl Mark {
 pub struct StartReport {
     /// The final marks of earlier starts.
     pub ends: Vec<Mark>,
-    /// The last start that knew from the outset that the directory is behind. It covers all earlier starts.
+    /// The last start at which the node already knew that its directory was behind. Data missing from earlier starts no
+    /// longer counts as a new rollback.
     pub restored: BootNumber,
     /// The directory is *behind*: it may have been rolled back. The node does not vote until it has caught up.
     pub is_behind: bool,

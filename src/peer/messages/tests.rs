@@ -23,10 +23,10 @@ fn bytes_of(digits: &str) -> Vec<u8> {
 
 fn assert_comes_back<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8], line: &str) {
     let message: T = decode(bytes, SPOKEN).unwrap_or_else(|refusal| panic!("{refusal}: {line}"));
-    assert_eq!(encode(&message, 11).expect("sayable"), bytes, "{line}");
-    let later = encode(&message, 12).expect("sayable");
-    let again: T = decode(&later, SPOKEN).expect("its own words");
-    assert_eq!(encode(&again, 11).expect("sayable"), bytes, "{line}");
+    assert_eq!(encode(&message, 11).expect("encodes"), bytes, "{line}");
+    let later = encode(&message, 12).expect("encodes");
+    let again: T = decode(&later, SPOKEN).expect("decodes");
+    assert_eq!(encode(&again, 11).expect("encodes"), bytes, "{line}");
 }
 
 fn envelope(request: Request) -> Envelope {
@@ -44,7 +44,7 @@ fn the_first_release_is_understood_and_answered_byte_for_byte() {
             "request" => assert_comes_back::<Envelope>(&bytes, line),
             "answer" => assert_comes_back::<Reply>(&bytes, line),
             "gossip" => assert_comes_back::<Gossip>(&bytes, line),
-            other => panic!("{other} is no kind"),
+            other => panic!("unknown message kind {other}"),
         }
     }
 }
@@ -55,7 +55,7 @@ fn unknown_fields_are_skipped_since_version_12() {
     fields.set(9_999, &"of a later release");
     let fields = postcard::to_stdvec(&fields).expect("encodes");
     for (version, is_read) in [(11, false), (12, true)] {
-        let mut bytes = encode(&envelope(Request::State), version).expect("sayable").to_vec();
+        let mut bytes = encode(&envelope(Request::State), version).expect("encodes").to_vec();
         if version > 11 {
             assert_eq!(bytes.pop(), Some(0), "no fields");
         }
@@ -73,12 +73,12 @@ fn trace_context_is_sent_since_version_12_and_takes_no_space_if_absent() {
         Aside { time_ms: Some(5), trace: Some(TraceParent { trace, span }), ..Aside::default() };
     let message = envelope(Request::State);
     for (version, heard) in [(11, Aside::default()), (12, traced)] {
-        let bytes = encode_with(&message, version, traced).expect("sayable");
-        let (_, aside) = decode_with::<Envelope>(&bytes, SPOKEN).expect("its own words");
+        let bytes = encode_with(&message, version, traced).expect("encodes");
+        let (_, aside) = decode_with::<Envelope>(&bytes, SPOKEN).expect("decodes");
         assert_eq!(aside, heard, "{version}");
     }
-    let untraced = encode_with(&message, 12, Aside::default()).expect("sayable");
-    assert_eq!(untraced.len(), encode(&message, 11).expect("sayable").len() + 1);
+    let untraced = encode_with(&message, 12, Aside::default()).expect("encodes");
+    assert_eq!(untraced.len(), encode(&message, 11).expect("encodes").len() + 1);
 }
 
 #[test]
@@ -88,8 +88,8 @@ fn marks_are_sent_as_tagged_fields_since_version_13() {
     let timed = Aside { time_ms: Some(u64::MAX), ..Aside::default() };
     let (marked, message) = (Aside { mark, sender, ..timed }, envelope(Request::State));
     for (version, heard) in [(12, timed), (13, marked)] {
-        let bytes = encode_with(&message, version, marked).expect("sayable");
-        assert_eq!(decode_with::<Envelope>(&bytes, SPOKEN).expect("its own words").1, heard);
+        let bytes = encode_with(&message, version, marked).expect("encodes");
+        assert_eq!(decode_with::<Envelope>(&bytes, SPOKEN).expect("decodes").1, heard);
         let (_, fields): (Envelope, Tagged) = postcard::from_bytes(&bytes[1..]).expect("tagged");
         assert_eq!(fields.get(1), timed.time_ms);
     }
@@ -100,8 +100,8 @@ fn strain_is_sent_since_version_14() {
     let (aside, reply): (_, Reply) =
         (Aside { strain: Some(75), ..Aside::default() }, Ok(super::Answer::Kept));
     for (version, heard) in [(13, None), (14, Some(75))] {
-        let bytes = encode_with(&reply, version, aside).expect("sayable");
-        assert_eq!(decode_with::<Reply>(&bytes, SPOKEN).expect("its own words").1.strain, heard);
+        let bytes = encode_with(&reply, version, aside).expect("encodes");
+        assert_eq!(decode_with::<Reply>(&bytes, SPOKEN).expect("decodes").1.strain, heard);
     }
 }
 
@@ -109,7 +109,7 @@ fn strain_is_sent_since_version_14() {
 fn the_first_version_neither_encodes_nor_decodes_later_messages() {
     let later = envelope(Request::Upgrade(UpgradeAsk::Tell));
     assert_eq!(encode(&later, 11), Err(Unsayable(11)));
-    let mut bytes = encode(&later, 12).expect("sayable").to_vec();
+    let mut bytes = encode(&later, 12).expect("encodes").to_vec();
     bytes.pop();
     bytes[0] = 11;
     assert!(matches!(decode::<Envelope>(&bytes, SPOKEN), Err(Refusal::Malformed)));
@@ -117,7 +117,7 @@ fn the_first_version_neither_encodes_nor_decodes_later_messages() {
 
 #[test]
 fn unsupported_versions_are_rejected_with_the_newest_supported_one() {
-    let mut bytes = encode(&envelope(Request::State), 12).expect("sayable").to_vec();
+    let mut bytes = encode(&envelope(Request::State), 12).expect("encodes").to_vec();
     for version in [0, 10, 12, 255] {
         bytes[0] = version;
         let refused = decode::<Envelope>(&bytes, MessageVersions::FIRST);

@@ -195,7 +195,7 @@ async fn an_idle_connection_is_closed_and_reopened_on_demand() {
     assert_eq!(node.event().await, Event::Begun);
     sleep(Duration::from_millis(100)).await;
     node.echo.gate.add_permits(1);
-    assert!(held.await.expect("no panic").is_ok(), "a call in flight is use");
+    assert!(held.await.expect("no panic").is_ok(), "a call in flight keeps the connection open");
     assert_eq!(transport.statistics()[0].connects, 2);
 }
 

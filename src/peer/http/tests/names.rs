@@ -149,7 +149,7 @@ async fn a_moved_peer_is_followed_even_if_its_old_address_responds() {
     let port = node.socket.port();
     let (transport, address) = (transport(names), named(port));
     let moved = Node::on(SocketAddr::new(ELSEWHERE, port), HttpOptions::default());
-    let moved = moved.expect("a port that is free on one loopback address is so on the other");
+    let moved = moved.expect("the port is free on both loopback addresses");
     resolver.answer(HOME);
     reaches(&transport, &address).await;
     resolver.asked().await;
@@ -189,7 +189,7 @@ async fn a_moved_peer_is_followed_after_failed_look_ups() {
     let misled = spawned(&transport, &address, HELD);
     stranger.event().await;
     let moved = Node::on(SocketAddr::new(ELSEWHERE, port), HttpOptions::default());
-    let _moved = moved.expect("a port that is free on one loopback address is so on the other");
+    let _moved = moved.expect("the port is free on both loopback addresses");
     *leads_to.lock().expect("no panic") = Some(ELSEWHERE);
     let broken = Err(CallError::Broken(BreakReason::Closed));
     assert_eq!(misled.await.expect("no panic"), broken);
