@@ -1,4 +1,5 @@
-//! Hides a late attempt of a write that was replaced already (correctness, section 2, "Writes that are sent again").
+//! Hides a late attempt of a write if another attempt was already replaced (correctness, section 2, "Writes that are
+//! sent again").
 //!
 //! Two attempts of one write get two dots if the second one reads no replica that has the first. A later write replaces
 //! only the attempt that it has seen. The other one survives every merge, and is left out when the record is shown.

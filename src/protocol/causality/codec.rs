@@ -42,7 +42,7 @@ const SECOND_FORMAT: u8 = 2;
 /// The newest format that this release reads. Written only for states that need it.
 pub const NEWEST_FORMAT: u8 = 3;
 
-/// Bits of a version's last byte.
+/// The flags byte of a version.
 const DELETED: u8 = 1;
 const KNEW_REPLACED: u8 = 2;
 const EXPIRES: u8 = 4;

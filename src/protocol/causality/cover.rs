@@ -111,8 +111,8 @@ impl TokenRoom {
         Self { usual, ..Self::default() }
     }
 
-    /// Truncates a cover. Keeps first the surviving versions that the client has seen, then its history (latest first),
-    /// then the rest.
+    /// Truncates a cover. Keeps first the surviving versions that the client has seen, then each part of `history` in
+    /// order, then the rest.
     fn fit(self, cover: &Context, surviving: &Context, history: &[&Context]) -> Context {
         let mut fitting = Context::new();
         fitting.take_runs(cover, surviving, MAX_CONTEXT_BYTES);

@@ -5,7 +5,7 @@
 //! | ordinary | base64url of a version byte, the postcard of a [`KeySession`], and a tag for the cluster and the key |
 //! | exact | `x`, the revision in 14 hex digits, and base64url of the group and a tag for the cluster and the bucket |
 //!
-//! So a client can tell which tokens hold for a whole bucket, and which of two such tokens is the later one.
+//! From the text alone, a client can tell whether a token is for a whole bucket, and which of two such tokens is later.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -47,7 +47,7 @@ pub struct KeySession {
 }
 
 impl KeySession {
-    /// The session after a request that has ended with this record.
+    /// The session after a request whose result was `record`.
     pub fn of<E: Entry>(record: &Survivors<E>, time_ms: u64, finished_drops: u64) -> Self {
         let newest_ms = record.heads().map(|head| head.stamp.wall_ms()).max().unwrap_or_default();
         Self { dots: record.dots().collect(), newest_ms, time_ms, finished_drops }

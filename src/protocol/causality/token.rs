@@ -59,13 +59,13 @@ pub enum TokenError {
 }
 
 impl TokenKey {
-    /// From `cluster.secret`: nobody can forge tokens without it.
+    /// Derives the key from `cluster.secret`. Nobody can forge tokens without that secret.
     pub fn from_secret(secret: &[u8]) -> Self {
         Self::one(blake3::derive_key("starling 2026 context tokens from cluster.secret", secret))
     }
 
-    /// From the cluster's id, if there is no `cluster.secret`. The id is public: this guards
-    /// against accidents, not against attackers.
+    /// Derives the key from the cluster's id, if there is no `cluster.secret`. The id is public, so this guards against
+    /// accidents, not against attackers.
     pub fn from_cluster_id(cluster: ClusterId) -> Self {
         let id = cluster.get().to_be_bytes();
         Self::one(blake3::derive_key("starling 2026 context tokens from the cluster id", &id))

@@ -75,8 +75,8 @@ pub struct VersionHead {
     pub origin: Origin,
     /// The expiry in ms since 1970, or 0 for none.
     pub expires_ms: u64,
-    /// The minter knew all versions that the writer had seen, so none of them was an attempt of the same write. Set
-    /// only for writes that have an `Idempotency-Key` and a context or condition.
+    /// Whether the minter knew all versions that the client had seen. If so, this version replaced no attempt of the
+    /// same write. Set only for writes that have an `Idempotency-Key` and a context or condition.
     pub knew_replaced: bool,
 }
 

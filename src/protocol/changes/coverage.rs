@@ -40,11 +40,12 @@ impl Coverage<'_> {
         self.partitions.iter().all(|holders| holders.count(counts) >= holders.majority)
     }
 
-    /// The nodes in whose lists the position must not advance. `None` if the position is lost, because in some
-    /// partition it can't have reached the limits of a majority.
+    /// The nodes in whose lists the position must not advance. A vnode's list may lack entries below the vnode's
+    /// *limit*. Returns `None` if the position is lost: in some partition, it is below so many limits that no majority
+    /// is left.
     ///
-    /// Once a position passes a limit, nothing shows that it was ever below it. So it may pass a limit only while a
-    /// majority of that partition proves that the reader has missed nothing.
+    /// Advancing past a limit would hide the gap. So it is allowed only if a majority of that partition has responded
+    /// with lists that are complete from the position on.
     pub fn left_out(self, position: &Stamps) -> Option<BTreeSet<DiskId>> {
         let mut left_out = BTreeSet::new();
         if !self.has_unreached_limits(position) {

@@ -36,7 +36,7 @@ pub struct FeedEntry {
 pub struct ListedChanges {
     /// Sorted by stamp.
     pub entries: Vec<FeedEntry>,
-    /// The list was read up to this stamp. No other entry up to it will ever appear.
+    /// The list was read up to this stamp. No new entry will ever appear at or before it.
     pub until: ChangeStamp,
     /// More entries follow.
     pub is_cut: bool,

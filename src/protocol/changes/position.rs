@@ -121,11 +121,11 @@ pub type Witnesses = BTreeMap<DiskTag, Witness>;
 /// Determines the content of a reader's next page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedPhase {
-    /// Changes. The last page had `caught_up`.
+    /// The reader gets changes, and its last page had `caught_up`.
     CaughtUp,
-    /// Changes. The reader has yet to get a page with `caught_up`.
+    /// The reader gets changes, and has not caught up yet.
     Behind,
-    /// The rest of the initial copy, from this listing cursor.
+    /// The reader gets the rest of the initial copy, from this listing cursor.
     Copying(String),
 }
 

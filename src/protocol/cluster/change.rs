@@ -86,7 +86,7 @@ pub enum ChangeError {
          /v1/cluster is empty"
     )]
     StillDroppingTable(ReplicationFactor),
-    /// Another update of the bucket's arrangement is in progress.
+    /// The bucket is closed while its `group_by`, `exact` or `documents` is being changed.
     #[error("group_by or exact of bucket {0} is being changed; try again in a moment")]
     Closed(Bucket),
     /// This bucket is being dropped.

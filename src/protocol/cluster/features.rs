@@ -153,7 +153,7 @@ impl Features {
         self.documents.contains(bucket)
     }
 
-    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_documents(&mut self, bucket: &Bucket, is_on: bool) {
         let documents = &mut self.documents;
         let is_changed =
@@ -232,14 +232,14 @@ impl Features {
         self.fields.set(SEPARATORS, &self.separators);
     }
 
-    /// Returns whether the bucket was open.
+    /// Closes a bucket to writes. Returns whether it was open.
     pub(super) fn close(&mut self, bucket: &Bucket) -> bool {
         let was_open = self.closed.insert(bucket.clone());
         self.fields.set(CLOSED, &self.closed);
         was_open
     }
 
-    /// Returns whether the bucket was closed.
+    /// Reopens a bucket. Returns whether it was closed.
     pub(super) fn open(&mut self, bucket: &Bucket) -> bool {
         let was_closed = self.closed.remove(bucket);
         self.fields.set(CLOSED, &self.closed);
@@ -393,7 +393,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_state_comes_back_whole_with_fields_that_nobody_here_knows() {
+    fn a_state_round_trips_with_unknown_fields() {
         let mut state = formed();
         for _ in 0..2 {
             let read: ClusterState = postcard::from_bytes(&written(&state)).expect("decodes");

@@ -170,7 +170,7 @@ pub struct Formation {
     /// The state of epoch 1, once all incarnations are known.
     derived: Option<Box<ClusterState>>,
     promises: BTreeMap<NodeId, ClusterId>,
-    /// A node that has formed the cluster that this node has promised.
+    /// A peer that has finished forming the cluster named in this node's promise.
     formed: Option<NodeId>,
 }
 
@@ -206,8 +206,8 @@ impl Formation {
         }
     }
 
-    /// A node that has formed the cluster that this node has promised. If there is one, the cluster
-    /// exists, whatever has happened to the other founders.
+    /// A peer that has finished forming the cluster named in this node's promise. If there is one, the cluster exists,
+    /// whatever has happened to the other founders.
     pub fn formed(&self) -> Option<&NodeId> {
         self.formed.as_ref()
     }

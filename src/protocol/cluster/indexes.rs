@@ -73,7 +73,7 @@ impl Features {
         self.indexes.iter().map(|(bucket, all)| (bucket, &**all))
     }
 
-    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
         if self.indexes(bucket) == indexes {
             return;

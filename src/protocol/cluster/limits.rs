@@ -24,7 +24,7 @@ impl Features {
             .filter_map(|(bucket, limits)| Some((bucket, limits.get(Limit::StoredBytes)?)))
     }
 
-    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_limits(&mut self, bucket: &Bucket, limits: Limits) {
         if self.limits(bucket) == limits {
             return;

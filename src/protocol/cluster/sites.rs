@@ -184,7 +184,8 @@ impl Features {
 /// The other sites of a bucket, with their cluster ids.
 pub type SiteList = BTreeMap<SiteName, ClusterId>;
 
-/// A bucket's new site list, with the conditions under which the added sites were checked.
+/// A bucket's new site list. The added sites were checked beforehand; `before` and `has_documents` show whether that
+/// check is still valid.
 #[derive(Clone, Debug)]
 pub struct SiteListChange {
     /// The list at the time of the check.

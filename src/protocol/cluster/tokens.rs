@@ -96,7 +96,7 @@ pub struct TokenEntry {
 #[serde(from = "BTreeMap<TokenId, Arc<TokenEntry>>", into = "BTreeMap<TokenId, Arc<TokenEntry>>")]
 pub struct Tokens {
     entries: BTreeMap<TokenId, Arc<TokenEntry>>,
-    /// Token ids by certificate name. If two tokens share a name, the one that expires later wins.
+    /// Token ids by certificate name. If two tokens share a certificate, the one that expires later wins.
     by_certificate: BTreeMap<CallerName, TokenId>,
 }
 
@@ -202,7 +202,7 @@ impl Grant {
         }
     }
 
-    /// Whether the grant includes this right, in any bucket.
+    /// Whether the grant includes this right. Does not check buckets.
     pub fn has(&self, right: Right) -> bool {
         self.rights.have(right)
     }

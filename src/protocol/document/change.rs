@@ -120,7 +120,8 @@ impl Field {
         }
     }
 
-    /// An existing element gets a new entry, so that it survives a concurrent `remove`.
+    /// Removes and adds array elements. Adding an existing element gives it a new entry, so that it survives a
+    /// concurrent `remove`.
     fn change_elements(&mut self, removed: &BTreeSet<String>, added: &[String], at: WriteTime) {
         self.keep_only(Shape::Array);
         self.entries.retain_mut(|entry| match &mut entry.item {

@@ -100,7 +100,7 @@ impl StateWriter {
         items.for_each(|item| write(self, item));
     }
 
-    /// Returns the time of the write's slot.
+    /// Encodes `at`, and returns the time of its slot.
     fn write_time(&mut self, at: WriteTime) -> u64 {
         let place = self.slots.partition_point(|(id, _)| *id < at.slot);
         let slot_time = self.slots[place].1;
@@ -203,7 +203,7 @@ impl StateReader<'_> {
         slot_time.checked_sub(self.bytes.varint()?).ok_or(Malformed::Number)
     }
 
-    /// A write, and the time of its slot.
+    /// Decodes a `WriteTime`, and also returns the time of its slot.
     fn write_time(&mut self) -> Result<(WriteTime, u64), Malformed> {
         let place = usize::try_from(self.bytes.varint()?).ok();
         let (slot, slot_time) =

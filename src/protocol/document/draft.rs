@@ -233,7 +233,8 @@ impl DocumentDraft {
         Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })
     }
 
-    /// An actor has several slots if a state from before a purge has come back.
+    /// The writer's latest slot, or its new one. An actor has several slots if a state from before a purge has come
+    /// back.
     fn own_slot(&self) -> u64 {
         let own = self.state.slots.iter().filter(|(_, slot)| slot.actor == self.writer.actor);
         own.max_by_key(|(_, slot)| slot.time).map_or(self.writer.new_slot, |(id, _)| *id)

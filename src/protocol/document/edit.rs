@@ -13,7 +13,7 @@ use crate::causality::Value;
 const EDIT: SourceKind = SourceKind {
     name: "an edit",
     advice: r#"send one such as {"increment": {"/visits": 1}}"#,
-    // A value is nested two levels deep in an edit, but as little as one level in the document.
+    // One extra level: a top-level field's value is at depth 1 in the document, but at depth 2 in an edit.
     most_levels: MOST_LEVELS + 1,
     // Six operations take an object.
     most_objects: MOST_OBJECTS + 6,

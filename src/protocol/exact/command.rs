@@ -102,7 +102,7 @@ pub enum KeyAction {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "WrittenHead", into = "WrittenHead")]
 pub struct KeyHead {
-    /// Counts the writes of the bucket. 0 if nothing is known of the key.
+    /// The bucket's revision at this write. 0 if nothing is known of the key.
     pub revision: u64,
     /// When the key was written.
     pub stamp: HlcStamp,

@@ -70,7 +70,8 @@ pub struct ReceiptClock {
 }
 
 impl ReceiptClock {
-    /// The date of a receipt. Wall time only orders the receipts of one step.
+    /// The date for a receipt that is written at `wall_ms`. Wall time only orders the receipts within one step of the
+    /// clock.
     pub(super) fn date_ms(self, wall_ms: u64) -> u64 {
         self.ms + wall_ms.saturating_sub(self.wall_ms).min(CLOCK_STEP_MS)
     }

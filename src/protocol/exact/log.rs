@@ -110,8 +110,8 @@ impl LogEntry {
         }
     }
 
-    /// For a membership change, the entry's `context` holds the resulting members. Raft's own encoding of the change is
-    /// dropped.
+    /// Converts a Raft entry. For a membership change, reads the resulting members from `context`, and drops Raft's own
+    /// encoding of the change.
     pub(super) fn from_raft(entry: &Entry) -> Self {
         let payload = match entry.entry_type {
             EntryType::EntryNormal => LogPayload::Command(entry.data.clone()),
@@ -234,7 +234,7 @@ impl MemberLog {
         (index - self.head.base.index - 1) as usize
     }
 
-    /// An applied entry has an empty payload here.
+    /// The entry at `index`. An applied entry is returned with an empty payload.
     fn entry(&self, index: u64) -> LogEntry {
         let slot = &self.slots[self.place(index)];
         let payload = match index.checked_sub(self.state.applied.index + 1) {

@@ -152,7 +152,8 @@ impl StateMachine {
         receipts.contains(&request.number).then_some(name)
     }
 
-    /// Whether the stored values that operations read or edit are too large. A touch needs its value whatever the size.
+    /// Whether the stored values that the operations read or edit exceed `MOST_READ_BYTES`. Touches are exempt from
+    /// this limit.
     fn reads_too_much(&self, operations: &[KeyOperation]) -> bool {
         let reads = operations
             .iter()
@@ -261,7 +262,8 @@ impl StateMachine {
         if self.have_too_many_rows(&operations, time_ms) {
             return TransactionEnd::TooManyTerms;
         }
-        // The removal stays even if the transaction is refused: its response shows that the value is gone.
+        // Remove expired values even if the transaction is then rejected, because its response shows that they are
+        // gone.
         for operation in &operations {
             if self.key(&operation.key).has_expired(time_ms) {
                 self.expire(&operation.key);

@@ -33,7 +33,7 @@ const LONGEST_ELECTION_TICKS: usize = 100;
 /// Entries of this size keep a node's processors busy for so long that heartbeats are late.
 const LARGE_BYTES: u64 = 4 << 20;
 
-/// For this many ticks after large entries, a member waits three times as long for the others.
+/// For this many ticks after large entries, the election timeout is three times as long.
 const PATIENT_TICKS: usize = 250;
 
 /// A group sleeps after this many ticks without work.
@@ -292,7 +292,8 @@ impl GroupMember {
         is_written && self.log().state().applied == self.log().last()
     }
 
-    /// A member that is down does not keep the group awake. When it returns, its vote requests wake the others.
+    /// Whether this member is the leader and may put the group to sleep. A member that is down does not keep the group
+    /// awake: when it returns, its vote requests wake the others.
     fn may_send_to_sleep(&self) -> bool {
         let (raft, last) = (&self.raw.raft, self.log().last().index);
         self.leads().is_some()
@@ -590,7 +591,7 @@ impl GroupMember {
         let later = ready.take_persisted_messages().into_iter();
         let later = later.map(|message| (needs_no_log(&message), message));
         self.raw.advance_append_async(ready);
-        // A sole voter leads before its vote is on disk.
+        // A sole voter becomes leader before its vote is on disk, so even a leader's messages must wait for that write.
         let is_vote_stored = self.writing.iter().chain([&self.unwritten]).all(|it| !it.has_vote);
         for (needs_no_log, message) in messages.chain(later) {
             match needs_no_log && is_vote_stored {

@@ -37,7 +37,8 @@ pub struct Packet {
 pub enum PacketBody {
     /// One of Raft's messages.
     Raft(RaftMessage),
-    /// The leader is idle. A member stops ticking if this is its last entry and it has applied it.
+    /// The leader is idle, and its log ends at this position. A member stops ticking if its own log ends there too and
+    /// is fully applied.
     Sleep(LogPosition),
     /// The group has work, or the sender can't sleep yet.
     Wake,

@@ -14,8 +14,8 @@ use crate::causality::Value;
 use crate::index::IndexId;
 use starling_types::Key;
 
-/// Before the first era, each generation begins its revisions at a multiple of 2 to this power. So they keep growing even
-/// if the last writes were lost.
+/// Without eras, a generation's revisions start at `generation << GENERATION_SHIFT`. So revisions keep growing even if
+/// the last writes were lost.
 const GENERATION_SHIFT: u32 = 40;
 
 /// The bucket-wide state. It is stored with every update of the other rows.

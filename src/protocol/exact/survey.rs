@@ -317,7 +317,7 @@ mod tests {
         assert_eq!((three.health(), three.agreed_members()), (GroupHealth::MayLive, None));
         retire(&mut three, 2, Holding::Damaged);
         assert_eq!(three.health(), GroupHealth::LostWithWrites);
-        // Of two voters, each has every write.
+        // With two voters, each has every committed write.
         let mut two = survey(&[1, 2]);
         retire(&mut two, 1, Holding::Damaged);
         assert_eq!(two.health(), GroupHealth::Lost);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::Order;
 
-/// All positions at the start of a range.
+/// The first positions of a range, with none skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowPage {
     /// In query order, without duplicates.
@@ -18,7 +18,7 @@ pub struct RowPage {
 
 impl RowPage {
     /// Builds a page from one scan. Each row is paired with whether it is live. `next` is the position of the first row
-    /// after the scan. A position has one row per table, and the scan must be longer than that.
+    /// after the scan. A position can have one row per table, so the scan's limit must exceed the number of tables.
     pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
         let (mut positions, mut last) = (Vec::new(), None);
         for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {

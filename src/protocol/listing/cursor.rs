@@ -34,7 +34,8 @@ pub struct Selection {
     pub start: Bytes,
     /// The exclusive upper bound.
     pub end: Option<Bytes>,
-    /// The direction of the bytewise order within a key group. Other listings are sorted only within each partition.
+    /// The sort direction. A listing of one key group is sorted as a whole; other listings are sorted only within each
+    /// partition.
     pub order: Order,
 }
 

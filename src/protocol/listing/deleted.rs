@@ -66,7 +66,7 @@ fn received(record: &ListedRecord) -> Option<(&Key, u64)> {
     is_checkpoint.then_some((&record.key, record.digest))
 }
 
-/// The last key up to which all of these replicas hold the same records, all of them deleted ones.
+/// The last key up to which these replicas hold identical records and no live key.
 pub fn last_common_checkpoint(pages: &[ListedPage]) -> Option<Key> {
     let (first, others) = pages.split_first()?;
     let others = others.iter().map(|page| page.records.iter().filter_map(received).collect());

@@ -195,7 +195,7 @@ impl<D: Mergeable> Get<D> {
         self.plan.groups.iter().map(|quorum| quorum.members).fold(Places::default(), Places::and)
     }
 
-    /// Starts or restarts the read. Returns requests to as many of the best candidates as the levels need.
+    /// Starts or restarts the read. Returns the first requests, which go to just enough of the best candidates.
     pub fn begin(&mut self) -> Vec<GetCommand> {
         self.heard = SmallVec::from_elem(Heard::Nothing, self.plan.places as usize);
         (self.merged, self.settled, self.was_sent, self.done) = (None, None, false, false);

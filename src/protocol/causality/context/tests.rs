@@ -107,7 +107,7 @@ proptest! {
     }
 
     #[test]
-    fn corrupt_bytes_never_decode_to_the_original_context(
+    fn corrupt_bytes_decode_only_if_they_are_canonical(
         dots in vec(any_dot(), 1..24), at in any::<proptest::sample::Index>(), new in any::<u8>(),
     ) {
         let context: Context = dots.into_iter().collect();

@@ -15,7 +15,7 @@ fn room() -> TokenRoom {
     TokenRoom::default()
 }
 
-/// A client that chains its writes: each with the token of the one before.
+/// A client that sends each write with the token that its previous write returned.
 #[derive(Clone, Default)]
 struct Client {
     token: Context,

@@ -30,8 +30,8 @@ enum Step {
     ReadVersion { client: usize, skips: usize, nth: usize },
     /// A client writes with its token through a replica, and some other replicas receive the write.
     Write { client: usize, at: usize, receivers: u8 },
-    /// A client writes without a token through a replica, which first reads from itself and one
-    /// other: the next, or with `skips` a later one.
+    /// A client writes without a token through replica `at`, which first reads from itself and from replica `at + 1 +
+    /// skips`.
     WriteBlindly { client: usize, at: usize, skips: usize, receivers: u8 },
     /// One replica's record is merged into another's.
     Merge { from: usize, into: usize },

@@ -11,7 +11,7 @@ use super::world::{REPLICAS, World};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Mints at a replica with an issued token, or with no token if the index is out of range.
+    /// Mints at a replica. `token` selects one of the issued tokens, or no token.
     Write { at: usize, token: usize, deletes: bool },
     /// Mints at a replica, after reading it and one other replica.
     WriteOverRead { at: usize, other: usize, deletes: bool },
@@ -133,7 +133,8 @@ fn write_with_token(world: &mut World, at: usize, token: usize, deletes: bool) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
-    /// No false supersession, no false sibling, one dot one value, no resurrection after a purge.
+    /// Checks that no version is wrongly superseded or kept as a sibling, that each dot has one value, and that no
+    /// purged version returns.
     #[test]
     fn records_match_the_model_of_the_full_history(schedule in any_schedule()) {
         let mut world = World::new();

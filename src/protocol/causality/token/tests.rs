@@ -22,7 +22,7 @@ fn cluster_key(raw: u128) -> TokenKey {
 
 proptest! {
     #[test]
-    fn what_was_sealed_opens(dots in vec((any::<u64>(), 1u64..1_000), 0..40)) {
+    fn a_sealed_context_round_trips(dots in vec((any::<u64>(), 1u64..1_000), 0..40)) {
         let context: Context = dots.into_iter().map(|(actor, n)| dot(actor, n)).collect();
         let (path, key) = (path("b", b"k"), cluster_key(1));
         let token = ContextToken::seal(&context, &path, &key);

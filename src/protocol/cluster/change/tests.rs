@@ -71,7 +71,7 @@ fn a_node_joins_and_leaves_again() {
     assert_eq!(four.former, []);
     let change = Change { leave: [id("a")].into(), ..Change::default() };
     let begun = change.begin(&four).expect("fits");
-    assert_eq!(begun.voters().count(), 4, "who leaves votes until then");
+    assert_eq!(begun.voters().count(), 4, "a leaving node votes until the transition ends");
     let left = begun.switched().expect("in prepare").finished().expect("in switch");
     assert_eq!(left.voters().count(), 3);
     assert_eq!(left.node(&id("a")).map(|node| node.role), Some(Role::Leaving));
@@ -86,7 +86,7 @@ fn only_nodes_that_receive_data_are_waited_for() {
     let after = &begun.transition.as_ref().expect("it runs").nodes;
     let receivers =
         after.iter().filter(|node| Moves::of(&begun).takes_in(node)).map(|node| &node.id);
-    assert!(receivers.eq([&id("x")]), "nothing moves but to it");
+    assert!(receivers.eq([&id("x")]), "data moves only to the replacement");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn an_aborted_change_leaves_the_old_sets() {
     }
 }
 
-/// Otherwise the node could return after an abort, with records that the other nodes no longer track.
+/// If its pending drops were forgotten, the node could return after an abort with records that no other node tracks.
 #[test]
 fn a_dead_nodes_pending_drops_are_kept_until_it_is_removed() {
     let four = state(&["a", "b", "c", "d"]);
@@ -133,13 +133,13 @@ fn a_lost_disk_is_replaced_by_itself() {
     let three = state(&["a", "b", "c"]);
     let change = Change { replace: [(id("c"), joiner("c", 77))].into(), ..Change::default() };
     let begun = change.begin(&three).expect("fits");
-    assert_eq!(begun.voters().count(), 3, "the lost one counts, so that majorities meet");
+    assert_eq!(begun.voters().count(), 3, "the lost node counts, so that majorities overlap");
     assert!(begun.lists(&id("c"), DataIncarnation::new(77)));
     assert!(!begun.lists(&id("c"), DataIncarnation::new(2)), "the old disk serves no more");
     let after = begun.switched().expect("in prepare").finished().expect("in switch");
-    assert_eq!(after.tables, three.tables, "nothing moves but to it");
+    assert_eq!(after.tables, three.tables, "data moves only to the replacement");
     assert_eq!(after.node(&id("c")).map(|c| c.incarnation), Some(DataIncarnation::new(77)));
-    assert_eq!(after.former, [], "what was lost is not waited for");
+    assert_eq!(after.former, [], "a lost disk has nothing to drop");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_replacement_takes_the_exact_place_of_the_old_node() {
 }
 
 #[test]
-fn one_at_a_time() {
+fn a_second_transition_is_rejected_while_one_runs() {
     let join = Change { join: vec![joiner("d", 9)], ..Change::default() };
     let begun = join.begin(&state(&["a", "b", "c"])).expect("fits");
     let second = Change { leave: [id("b")].into(), ..Change::default() }.begin(&begun);
@@ -320,14 +320,14 @@ fn a_forced_recovery_leaves_the_decisions_to_the_survivors() {
     assert_eq!(recovered.voters().count(), 1);
     assert!(recovered.stamp().recovery > three.stamp().recovery);
     let change = Change { accept_loss: true, ..Change::default() };
-    let begun = change.begin(&recovered).expect("the lost are sent away");
+    let begun = change.begin(&recovered).expect("the lost nodes are removed");
     let after = begun.switched().expect("in prepare").finished().expect("in switch");
     assert!(after.nodes.iter().map(|node| &node.id).eq([&id("a")]));
 }
 
 proptest! {
-    /// After any order of changes, aborts and drops: replica sets are complete, the state knows of
-    /// every copy that a node holds, and each copy was dropped or is in use again.
+    /// After any sequence of transitions, aborts and drops, the state only waits for the drop of copies that exist, and
+    /// settled tables have no more nodes than there are members.
     #[test]
     fn every_copy_is_accounted_for(
         steps in proptest::collection::vec((0_u8..8, any::<u8>()), 1..40),

@@ -1,4 +1,4 @@
-//! Laws of joins and edits, and random histories beside a naive model.
+//! Tests the laws of joins and edits, and compares random histories with a naive model.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -131,7 +131,7 @@ impl StateMachine {
         for key in changed.into_iter().filter(|key| self.key(key).is_live()) {
             needed.extend(indexes.iter().map(|it| RowName::IndexPositions(it.id, key.clone())));
         }
-        // The store keeps the rows of a removed index until this round's batch is written.
+        // Don't load the rows of a removed index: the store still has them until this round's batch is written.
         needed.retain(|name| {
             name.index().is_none_or(|id| !self.changed.contains(&RowName::WholeIndex(id)))
         });

@@ -175,7 +175,7 @@ fn after_the_switch_both_sets_are_read() {
     assert_eq!(
         get.answered(r(0), ReplicaAnswer::Full(held.clone())),
         [],
-        "one of the new set is no level"
+        "one response is not a quorum of the new set"
     );
     assert_eq!(get.answered(r(2), ReplicaAnswer::Digest(held.digest())), [GetCommand::Finish]);
 }
