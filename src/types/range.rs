@@ -103,7 +103,7 @@ impl KeyRange {
         self.start <= key && self.end.as_ref().is_none_or(|end| key < end)
     }
 
-    /// The bounds for `BTreeMap::range`, which panics if the range is empty.
+    /// The bounds for `BTreeMap::range`. That method panics if `start` is above `end`, so check `is_empty` first.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         (Bound::Included(&self.start), end)

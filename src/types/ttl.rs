@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_taken() {
+    fn invalid_ttls_are_rejected() {
         for bad in [
             "",
             "m",
