@@ -25,7 +25,7 @@ impl NewFeature {
             Ok(cluster) if cluster["feature_level"].as_u64() < Some(self.since.get().into()) => {
                 bail!(
                     "this cluster can't have {} yet. Upgrade all nodes to release 0.4.0 or later, and finish the upgrade; \
-                     `starling cluster status` shows how far it is",
+                     `starling cluster status` shows how far it is. A cluster that has just started needs only `starling cluster wait`",
                     self.name
                 )
             }
