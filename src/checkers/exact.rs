@@ -1,8 +1,8 @@
 //! Checks that a single order of all writes explains every response of an exact bucket.
 //!
-//! Revisions name the order of the writes. The check replays the writes in that order on a plain map, and so gets all
-//! states that the bucket had. Every other response has to fit one of these states, and that state must not be earlier
-//! than the state of a request that had ended before.
+//! Revisions give the order of the writes. The check replays the writes in that order on a plain map, which yields
+//! every state that the bucket had. Every other response must match one of these states. That state must be at least as
+//! new as any state seen by a request that completed earlier.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub enum Deed {
 pub struct ExactStep {
     pub key: String,
     pub deed: Deed,
-    /// `Some(None)`: the key must have no value. Otherwise the revision that its value must have.
+    /// `Some(None)` requires that the key has no value. `Some(Some(r))` requires a value with revision `r`.
     pub condition: Option<Option<u64>>,
 }
 
@@ -139,7 +139,7 @@ type BucketModel = BTreeMap<String, SeenKey>;
 
 /// A change from one state to the next.
 enum Change<'a> {
-    /// A transaction that wrote, as an index into the calls.
+    /// A transaction with writes, as an index into the calls.
     Wrote(usize),
     /// This call saw that the value of the key had expired.
     Expired(usize, &'a str),
@@ -151,7 +151,7 @@ struct BucketHistory<'a> {
     expires: Expires,
     /// The writes of each key, each with the number of the first state that includes the write.
     writes: BTreeMap<String, Vec<(usize, SeenKey)>>,
-    /// The state that each writing call has led to.
+    /// Maps the index of each writing call to the state that it produced.
     states: BTreeMap<usize, usize>,
     /// For each state after the first, the call that caused or revealed it.
     causes: Vec<usize>,
@@ -203,7 +203,7 @@ fn first_revision(call: &ExactCall, at_the_end: &BucketModel) -> Option<u64> {
     }
 }
 
-/// All changes that the responses show, by their first revisions.
+/// Collects the changes that the responses reveal, keyed by the first revision of each.
 fn changes(
     calls: &[ExactCall],
     expires: Expires,
@@ -346,7 +346,7 @@ impl<'a> BucketHistory<'a> {
         Contradiction::new(ExactFault::WriteDoesNotFit, None, writers.take(2).chain([at]))
     }
 
-    /// Finds the calls that contradict the call `at`, which fits no state from `reached` on.
+    /// Finds the calls that contradict call number `at`, which matches neither the state `reached` nor a later one.
     fn explain(&self, at: usize, reached: usize, reached_by: Option<usize>) -> Contradiction {
         let call = &self.calls[at];
         if self.states.contains_key(&at) {

@@ -121,7 +121,7 @@ impl<M: Ord + Copy, D: Model> Search<'_, M, D> {
 pub enum RegisterCall<V> {
     /// Writes this value.
     Write(V),
-    /// Returned one of these values; if there are none, the register was empty.
+    /// A read that returned these values, one of which must be current. Empty if the register had no value.
     Read(Vec<V>),
 }
 
@@ -175,7 +175,7 @@ pub fn contradiction<M: Ord + Copy, V: Clone + Eq + Hash>(
     };
     let mut kept: Vec<usize> = (0..calls.len()).collect();
     kept.sort_by_key(|at| calls[*at].begun);
-    // Each write that never returned doubles the search.
+    // Drop unread writes that never returned, because each one doubles the search.
     let all = kept.clone();
     kept.retain(|at| calls[*at].ended.is_some() || !is_unseen(*at, &all));
     if !fails(&kept) {

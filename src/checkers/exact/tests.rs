@@ -23,7 +23,7 @@ fn if_revision(mut call: ExactCall, revision: u64) -> ExactCall {
     call
 }
 
-/// Checks the calls, followed by a list in which the key has this revision.
+/// Appends a final list that shows the key at revision `at_the_end`, and checks the history.
 fn check(calls: &[ExactCall], at_the_end: u64) -> Option<(ExactFault, Vec<usize>)> {
     let response = ExactResponse::Listed("", [("k".into(), seen(at_the_end))].into());
     let list = ExactCall { begun: 100, ended: 101, steps: Vec::new(), response };
