@@ -193,7 +193,7 @@ fn read_path(bytes: &[u8]) -> ParsedShape {
 fn read_key(text: &str, form: KeyForm) -> ParsedShape {
     let path = key_path(text, form).map_err(of_failure)?;
     let key = path.key.as_bytes();
-    assert!(key.len() < text.len(), "it became longer");
+    assert!(key.len() < text.len(), "decoding made the key longer");
     let raw: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();
     for (key, form) in [(raw, KeyForm::Raw), (URL_SAFE_NO_PAD.encode(key), KeyForm::Base64)] {
         let again = key_path(&format!("{}/{key}", path.bucket), form);
@@ -232,7 +232,7 @@ fn read_batch(bytes: &[u8]) -> ParsedShape {
     if read.iter().any(Result::is_ok) { Ok(shape(read)) } else { Err(shape(read)) }
 }
 
-/// Writes an operation in another way, and reads it again.
+/// Checks that an operation round-trips through an alternative JSON encoding.
 fn check_operation(operation: &Operation<'_>) {
     let Operation { said, key, value } = operation;
     let (method, value_field) = match said.method {

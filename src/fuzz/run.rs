@@ -146,7 +146,7 @@ pub struct Fuzzing {
 fn parse_target(name: &str) -> Result<&'static Target, String> {
     targets().find(|target| target.name == name).ok_or_else(|| {
         let names: Vec<&str> = targets().map(|target| target.name).collect();
-        format!("there are: {}", names.join(", "))
+        format!("valid targets: {}", names.join(", "))
     })
 }
 

@@ -151,7 +151,7 @@ fn read_invitation(bytes: &[u8]) -> ParsedShape {
     Ok(shape([peers.len(), nodes.len(), authority.len()].map(magnitude)))
 }
 
-/// The headers `traceparent` and `tracestate`, each on a line.
+/// Parses the first line as a `traceparent` header, and the second as `tracestate`.
 fn read_traceparent(bytes: &[u8]) -> ParsedShape {
     let mut headers = HeaderMap::new();
     for (name, line) in ["traceparent", "tracestate"].into_iter().zip(bytes.split(|b| *b == b'\n'))
