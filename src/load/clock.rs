@@ -24,7 +24,7 @@ impl Timer {
     /// A system call failed.
     #[expect(
         deprecated,
-        reason = "its successor is unsafe to call; the file is owned, and so safe"
+        reason = "the replacement is unsafe; this call is sound because the descriptor is owned"
     )]
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;

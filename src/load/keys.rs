@@ -132,7 +132,8 @@ impl Keys {
         self.inserted.store(inserted, Ordering::Relaxed);
     }
 
-    /// Lowers `key` if necessary, so that `in_a_row` consecutive keys exist from there. Never goes below the first key.
+    /// Lowers `key` if necessary, so that a range of `in_a_row` existing keys starts at it. Never goes below the first
+    /// key.
     pub(super) fn with_room(&self, key: u64, in_a_row: u64) -> u64 {
         key.min(self.end().saturating_sub(in_a_row)).max(self.first)
     }
@@ -154,7 +155,7 @@ impl Chooser {
     /// `keys` must have at least one key.
     pub fn new(keys: Arc<Keys>, distribution: Distribution) -> Self {
         let count = keys.end() - keys.first;
-        assert!(count > 0, "there is a key to choose");
+        assert!(count > 0, "there are no keys to choose from");
         let ranks = match distribution {
             Distribution::Zipfian(exponent) => Some((count as f64, exponent)),
             Distribution::Scrambled => Some((SCRAMBLED_RANKS, ZIPF_EXPONENT)),
@@ -221,7 +222,7 @@ mod tests {
     fn key_frequencies_match_the_distribution() {
         let even = frequencies("uniform");
         assert!(even.iter().all(|count| (300..500).contains(count)), "{even:?}");
-        // The harmonic number of order 0.99 of 100 keys is 5.33.
+        // The sum of 1/k^0.99 over 100 keys is about 5.3.
         let zipfian = frequencies("zipfian");
         assert!((share(&zipfian[..1]) - 1.0 / 5.33).abs() < 0.01, "{zipfian:?}");
         assert!((share(&zipfian[1..2]) - 0.503 / 5.33).abs() < 0.01, "{zipfian:?}");

@@ -97,7 +97,7 @@ impl Pacer {
         Ok(())
     }
 
-    /// Stops handing out requests. Returns how many were due since `from` and never taken.
+    /// Stops handing out requests. Returns the number of unsent requests that were due at or after `from`.
     pub fn end(&self, from: Instant) -> u64 {
         self.due.close();
         // Count by the schedule, because the timer lags behind on a busy machine.

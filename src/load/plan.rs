@@ -33,7 +33,6 @@ const LOADING_PERSISTENCE: Duration = Duration::from_secs(60);
 /// Longer values are stored one by one: a batch of them would take much of a node's memory.
 const LONGEST_IN_BATCHES: u32 = 4_096;
 
-/// A run of the generator.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Connections are assigned to these nodes round-robin. Must not be empty.
@@ -47,7 +46,7 @@ pub struct Plan {
     pub values: Arc<Values>,
     /// Whether each value that is read is checked.
     pub is_verifying: bool,
-    /// Connections, each with one request at a time.
+    /// The number of connections. Each has one request in flight at most.
     pub connections: NonZeroU32,
     /// The connections are spread over this many threads.
     pub threads: NonZeroU32,

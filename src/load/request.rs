@@ -94,7 +94,7 @@ impl Requests {
         &self.bytes
     }
 
-    /// Writes a new value, which replaces what the context token covers if there is one.
+    /// Writes a new value. With a context token, it replaces the versions that the token covers.
     pub fn write(
         &mut self,
         key: u64,

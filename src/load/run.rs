@@ -184,7 +184,7 @@ fn wait_until_connected(told: &Receiver<Event>, threads: usize) -> Result<(), Ru
 struct Collector {
     period: Period,
     threads: usize,
-    /// Seconds that not all threads have reported.
+    /// Incomplete intervals by number, each with the count of threads that have reported it.
     open: BTreeMap<usize, (usize, Second)>,
     measured: Measured,
     /// The latest end of a measured second.

@@ -103,7 +103,7 @@ impl FromStr for ValueSizes {
     }
 }
 
-/// A value that was read is not one that was stored under its key.
+/// The reason why a value failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WrongValue {
     #[error("the value of another key")]

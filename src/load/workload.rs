@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::Distribution;
 
-/// One thing that a client does with a key.
+/// A kind of client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
     /// Reads the value.
     Read,
-    /// Writes a new value, without having read.
+    /// Writes a new value without reading first.
     Write,
-    /// Writes under a key that was not there before.
+    /// Writes a new key.
     Insert,
     /// Reads, and writes a new value with the context of what was read.
     ReadModifyWrite,
@@ -28,7 +28,7 @@ pub enum Operation {
     BatchRead,
     /// Lists [`PAGE_KEYS`] keys of a key group, without their values.
     List,
-    /// Adds 1 to a number of a document.
+    /// Increments a counter in a document.
     Increment,
 }
 
@@ -110,7 +110,7 @@ pub enum UnknownWorkload {
     Unknown(String),
 }
 
-/// The workloads that have names. `mixed` takes its share of reads from the plan.
+/// The names of all workloads.
 pub const NAMES: [&str; 14] = [
     "read",
     "write",
