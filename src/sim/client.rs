@@ -46,7 +46,7 @@ struct Memory {
     token: Option<String>,
     known: Known,
     set: Option<EtagSet>,
-    /// Set when a write's response was lost. Without its context, the next write can't build on that write.
+    /// Set when a write's response was lost. The client then lacks the context that its next write needs.
     is_lost: bool,
 }
 
@@ -209,7 +209,7 @@ impl Client {
             known.values.push(None);
         }
         let memory = self.memory.entry(key).or_default();
-        // A chain uses only the contexts of its own writes.
+        // In a chain (`KeyKind::Chains`), the client uses only the contexts of its own writes.
         if !matches!(self.world.kind(key), KeyKind::Chains { .. }) {
             *memory = Memory {
                 token: Some(answer.context.clone()),
@@ -343,7 +343,7 @@ impl Client {
         }
     }
 
-    /// How many replicas an operation reached.
+    /// Describes the replicas that an operation required, for the checks of quorum overlap.
     fn reach(&self, acks: Acks, step: &Step) -> Reach {
         let scenario = &self.world.scenario;
         let may_resize = scenario.may_resize(scenario.keys[step.key].bucket);

@@ -129,7 +129,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
     let known = all().find(|bug| format!("{bug:?}") == name);
     known.ok_or_else(|| {
         let names: Vec<String> = all().map(|bug| format!("{bug:?}")).collect();
-        format!("there are: {}", names.join(", "))
+        format!("valid names: {}", names.join(", "))
     })
 }
 
@@ -341,6 +341,6 @@ fn read_seeds(file: &Path) -> Result<Vec<u64>, String> {
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or("").trim());
     let numbers = lines.filter(|line| !line.is_empty());
     let parsed = numbers
-        .map(|line| line.parse().map_err(|_| format!("{}: {line:?} is no seed", file.display())));
+        .map(|line| line.parse().map_err(|_| format!("{}: {line:?} is not a seed", file.display())));
     parsed.collect()
 }

@@ -8,7 +8,7 @@ use starling_types::{KeyPath, MessageVersions, Release};
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
 
-/// A message on the network.
+/// Formats a network message.
 pub fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
     let (from, to) = (node(from), node(to));
     let what = if let Ok(envelope) = decode::<Envelope>(bytes, SPOKEN) {
@@ -71,7 +71,7 @@ pub fn batch_bytes(node: usize, batch: &Batch) -> Vec<u8> {
     bytes
 }
 
-/// A batch on a node's disk.
+/// Formats a batch that a node writes to its disk.
 pub fn batch(node: usize, batch: &Batch) -> String {
     let changes = batch.changes().iter().map(|change| match change {
         BatchEntry::Put { space: Space::Records, key, .. } => format!("put {}", record(key)),

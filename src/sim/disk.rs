@@ -63,7 +63,8 @@ impl Default for DiskFaults {
 /// Called with every batch when it is queued.
 pub type BatchWitness = Arc<dyn Fn(&Batch) + Send + Sync>;
 
-/// An open store on a simulated disk. It ends with its process. [`SimDisk::take_out`] returns the data that survives.
+/// An open store on a simulated disk. It lives as long as the node's process. [`SimDisk::take_out`] returns the data
+/// that survives.
 pub struct SimDisk {
     shared: Arc<SharedDisk>,
 }
@@ -103,7 +104,6 @@ pub enum Ending {
 }
 
 impl SimDisk {
-    /// A new disk.
     pub fn empty() -> MemoryStore {
         MemoryStore::new(Durability::Os)
     }

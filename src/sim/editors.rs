@@ -32,13 +32,12 @@ use starling_types::{Level, Lifespan, RequestId};
 
 const EDITORS: u64 = 6;
 
-/// The writes per key are limited. More editors would reach that limit long before the faults end.
+/// Fewer editors per site, because more would reach the limit of writes per key long before the faults end.
 const EDITORS_OF_A_SITE: u64 = 2;
 
 /// The maximum number of attempts per write.
 const ATTEMPTS: usize = 4;
 
-/// The editors of a run.
 pub struct Editors {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
@@ -163,7 +162,7 @@ impl Shared {
         }
     }
 
-    /// Returns whether the bucket holds documents.
+    /// Enables `documents` for the bucket if `changes_it` is set. Returns whether the setting is on.
     async fn set_up(&self, node: usize, changes_it: bool) -> bool {
         let bucket = self.world.path(0).bucket;
         let patch = BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() };

@@ -180,7 +180,7 @@ impl KeyEvidence {
         }
     }
 
-    /// Adds the purged dots to a context. A client with this context need not be shown any version in the result.
+    /// Returns `context` plus all purged dots. The checks treat purged versions as seen by every client.
     pub fn settled(&self, context: &Context) -> Context {
         let mut settled = context.clone();
         settled.join(&self.purged);

@@ -28,7 +28,6 @@ use starling_types::{IndexName, Level, Order, RequestId};
 
 const READERS: u64 = 3;
 
-/// The clients of a run.
 pub struct Finders {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
@@ -126,7 +125,8 @@ impl Finders {
 }
 
 impl Shared {
-    /// The first clients write their keys, the next one declares the index, and the others read.
+    /// Runs one client. Its number decides its role: first one writer per key, then one client that declares the index,
+    /// then the readers.
     async fn work(self: Arc<Self>, client: u64) {
         let mut random =
             StdRng::seed_from_u64(self.world.scenario.seed ^ 0xf1d0_0000 ^ client << 8);

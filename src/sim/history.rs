@@ -18,12 +18,12 @@ pub struct Moment(u64);
 /// Retries keep it. Deletes have none.
 pub type ValueId = usize;
 
-/// The versions of a key that a client saw in the responses behind its context.
+/// The versions of a key that a client had seen when it got its context token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
     pub dots: Vec<Dot>,
-    /// The values of `dots`, with `None` for a tombstone. Knowing a version includes its twins: versions with the same
-    /// value.
+    /// The values that the client saw, with `None` for a tombstone. All versions with one of these values count as
+    /// seen.
     pub values: Vec<Option<ValueId>>,
     /// The context covers every version that the key had, shown or not (`lww`).
     pub covers_all: bool,
@@ -247,7 +247,7 @@ impl History {
         self.lock().seen.remove(&number).expect("nodes report every successful read")
     }
 
-    /// A client's requests from the number `first` on, with their numbers.
+    /// Returns a client's requests with their numbers, starting at request number `first`.
     pub fn attempts_of(&self, client: usize, first: usize) -> Vec<(usize, Attempt)> {
         let state = self.lock();
         let later = (first..).zip(state.attempts[first..].iter().cloned());

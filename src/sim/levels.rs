@@ -140,7 +140,7 @@ fn play_one(scenario: Scenario) -> Evidence {
         let clients = 0..world.scenario.clients.len();
         join_all(clients.map(|number| Client::new(number, Arc::clone(&world)).run())).await;
         let is_late = world.scenario.loses_data() && Instant::now() >= end;
-        assert!(!is_late, "disks are lost after the last write");
+        assert!(!is_late, "clients must finish before the disks are lost");
         sleep_until(end).await;
         let keys = last_state(&world);
         let evidence = Evidence::new(&world.scenario, world.history.recorded(), keys);

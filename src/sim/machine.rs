@@ -118,7 +118,7 @@ pub struct Machine {
     /// `node-1` for number 0.
     pub name: String,
     pub clock: Arc<SimClock>,
-    /// The machine's age at its upgrade. Later starts run the current release.
+    /// The virtual time of the machine's upgrade. Later starts run the current release.
     upgraded_at: Duration,
     /// The first cluster state that the node stored. Used by a planted bug.
     first_state: Arc<OnceLock<Bytes>>,
@@ -152,7 +152,7 @@ const LOST_HISTORY: &str = "lost-history";
 /// Called with every batch that is queued on a machine's disk, and the machine's number.
 pub type MachineWitness = Arc<dyn Fn(usize, &Batch) + Send + Sync>;
 
-/// Called for each write that a node keeps for a replica that missed it.
+/// Called when a node claims to have stored a hint for a replica that missed a write.
 pub type KeptWitness = Arc<dyn Fn(usize, &NodeId, &KeyPath, Dot) + Send + Sync>;
 
 /// The state and settings that all machines share.
@@ -310,7 +310,7 @@ impl Machine {
         self.lock().doubts.push(Doubtful { space, first, last });
     }
 
-    /// Works on the disk of a machine that is off.
+    /// Calls `work` with the disk. The machine must be off.
     pub fn with_disk_at_rest<T>(&self, work: impl FnOnce(&mut MemoryStore) -> T) -> T {
         work(&mut self.lock().disk)
     }
@@ -475,7 +475,7 @@ impl Machine {
     }
 }
 
-/// Whether a disk's node has been in a cluster.
+/// Whether the disk holds a cluster state.
 fn is_in_a_cluster(disk: &MemoryStore) -> bool {
     let entries = disk.entries(Space::Meta);
     entries.iter().any(|(key, _)| MetaKey::from_bytes(key) == Some(MetaKey::ClusterState))

@@ -104,7 +104,7 @@ impl Making<'_> {
         }
     }
 
-    /// Does not wait: a start may take as long as the peers are unreachable.
+    /// Starts a machine in the background, because a start may block while the peers are unreachable.
     fn power_on(&self, node: usize) {
         let world = Arc::clone(self.world);
         tokio::spawn(async move { world.power_on(node).await });
@@ -244,7 +244,7 @@ impl Making<'_> {
         sleep(REPLACED_WITHIN).await;
         if original.serving().is_some() {
             world.observer.miscounted(format!(
-                "{} still serves beside the copy that has replaced it",
+                "{} still serves although a copy has replaced it",
                 machine.name
             ));
         }
@@ -279,7 +279,7 @@ impl Making<'_> {
         // The original refuses requests once a copy has taken its place.
         let was_there = matches!(phase(), Some(Phase::Serving | Phase::Refusing(_)));
         if !matches!(started, Err(StartError::Duplicate(_))) && was_there {
-            let text = format!("a copy of {} was let in beside it: {started:?}", original.name);
+            let text = format!("a copy of {} was not rejected: {started:?}", original.name);
             world.observer.miscounted(text);
         }
         copy.end(Ending::ProcessDied, &world.common);

@@ -53,8 +53,8 @@ struct ObserverState {
     /// Batches by node.
     by_node: BTreeMap<usize, u64>,
     contradictions: Vec<String>,
-    /// The purged dots of each key, taken from the contexts of husks. Other queued records prove nothing, because they
-    /// may never have reached the disk.
+    /// The purged dots of each key. Only the contexts of husks count: a version in any other queued record may never
+    /// have reached the disk.
     purged: BTreeMap<KeyPath, Context>,
     /// The last husk of a key on a node.
     husks: BTreeMap<(usize, KeyPath), Context>,
@@ -245,7 +245,7 @@ impl ObserverState {
             if first != (SeenVersion { is_done_once: first.is_done_once, ..seen }) {
                 let dot = version.dot();
                 self.contradictions
-                    .push(format!("{path:?}: {dot} stands for {first:?} and for {seen:?}"));
+                    .push(format!("{path:?}: {dot} identifies both {first:?} and {seen:?}"));
             }
         }
     }

@@ -115,7 +115,7 @@ async fn act(world: &Arc<World>, planned: PlannedAction) -> bool {
     in_process(&running, work).await.unwrap_or(false)
 }
 
-/// The outcome of an operator's request; `None` if its process ends or it takes too long.
+/// Runs `work` in a node's process. Returns `None` if the process dies, or after 30 seconds.
 pub(super) async fn in_process<T: Send + 'static>(
     running: &Running,
     work: impl Future<Output = T> + Send + 'static,
@@ -180,7 +180,7 @@ impl Helper {
             self.seen = Some((step, now));
             let work = async move {
                 let aborted = Service::abort(&node).await;
-                world.common.trace.note("operator", &format!("gives up: {aborted:?}"));
+                world.common.trace.note("operator", &format!("aborts the transition: {aborted:?}"));
             };
             in_process(&running, work).await;
         } else if self.waiting_since.is_some_and(|since| since.elapsed() > PATIENCE) {
@@ -191,7 +191,7 @@ impl Helper {
             let work = async move {
                 let applied: Result<_, TopologyError> = Service::apply(&node, request).await;
                 let told = applied.map_or_else(|error| error.to_string(), |_| "begun".into());
-                world.common.trace.note("operator", &format!("replaces what is lost: {told}"));
+                world.common.trace.note("operator", &format!("replaces lost nodes: {told}"));
             };
             in_process(&running, work).await;
         }

@@ -110,7 +110,7 @@ fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
         let losses = machine.losses();
         if losses > 0 {
             let name = &machine.name;
-            let text = format!("{name} says {losses} times that it has lost history");
+            let text = format!("{name} raised {losses} false lost-history alarms");
             violations.push(Violation::new(NO_FALSE_ALARM, text));
         }
     }
@@ -206,7 +206,7 @@ fn what_is_missing(world: &World, machine: &Machine) -> Option<String> {
     }
     let down = node.peers_taken_for_down();
     let wrongly = down.iter().find(|id| world.is_in_service(node_number(id)));
-    wrongly.map(|id| format!("{name} takes {id} for down"))
+    wrongly.map(|id| format!("{name} considers {id} down"))
 }
 
 /// Returns the reason if the ring has not settled yet.
@@ -215,17 +215,17 @@ fn what_changes(world: &World) -> Option<String> {
     if let Some(transition) = &state.transition {
         let view = serving(world).next().and_then(|(_, node)| node.cluster().ok()?.transition);
         let waits_for = view.map(|view| view.waiting_for);
-        return Some(format!("the transition of epoch {} runs: {waits_for:?}", transition.begun));
+        return Some(format!("the transition of epoch {} waits for {waits_for:?}", transition.begun));
     }
     if let Some(former) = state.former.first() {
-        return Some(format!("{} still holds what it held before", former.node));
+        return Some(format!("{} has not handed over its former vnodes", former.node));
     }
     let leaves = state.nodes.iter().find(|node| node.role == Role::Leaving);
     if let Some(node) = leaves {
         let running = world.machines[node_number(&node.id)].running();
         let count = |space| running.as_ref().map(|r| r.disk.memory().entries(space).len());
         let (records, hints) = (count(Space::Records), count(Space::Hints));
-        return Some(format!("{} still leaves: {records:?} records, {hints:?} hints", node.id));
+        return Some(format!("{} is still leaving: {records:?} records, {hints:?} hints", node.id));
     }
     let (late, _) = serving(world)
         .find(|(_, node)| node.cluster_state().is_none_or(|known| known.epoch != state.epoch))?;
@@ -281,7 +281,7 @@ async fn quiet(world: &Arc<World>) -> Vec<Violation> {
         || -> u64 { numbers.iter().map(|number| world.observer.batches_of(*number)).sum() };
     for (number, node) in serving(world) {
         if let Some(path) = left_over(world, number, &node) {
-            let text = format!("node-{} holds {path:?}, which is not its own", number + 1);
+            let text = format!("node-{} holds {path:?} but does not own it", number + 1);
             violations.push(Violation::new(QUIET, text));
         }
     }
@@ -292,7 +292,7 @@ async fn quiet(world: &Arc<World>) -> Vec<Violation> {
     sleep(QUIET_FOR).await;
     let written = batches() - before;
     if written > 0 {
-        let text = format!("{written} batches were written when all was equal");
+        let text = format!("{written} batches were written after convergence");
         violations.push(Violation::new(QUIET, text));
     }
     violations
@@ -321,7 +321,7 @@ async fn at_rest(world: &Arc<World>) -> Result<(), String> {
     if timeout(PURGED_WITHIN, purged(world)).await.is_err() {
         let left: Vec<String> =
             serving(world).map(|(number, _)| format!("{:?}", deleted(world, number))).collect();
-        return Err(format!("{PURGED_WITHIN:?} later there is left: {}", left.join("; ")));
+        return Err(format!("not purged after {PURGED_WITHIN:?}: {}", left.join("; ")));
     }
     Ok(())
 }
@@ -410,7 +410,7 @@ fn bounded(world: &World, violations: &mut Vec<Violation>) {
         let tasks = node.tasks_under_way();
         // Readers of changes keep calls open.
         if tasks > IDLE_TASKS && world.scenario.following == Following::Nobody {
-            let text = format!("{} has {tasks} tasks under way when idle", node_id(number));
+            let text = format!("{} has {tasks} running tasks while idle", node_id(number));
             violations.push(Violation::new(BOUNDED, text));
         }
     }

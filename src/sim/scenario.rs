@@ -61,7 +61,7 @@ pub struct Scenario {
     pub clients: Vec<ClientPlan>,
     /// Sorted by time.
     pub faults: Vec<PlannedFault>,
-    /// Nodes keep no hints, and compare their replicas seldom.
+    /// Hints are off, and anti-entropy seldom runs.
     pub is_lazy: bool,
     /// How many further nodes wait to join.
     pub spares: usize,

@@ -29,7 +29,6 @@ pub const NAME: &str = "P19 sessions and bounds";
 /// A client starts a new session after this many failures in a row, because its write may have been lost with a disk.
 const MOST_FAILURES: u8 = 8;
 
-/// The clients of a run.
 pub struct SessionClients {
     is_over: Arc<AtomicBool>,
     running: Vec<JoinHandle<Result<usize, Violation>>>,
@@ -170,7 +169,7 @@ impl SessionClient {
             bound_ms: None,
         };
         let content = Content::Value(Value {
-            // The history of the other clients ignores JSON.
+            // Use JSON, because `history::value_id` ignores JSON values.
             body: format!("{{\"n\":{number}}}").into(),
             ..Value::default()
         });
@@ -217,7 +216,7 @@ impl SessionClient {
         }
         if has_session {
             if shown.last() < self.known.last.last() || !shown.is_disjoint(&self.known.gone) {
-                return Some(Err(format!("{shown:?} goes back behind {:?}", self.known)));
+                return Some(Err(format!("{shown:?} is older than {:?}", self.known)));
             }
             self.known.learn(got.freshness.session.map(String::from), shown);
         }

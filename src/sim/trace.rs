@@ -57,7 +57,7 @@ impl Trace {
         Self { site, ..self.clone() }
     }
 
-    /// A name as the timeline shows it.
+    /// Prefixes `who` with the site's name, if there is one.
     pub fn label(&self, who: &str) -> String {
         if self.site.is_empty() { who.to_owned() } else { format!("{}/{who}", self.site) }
     }
@@ -67,7 +67,7 @@ impl Trace {
         self.begun.elapsed().as_millis() as u64
     }
 
-    /// An event for the timeline.
+    /// Records an event in the timeline.
     pub fn note(&self, who: &str, what: &str) {
         self.event(Detail::Timeline, who, what.as_bytes(), || what.to_owned());
     }
@@ -104,7 +104,7 @@ impl Trace {
         }
     }
 
-    /// Returns the trace so far, and takes its text.
+    /// Returns the trace so far, and clears the text buffer.
     pub fn finish(&self) -> Traced {
         let mut state = self.lock();
         let text = std::mem::take(&mut state.text);

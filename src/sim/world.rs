@@ -215,7 +215,6 @@ impl World {
         self.in_service().any(|machine| machine.number == number)
     }
 
-    /// The settings of a machine.
     pub fn settings(&self, number: usize) -> Settings {
         let mut settings = self.template.clone();
         settings.id = node_id(number);
@@ -230,18 +229,15 @@ impl World {
     }
 }
 
-/// The name of a node.
 pub fn node_id(number: usize) -> NodeId {
     NodeId::new(&format!("node-{}", number + 1)).expect("a valid name")
 }
 
-/// The number of a node.
 pub fn node_number(id: &NodeId) -> usize {
     let number = id.as_str().strip_prefix("node-").and_then(|text| text.parse::<usize>().ok());
     number.expect("only our own nodes are there") - 1
 }
 
-/// The address of a node.
 pub fn address(number: usize) -> PeerAddress {
     PeerAddress::new(&format!("127.0.0.1:{}", 9001 + number)).expect("a valid address")
 }

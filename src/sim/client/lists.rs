@@ -41,7 +41,7 @@ impl Client {
                 None => self.world.pause(PAUSE).await,
             }
         }
-        self.end(number, &step, ClientOutcome::Failed("the list did not come to its end".into()));
+        self.end(number, &step, ClientOutcome::Failed("the list did not finish".into()));
     }
 
     async fn page(

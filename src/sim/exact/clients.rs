@@ -36,7 +36,7 @@ const TRIES: usize = 500;
 pub struct PlannedOperation {
     pub key: String,
     pub deed: Deed,
-    /// `Some(None)`: the key must have no value. Otherwise the revision and the ETag that it must have.
+    /// `Some(None)` requires that the key has no value. `Some(Some(..))` requires this revision and ETag.
     pub condition: Option<Option<(u64, EtagSet)>>,
 }
 
@@ -50,7 +50,7 @@ pub struct ExactClients {
     pub are_done: AtomicBool,
     counter: AtomicU64,
     calls: Mutex<Vec<ExactCall>>,
-    /// The last value of each key that any client has seen.
+    /// The revision and ETag of each key's value, as most recently seen by any client.
     known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
     /// Each revision that any client has seen: its key, and when it was first seen.
     pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
@@ -283,7 +283,7 @@ impl ExactClients {
     async fn transact_once(&self, operations: Vec<PlannedOperation>, random: &mut StdRng) -> bool {
         let intent = Some(Intent { key: self.count().into(), request: 0 });
         let response = async {
-            // A batch of reads has no receipt.
+            // Don't resend a read-only transaction: it stores no receipt, so its response may differ.
             let has_writes = operations.iter().any(|operation| operation.deed != Deed::Get);
             let (mut first, repeats) = (None, random.random_bool(0.1) && has_writes);
             for _ in 0..TRIES {

@@ -36,7 +36,7 @@ pub struct Episodes<'a> {
     pub random: StdRng,
     /// The first machine that has not joined yet.
     pub next_spare: usize,
-    /// How often the group has had to be founded again.
+    /// The group's expected generation: how often it has lost its majority and been founded again.
     pub generation: u32,
 }
 
@@ -270,7 +270,7 @@ impl Episodes<'_> {
         let others = Self::except(self.stage.holders(), leader);
         let (restored, lagging) = (others[0], others[1]);
         self.stage.note(&format!(
-            "{} is put back, while {} lags",
+            "{} is restored from a snapshot, while {} lags",
             node_id(restored),
             node_id(lagging)
         ));

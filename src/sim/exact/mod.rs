@@ -49,8 +49,8 @@ const EPISODES: usize = 4;
 /// How long a cluster has to settle after an episode.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Plays the run of a seed. The seeds from [`PLOTS_FROM`] on play one plot each, and those from [`SESSIONS_FROM`] on
-/// add clients with sessions.
+/// Runs one seed. Seeds from [`PLOTS_FROM`] up to [`SESSIONS_FROM`] play one scripted plot each. Higher seeds add
+/// clients with sessions to a random run.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
     if (PLOTS_FROM..SESSIONS_FROM).contains(&seed) {
         return plots::run(seed, options);
@@ -201,7 +201,7 @@ impl Stage {
             .collect()
     }
 
-    /// Does work in a node's process; `None` if the node does not serve, or dies meanwhile.
+    /// Runs `work` in a node's process. Returns `None` if the node is not serving, dies, or times out.
     async fn through<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         number: usize,
@@ -226,7 +226,7 @@ impl Stage {
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Err(Violation::new(SETTLING, format!("no node has agreed when an operator {what}")))
+        Err(Violation::new(SETTLING, format!("timed out while an operator {what}")))
     }
 
     /// The node that leads the group.
@@ -251,7 +251,7 @@ impl Stage {
             }
             sleep(Duration::from_millis(200)).await;
         }
-        self.note("all is settled");
+        self.note("the cluster has settled");
         match self.state().features.exact(&self.bucket).map(|group| group.generation) {
             Some(found) if found == generation => Ok(()),
             found => Err(Violation::new(

@@ -22,7 +22,8 @@ use super::world::World;
 use starling_node::operation::{BucketPatch, Service};
 use starling_types::Bucket;
 
-/// How long readers may take to catch up at the end. Allows for expiries that a node with a fast clock has listed.
+/// How long readers may take to catch up at the end. It is long because a node with a fast clock reports expiries
+/// early.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);
 
 /// How a reader behaves.

@@ -249,7 +249,7 @@ async fn clients_wait_for_keys(stage: &Stage) -> Played {
         written?;
         if !heard.is_ok_and(|heard| heard.iter().all(Option::is_some)) {
             return Err(format!(
-                "a client does not hear of a write to the nodes {nodes:?} within {PROMPTLY:?}"
+                "a client was not notified of a write to the nodes {nodes:?} within {PROMPTLY:?}"
             ));
         }
         stage.repair().await?;

@@ -103,7 +103,8 @@ pub fn patience(wait: Duration) -> Patience {
     Patience { until: Instant::now() + wait, stop: CancellationToken::new() }
 }
 
-/// Does a client's request in a node's process. `None` if the node does not serve, dies, or fails the request.
+/// Runs a client's request in a node's process. Returns `None` if the node is not serving or dies, or if the request
+/// fails.
 pub async fn through<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
     world: &World,
     number: usize,

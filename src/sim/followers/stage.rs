@@ -23,13 +23,13 @@ use starling_types::{Bucket, Level};
 /// The result of a plot.
 pub type Played = Result<(), String>;
 
-/// The keys that plots use. Their replicas are in different orders.
+/// The keys that plots use. There are several, so that they cover different orders of replicas.
 pub const KEYS: Range<usize> = 0..12;
 
 /// The nodes that hold all keys at first.
 pub const ALL: &[usize] = &[0, 1, 2];
 
-/// How soon a waiting reader gets a change.
+/// The time limit for a change to reach a waiting reader.
 pub const PROMPTLY: Duration = Duration::from_secs(1);
 
 /// The timeout of all other waits.
@@ -65,7 +65,7 @@ impl Stage {
             Self { world: Arc::clone(world), bucket: world.path(0).bucket, values: Cell::new(0) };
         stage.power_on(ALL).await;
         stage.until("changes are on", async || switch_on(world, 0, &stage.bucket).await).await?;
-        // The first comparisons of the replicas end meanwhile.
+        // Let the first round of anti-entropy finish.
         pause(3_000).await;
         Ok(stage)
     }
@@ -74,7 +74,7 @@ impl Stage {
         let until = Instant::now() + AT_LAST;
         while !is_so().await {
             if Instant::now() >= until {
-                return Err(format!("not so after {AT_LAST:?}: {what}"));
+                return Err(format!("timed out after {AT_LAST:?} waiting until {what}"));
             }
             pause(100).await;
         }
@@ -100,12 +100,12 @@ impl Stage {
         nodes.iter().for_each(|number| self.world.machines[*number].set_disk_faults(&change));
     }
 
-    /// A reader that has yet to make its copy.
+    /// Creates a reader that will start by copying the whole bucket.
     pub fn copier(&self) -> BucketCopy {
         BucketCopy::new(&self.world, self.bucket.clone())
     }
 
-    /// A reader that begins now, and lists the keys through a node.
+    /// Creates a reader that starts with `since=now`, and lists the existing keys through `node`.
     pub async fn reader(&self, node: usize) -> Result<BucketCopy, String> {
         let mut copy = self.copier();
         self.until("a reader begins", async || copy.begin_now(node).await).await?;
@@ -130,7 +130,8 @@ impl Stage {
         Content::Value(Value { body, ..Value::default() })
     }
 
-    /// Writes keys on the first of these nodes, and then on the others. No other node hears of it.
+    /// Writes keys directly to the first of `nodes`, and copies the records to the rest of `nodes`. Nothing else is
+    /// replicated.
     pub async fn write(&self, keys: Range<usize>, what: Written, nodes: &[usize]) -> Played {
         let write =
             async |key| {
@@ -224,7 +225,7 @@ impl Stage {
         }
         match self.lacked(copy) {
             Some(key) => Err(format!(
-                "{PROMPTLY:?} after its change a waiting reader lacks {}",
+                "a waiting reader did not get the change of {} within {PROMPTLY:?}",
                 self.world.key_name(key)
             )),
             None => p15::gone_back(&self.world, copy).map_or(Ok(()), Err),

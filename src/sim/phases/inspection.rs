@@ -78,8 +78,8 @@ pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
     targets.collect()
 }
 
-/// A machine's keys that are deleted or expire soon. Skips entries far in the future, which may come from a clock that
-/// was a year ahead.
+/// A machine's entries for keys that are deleted or expire soon. Skips entries far in the future, which may come from a
+/// clock that was a year ahead.
 pub(crate) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
     const SOON_MS: u64 = 3_600_000;
     let machine = &world.machines[number];

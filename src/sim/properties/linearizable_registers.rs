@@ -14,7 +14,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     let calls: Vec<Call<Moment, RegisterCall<ValueId>>> =
         key.attempts.iter().filter_map(|(_, attempt)| call(attempt)).collect();
     if !is_linearizable(&Register::default(), &calls) {
-        let text = format!("no order explains it\n{}", key.story(|_, _| true));
+        let text = format!("the history is not linearizable\n{}", key.story(|_, _| true));
         violations.push(Violation::new("P2 and P3: linearizable registers", text));
     }
 }
@@ -23,7 +23,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
 fn call(attempt: &Attempt) -> Option<Call<Moment, RegisterCall<ValueId>>> {
     let (what, ended) = match (&attempt.request, &attempt.outcome) {
         (Request::Read, ClientOutcome::Read { shown, .. }) => {
-            // A read shows several values if the writer lost its context: either is right.
+            // A read shows several values if the writer lost its context. Any of them may be the current one.
             let values = shown.iter().filter_map(|(_, value)| *value).collect();
             (RegisterCall::Read(values), attempt.ended)
         }

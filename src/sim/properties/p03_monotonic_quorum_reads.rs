@@ -15,7 +15,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
         });
         if let Some(earlier) = less {
             let text = format!(
-                "the read #{} shows less than #{} had shown before it began\n{}",
+                "the read #{} shows an older state than the earlier read #{}\n{}",
                 later.number,
                 earlier.number,
                 key.story(|number, _| number == earlier.number || number == later.number)

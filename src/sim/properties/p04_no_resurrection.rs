@@ -23,7 +23,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
         });
         if let Some(read) = risen {
             let text = format!(
-                "#{} was acknowledged, and the later read #{} shows what it covers\n{}",
+                "#{} was acknowledged, and the later read #{} shows a version that it replaced\n{}",
                 write.number,
                 read.number,
                 key.story(|number, _| number == write.number || number == read.number)
@@ -43,7 +43,7 @@ pub(super) fn check_finals(key: &KeyEvidence, promises: Promises, violations: &m
     }
     let mut held = key.finals.iter().flat_map(|(_, record)| record.versions());
     if let Some(version) = held.find(|it| !it.is_tombstone() && gone.contains(it.dot())) {
-        let text = format!("{} is back in the end\n{}", version.dot(), key.story(|_, _| true));
+        let text = format!("{} is back in a final record\n{}", version.dot(), key.story(|_, _| true));
         violations.push(Violation::new(NAME, text));
     }
 }

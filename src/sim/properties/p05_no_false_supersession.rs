@@ -48,7 +48,7 @@ fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
                 replaced.insert(dot);
                 continue;
             }
-            // Because of the floor, every later mint counts purged versions as seen.
+            // A replica's floor adds purged dots to the context of every later write, so they count as seen.
             if key.purged.contains(dot) {
                 continue;
             }
@@ -71,7 +71,7 @@ fn in_the_end(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violati
         let unexplained = |dot: &&Dot| !was_purged(key, **dot) && !over.explain(**dot, &settled);
         if let Some(dot) = key.versions.keys().filter(gone).find(unexplained) {
             let text = format!(
-                "{dot} is gone from node-{}, and no write that had seen it is known there\n{}",
+                "{dot} is gone from node-{}, but that node knows no write that replaced it\n{}",
                 node + 1,
                 key.story(|number, _| is_of(key, number, *dot))
             );
@@ -80,7 +80,8 @@ fn in_the_end(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violati
     }
 }
 
-/// Checks that if a read covers a version without showing it, the read also covers a write that replaced the version.
+/// Checks each version that a read's context covers but the read does not show. The context must also cover a write
+/// that replaced it.
 fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) {
     if key.plan.kind == KeyKind::Lww {
         return;
@@ -99,7 +100,7 @@ fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) 
         };
         if let Some(dot) = key.versions.keys().filter(hidden).find(unexplained) {
             let text = format!(
-                "the read #{} has seen {dot}, does not show it, and has seen no write over it\n{}",
+                "the read #{} covers but hides {dot}, and covers no write that replaced it\n{}",
                 read.number,
                 key.story(|number, _| number == read.number || is_of(key, number, *dot))
             );

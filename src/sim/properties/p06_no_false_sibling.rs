@@ -29,7 +29,7 @@ fn minted_once(key: &KeyEvidence, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Every chain ends in its last value, unless its writer lost its context and stopped.
+/// Checks that the key has one value per chain. Skips the key if a writer lost its context.
 fn chains(
     key: &KeyEvidence,
     promises: Promises,

@@ -28,7 +28,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
         });
         if let Some(again) = again {
             let text = format!(
-                "#{} had been done as {}, and was done again for #{} as {}\n{}",
+                "#{} was applied as {}, and applied again for #{} as {}\n{}",
                 first.number,
                 first.dot,
                 again.number,
@@ -40,8 +40,8 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     }
 }
 
-/// Checks that a read never shows two attempts of one write, or one attempt together with a write that replaced
-/// another.
+/// Checks that a read shows at most one attempt of a write, and no attempt once a visible later write has replaced any
+/// of them.
 fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
     let is_named = |dot: &Dot| key.versions.get(dot).is_some_and(|version| version.is_done_once);
     let is_shown = |dot: Dot| read.shown.iter().any(|(shown, _)| *shown == dot);
@@ -68,7 +68,7 @@ fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
             Some((*dot, others.find(|other| is_shown(*other) || is_replaced(*other))?))
         })?;
     let text = format!(
-        "the read #{} shows {shown}, although the same write was done as {other}\n{}",
+        "the read #{} shows {shown}, although the same write was applied as {other}\n{}",
         read.number,
         key.story(|_, _| true)
     );

@@ -34,7 +34,7 @@ fn missed(world: &World, copy: &BucketCopy) -> Option<String> {
         let (_, record) = key.finals.first().filter(|_| path.bucket == copy.bucket)?;
         let policy = if key.plan.kind == KeyKind::Lww { Resolve::Lww } else { Resolve::Siblings };
         let shown = dots_of(&record.at(now_ms).shown(policy));
-        // Skip values that just expired or have yet to: a node with a fast clock may have shown them as deleted.
+        // Skip values whose expiry is recent or in the future: a node with a fast clock may have shown them as deleted.
         let is_open = record.expires_between(now_ms - JUST_EXPIRED_MS, u64::MAX - 1);
         (!is_open && !copy.has(&path.key, &shown)).then(|| {
             format!("{} holds {shown:?}, but a reader has {}", key.name(), copy.describe(&path.key))

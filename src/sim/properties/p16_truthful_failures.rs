@@ -14,7 +14,7 @@ pub(super) fn check(key: &KeyEvidence, _promises: Promises, violations: &mut Vec
         if is_read || key.finals.iter().any(|(_, record)| record.version(mint.dot).is_some()) {
             let story = key.story(|number, _| number == mint.attempt);
             let text = format!(
-                "#{} was told that it was not applied, and is there as {}\n{story}",
+                "#{} was reported as not applied, but exists as {}\n{story}",
                 mint.attempt, mint.dot
             );
             return violations.push(Violation::new("P16 truthful failures", text));

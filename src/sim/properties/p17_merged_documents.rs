@@ -107,10 +107,10 @@ fn fault_in(document: &Document, read: &DocumentRead, story: &KeyStory) -> Optio
             1 if !edit.may_be_applied() => "was reported as not applied",
             1 if is_due && edit.is_sent_once() && deletes().any(has_removed) => "was deleted",
             0 | 1 if edit.is_sent_once() && document.all.contains(&number) != (count == 1) => {
-                "is half there"
+                "was applied only in part"
             }
             0 | 1 => return None,
-            _ => "does not count once",
+            _ => "was not applied exactly once",
         };
         Some(format!("edit {number} ({:?}) {fault}", edit.end.map(|(end, _)| end)))
     })

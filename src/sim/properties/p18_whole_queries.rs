@@ -17,7 +17,7 @@ pub const NAME: &str = "P18 whole queries";
 /// Terms are the numbers below this one.
 pub const TERMS: u8 = 5;
 
-/// A write of a key's only writer.
+/// One write of a key. Each key has a single writer.
 #[derive(Clone, Debug)]
 pub struct IndexedWrite {
     /// Empty for a DELETE.
@@ -35,11 +35,11 @@ pub struct Query {
     pub pages: usize,
     /// Each returned key with its values.
     pub results: Vec<(usize, Vec<usize>)>,
-    /// By key: the values that a quorum read has shown afterwards.
+    /// The values that a quorum read showed after the query, indexed by key.
     pub after: Vec<Vec<usize>>,
 }
 
-/// `writes` has the writes of each key.
+/// Checks a query against `writes`, which is indexed by key.
 pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
     let wrong = check_order(query, writes)
         .or_else(|| writes.iter().enumerate().find_map(|it| check_key(query, it)))?;

@@ -31,7 +31,7 @@ pub async fn check(sites: &Deployment, within: Duration) -> Checked {
             None => return Ok(()),
             Some(_) if before != epochs(sites) => {}
             Some(text) => {
-                return Err(Violation::new(NAME, format!("all was equal, and then {text}")));
+                return Err(Violation::new(NAME, format!("after convergence, {text}")));
             }
         }
     }

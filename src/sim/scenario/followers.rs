@@ -7,13 +7,12 @@ use crate::followers::plots::PLOTS;
 use crate::followers::stage::KEYS;
 use starling_storage::Durability;
 
-/// The seeds from this one on play the plots, one after the other.
+/// The first seed that plays a scripted plot. Consecutive seeds cycle through the plots.
 pub const PLOTS_FROM: u64 = 1_000_000_000_000_000;
 
-/// How many plots there are.
 pub const PLOT_COUNT: u64 = PLOTS.len() as u64;
 
-/// Seeds from this one on add readers to an ordinary random scenario.
+/// The first seed that adds readers to an ordinary random scenario.
 pub const READERS_FROM: u64 = PLOTS_FROM + 1_000_000;
 
 /// Whether clients follow changes.
@@ -42,7 +41,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     }
 }
 
-/// Three nodes and two that wait to join. They keep no hints, so replicas differ until a plot repairs them.
+/// Sets up three nodes and two spares. Hints are off, so replicas differ until a plot repairs them.
 fn set_stage(scenario: &mut Scenario) {
     scenario.following = Following::Plot(((scenario.seed - PLOTS_FROM) % PLOT_COUNT) as usize);
     (scenario.nodes, scenario.spares, scenario.victim) = (3, 2, 0);

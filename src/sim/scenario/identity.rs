@@ -20,7 +20,7 @@ const APART: u64 = 0x1de2_c700;
 /// The percentage of seeds that are selected.
 const PERCENT: u32 = 12;
 
-/// By then all nodes serve at the feature level of this release.
+/// The earliest time of a fault. By then, all nodes serve at the feature level of this release.
 const FIRST_AT_MS: u64 = 8_000;
 
 /// Applies one of the three kinds, if the seed is selected.

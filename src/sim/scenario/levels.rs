@@ -16,13 +16,13 @@ use starling_types::Level;
 
 const CLIENTS: usize = 6;
 const STEPS: usize = 80;
-/// By then the cluster has formed.
+/// The start of permanent failures, after the cluster has formed.
 const FAILURE_AT_MS: u64 = 6_000;
-/// By then nodes that died at [`FAILURE_AT_MS`] are known as down.
+/// The start of the clients, after nodes that died at [`FAILURE_AT_MS`] have been marked down.
 const CLIENTS_AT_MS: u64 = 14_000;
-/// By then all clients are done.
+/// The time at which disks are lost, after all clients have finished.
 const LOSS_AT_MS: u64 = 45_000;
-/// Longer than a run.
+/// The duration of a permanent fault: longer than a run.
 const FOR_GOOD_MS: u64 = 600_000;
 
 /// How long such a scenario is played: until the last fault has begun.

@@ -45,7 +45,7 @@ pub(super) fn turn(
 ) {
     // Skip the first node, which drives transitions and must reach all nodes.
     let writer = random.random_range(1..nodes);
-    // A quorum is still reached.
+    // Cut off only a minority, so that writes still reach a quorum.
     let others = (0..nodes - 2).map(|i| 1 + (writer + i) % (nodes - 1));
     let missing: Vec<usize> = others.take(nodes / 2).collect();
     let cut = |to: &usize| PlannedFault {

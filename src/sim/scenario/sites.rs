@@ -29,7 +29,7 @@ pub struct SitesScenario {
     pub changes: Vec<(Duration, SitesChange)>,
 }
 
-/// A time in which one site's calls to another fail. Calls in the other direction go on.
+/// A period in which one site's calls to another fail. Calls in the other direction still work.
 #[derive(Clone, Copy, Debug)]
 pub struct PlannedCut {
     pub at_ms: u64,
@@ -44,7 +44,7 @@ pub struct PlannedCut {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SitesChange {
     Join(usize),
-    /// Each other site removes this one, with a pause after each removal.
+    /// The other sites remove this site one by one, with a pause after each removal.
     Remove(usize, Duration),
     Copy {
         at: usize,

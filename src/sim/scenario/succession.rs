@@ -1,5 +1,5 @@
-//! Scenarios in which back-to-back transitions change a bucket's n. Either one bucket goes back and forth
-//! (3, 5, 3, 1), or two buckets alternate and the second follows the first to its table.
+//! Scenarios in which back-to-back transitions change a bucket's n, and so move it to another replica table. Either one
+//! bucket goes back and forth (3, 5, 3, 1), or two buckets take turns moving to the same table.
 //!
 //! Each transition then runs into the leftovers of the previous one:
 //!
@@ -75,7 +75,7 @@ fn calm_down(scenario: &mut Scenario, random: &mut StdRng) {
     });
 }
 
-/// Moves every other [`KeyKind::Free`] key to another bucket.
+/// Moves half of the [`KeyKind::Free`] keys to another bucket.
 fn divide(scenario: &mut Scenario) {
     let free = scenario.keys.iter_mut().filter(|key| key.kind == KeyKind::Free);
     for key in free.skip(1).step_by(2) {
@@ -83,8 +83,8 @@ fn divide(scenario: &mut Scenario) {
     }
 }
 
-/// The first bucket moves to an unused table and leaves it again. The second moves in before the leftovers are dropped,
-/// and leaves after keys have been purged.
+/// `second` moves to an unused table and leaves it again. `first` moves in before the leftovers are dropped, and leaves
+/// after keys have been purged. Then `second` moves in again.
 fn in_its_place(
     scenario: &Scenario,
     random: &mut StdRng,

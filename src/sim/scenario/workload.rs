@@ -86,7 +86,7 @@ pub struct Step {
     pub level: Level,
     /// Fallbacks may stand in for replicas.
     pub sloppy: bool,
-    /// The client's own timeout, in ms.
+    /// The request's timeout.
     pub timeout_ms: u64,
     /// If set, the client disconnects after this time.
     pub hangs_up_ms: Option<u64>,
@@ -115,7 +115,7 @@ pub(super) fn plan(
 ) -> (Vec<KeyPlan>, Vec<ClientPlan>) {
     let keys = keys(random);
     let n = replication_factor.min(nodes as u8);
-    // Without a hot key, many keys get few writes each; with one, clients compete for few keys.
+    // The share of steps that go to the hot keys. The higher it is, the more clients compete.
     let hot = random.random_range(0.0..0.7);
     let clients = (0..CLIENTS).map(|client| {
         let steps = (0..STEPS).map(|_| step(random, client, &keys, nodes, n, hot)).collect();

@@ -6,13 +6,13 @@ use super::operators::RESIZED_BUCKET;
 use super::{Action, Fault, Following, KeyKind, KeyPlan, PLOTS_FROM, Scenario};
 use starling_storage::Durability;
 
-/// The seeds from this one on have editors in place of the usual clients.
+/// The first seed whose clients edit documents.
 pub const EDITORS_FROM: u64 = 2 * PLOTS_FROM;
 
-/// The seeds from this one on have clients that query an index.
+/// The first seed whose clients query an index.
 pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 
-/// The seeds from this one on have clients with sessions, also in runs of an exact bucket.
+/// The first seed whose clients use sessions. Also applies to runs of an exact bucket.
 pub const SESSIONS_FROM: u64 = 4 * PLOTS_FROM;
 
 /// The kind of clients in a run. Each kind except `Listed` keeps its own history.
@@ -43,7 +43,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
         SESSIONS_FROM.. => {
-            // Use a long grace period: after it, a session may continue without a write that no replica has.
+            // Use a long grace period. Once it has passed, a session may skip a write that no replica has.
             scenario.gc_grace = Duration::from_secs(3_600);
             Workload::Sessions
         }

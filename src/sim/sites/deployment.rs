@@ -121,7 +121,7 @@ impl Deployment {
         }
     }
 
-    /// Removes a site from each other site, with a pause after each removal. The removed site keeps running.
+    /// Removes `site` at all other sites, with a pause after each removal. The removed site keeps running.
     pub async fn remove(&self, site: usize, pause: Duration) -> Checked {
         for at in self.members().into_iter().filter(|at| *at != site) {
             self.order(at, site, SiteOrder::Remove).await?;
@@ -131,7 +131,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Runs a `starling site` command at one site about another.
+    /// Runs a `starling site` command at the site `at`, with the site `about` as its argument.
     pub async fn order(&self, at: usize, about: usize, order: SiteOrder) -> Checked {
         let is_gone = || {
             let state = self.worlds[at].observer.latest_state();

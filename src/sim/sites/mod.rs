@@ -19,7 +19,7 @@ pub use self::plots::{PLOT_COUNT, plot_against};
 use crate::run::{Options, RunOutcome, guarded};
 use crate::scenario::PLOTS_FROM;
 
-/// Plays a seed. The seeds from [`PLOTS_FROM`] on play the plots, one after the other.
+/// Runs one seed. Starting at [`PLOTS_FROM`], seeds cycle through the scripted plots.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
     guarded(|| match seed {
         ..PLOTS_FROM => faulty::run(seed, options),

@@ -104,7 +104,7 @@ async fn echoes_end(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[X, Y]).await
 }
 
-/// A writes x, and B fetches it. A client deletes x at some site while the gate holds the response.
+/// A writes x, and B fetches it. A client deletes x at `site` while the returned gate holds the response.
 async fn delete_during_fetch(stage: &SiteStage<'_>, site: usize) -> Checked<Gate> {
     let fetch = stage.block(B, A, Hold(Response(Records)));
     let x = stage.put(A, X).await?;
@@ -293,7 +293,7 @@ async fn a_site_joins_during_a_purge(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// Both sites have x and remove each other. Then one deletes and purges x. B counts as the remaining site.
+/// Both sites have x and remove each other. Then `site` deletes and purges x. The final checks cover only B.
 async fn part_and_purge(stage: &SiteStage<'_>, site: usize) -> Checked {
     let x = stage.put_everywhere(site, X).await?;
     stage.sites.remove(A, Duration::ZERO).await?;

@@ -60,7 +60,7 @@ impl SiteStage<'_> {
         let until = Instant::now() + AT_LAST;
         while !is_so() {
             if Instant::now() >= until {
-                return Err(Violation::new(STAGED, format!("not so after {AT_LAST:?}: {what}")));
+                return Err(Violation::new(STAGED, format!("waited {AT_LAST:?} for: {what}")));
             }
             sleep(Duration::from_millis(100)).await;
         }

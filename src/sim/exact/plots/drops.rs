@@ -1,4 +1,4 @@
-//! A bucket is dropped under load, while the seed's faults happen.
+//! Drops a bucket under load and random faults.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -106,7 +106,7 @@ pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let stage = &if is_exact { stage.clone() } else { stage.ordinary() };
     let own = BucketPatch { n: Some(random.random::<bool>().then_some(4)), ..<_>::default() };
     stage.operate("sets n", async move |node, it| node.patch_bucket(it, own).await.is_ok()).await?;
-    until("it has moved", || stage.state().transition.is_none() && stage.state().former.is_empty())
+    until("the resize ends", || stage.state().transition.is_none() && stage.state().former.is_empty())
         .await?;
     let first = stage.put(0, "first", "old").await?;
     let written = Arc::new(Mutex::new(Written::default()));

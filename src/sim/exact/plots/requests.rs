@@ -44,8 +44,8 @@ impl Stage {
     }
 }
 
-/// In an ordinary bucket, two replicas each store an attempt of one write. One attempt is deleted, and the other one
-/// comes back later.
+/// In an ordinary bucket, two isolated replicas each store an attempt of the same write. A client sees and deletes one
+/// attempt. The other attempt arrives later, and must stay invisible.
 pub async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played {
     stage.begin(None).await?;
     let stage = stage.ordinary();
@@ -68,7 +68,7 @@ pub async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played
     stage.expect(late, "k", None).await
 }
 
-/// Two nodes have confirmed that the bucket is empty, and don't hear that it has become exact.
+/// Two nodes confirm that the bucket is empty, and are cut off before they learn that it has become exact.
 pub async fn a_split_as_the_bucket_becomes_exact(stage: &Stage) -> Played {
     (0..5).for_each(|node| stage.power_on(node));
     stage.ordinary().put(0, "k", "formed").await?;
@@ -107,10 +107,10 @@ pub async fn the_leaders_clock_jumps(stage: &Stage) -> Played {
     clock.jump(TWO_DAYS_MS);
     wait_s(5).await;
     clock.jump(-TWO_DAYS_MS);
-    ensure(stage.atomic(write()).await?.is_replay, "a repeated write was done again")
+    ensure(stage.atomic(write()).await?.is_replay, "a retried write was applied twice")
 }
 
-/// A batch of reads has an `Idempotency-Key` that a writer uses later.
+/// A read-only batch must not use up its `Idempotency-Key`, which a later write reuses.
 pub async fn a_batch_only_reads(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
@@ -126,7 +126,7 @@ pub async fn a_batch_only_reads(stage: &Stage) -> Played {
     ensure(wrote.is_done && !wrote.is_replay, "a reader has used up a writer's Idempotency-Key")
 }
 
-/// One node does not reach the leader. No request through it fails.
+/// One node can't reach the leader directly. Requests through that node must still succeed.
 pub async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
@@ -141,7 +141,7 @@ pub async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
     stage.verdict(voters[2], "dead-link").await.map(drop)
 }
 
-/// A large batch takes a long time on disks that are slow but never hang.
+/// A large batch on slow disks must not cause an election, and must be appended only once.
 pub async fn all_disks_are_slow(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
@@ -153,7 +153,7 @@ pub async fn all_disks_are_slow(stage: &Stage) -> Played {
     let write =
         |number| AtomicOperation::Write(Box::new(stage.write_of(&format!("k{number}"), "x")));
     stage.atomic((0..500).map(write).collect()).await?;
-    ensure(stage.elections() == elections, "a slow round has cost the leader its place")?;
+    ensure(stage.elections() == elections, "a slow batch caused an election")?;
     let appended = stage.last_index(leader) - index;
     ensure(appended == 1, format!("one batch was appended {appended} times"))
 }

@@ -51,7 +51,8 @@ impl Stage {
             .ok_or_else(|| broken(format!("{} can't be followed", self.bucket)))
     }
 
-    /// Whether a key still has the ETag of a write.
+    /// Tries to overwrite a key on the condition that it still has the ETag of `wrote`. Returns whether the condition
+    /// held.
     async fn matches(&self, key: &str, wrote: &WriteAnswer) -> Result<bool, Violation> {
         let mut write = self.write_of(key, "replaced");
         write.mutation.conditions = vec![Condition::SetIsOneOf(wrote.set.into_iter().collect())];
@@ -66,8 +67,9 @@ impl Stage {
 /// One member is restored from a snapshot while `knowing`, the only member with the newer writes, is cut off. The
 /// restored member then commits a write with the third member.
 ///
-/// With `is_restarted`, the first member also restarts after the snapshot, so both histories may have the same term.
-/// With `retires`, `knowing` gives up its member id, so its writes survive only in a remnant.
+/// With `is_restarted`, `restored` also restarts after the snapshot, so both histories may have the same term. With
+/// `retires`, a truncated log makes `knowing` give up its member id, so its writes survive only in its leftover copy (a
+/// remnant).
 pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
     stage.begin(None).await?;
     let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };
@@ -120,7 +122,7 @@ pub async fn all_disks_go_back(stage: &Stage, is_clock_back: bool) -> Played {
     for stage in &stages {
         let patch = BucketPatch { changes: Some(Some(true)), ..BucketPatch::default() };
         stage
-            .operate("lists changes", async |node, bucket| {
+            .operate("enables the change feed", async |node, bucket| {
                 node.patch_bucket(bucket, patch).await.is_ok()
             })
             .await?;

@@ -24,11 +24,11 @@ pub async fn wait_s(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
-/// Polls a condition that may hold for only a few milliseconds.
+/// Waits for a condition. Polls every millisecond, because the condition may hold only briefly.
 pub async fn until(what: &str, is_so: impl Fn() -> bool) -> Played {
     let end = Instant::now() + SETTLES_WITHIN;
     while !is_so() {
-        ensure(Instant::now() < end, format!("waited in vain until {what}"))?;
+        ensure(Instant::now() < end, format!("timed out waiting until {what}"))?;
         sleep(Duration::from_millis(1)).await;
     }
     Ok(())
@@ -38,7 +38,7 @@ fn not_served() -> OperationError {
     OperationError::NotReady("the node does not serve".into())
 }
 
-/// The one value that a read shows.
+/// The value that a read returned. `None` if the key has no value or has siblings.
 pub fn text_of(got: &GetAnswer) -> Option<String> {
     let Shown::One(version) = &got.shown else { return None };
     Some(String::from_utf8_lossy(&version.value()?.body).strip_prefix(NUMBER)?.to_owned())
