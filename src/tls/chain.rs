@@ -14,7 +14,7 @@ use starling_types::NodeId;
 /// Certificates with their source.
 pub(super) type Read<'a> = (&'a Source, &'a [CertificateDer<'static>]);
 
-/// Checks that the first certificate in `own` names this node, and that the others chain it to the certificate
+/// Checks that the first certificate in `own` names this node, and that the rest of `own` links it to the certificate
 /// authority.
 pub(super) fn check(
     node: &NodeId,

@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use super::source::{Instead, Source, Which};
 use starling_types::NodeId;
 
-/// An error in certificates or keys. Each message is one sentence.
+/// An error in certificates or keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
     /// The file is missing, or this user may not read it.

@@ -43,7 +43,7 @@ pub struct Invitation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is not a valid invitation; make one with: starling cluster invite NODE. A node that was invited before starts without one"
+    "this is not a valid invitation; make one with: starling cluster invite NODE. A node that has already used an invitation needs no new one"
 )]
 pub struct InvitationError;
 

@@ -107,7 +107,7 @@ pub(super) fn common_name(name: &str) -> DistinguishedName {
 /// Creates parameters with a random serial number and a lifetime of `days` from now.
 fn params(days: u32) -> Result<(Serial, CertificateParams), TlsError> {
     let mut number = [0; 16];
-    provider().secure_random.fill(&mut number).map_err(|_| not_issued("no randomness"))?;
+    provider().secure_random.fill(&mut number).map_err(|_| not_issued("can't get random bytes"))?;
     // Make the number positive, and give it a fixed length.
     number[0] = number[0] & 0x7f | 0x40;
     let now = OffsetDateTime::from_unix_timestamp(UnixTime::now().as_secs().cast_signed());

@@ -100,7 +100,7 @@ impl ServerCertVerifier for NodeJudge {
 }
 
 impl ClientCertVerifier for NodeJudge {
-    /// Sends no hints, so an unauthenticated caller does not learn which CAs are trusted.
+    /// Names no CAs, so an unauthenticated caller does not learn which ones are trusted.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

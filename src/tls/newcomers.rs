@@ -34,7 +34,7 @@ pub struct Seat {
     number: u64,
     /// The time of the last received data, in ms since the port was opened.
     heard: AtomicU64,
-    /// The time in this seat's key in `by_silence`. Changes only under the lock.
+    /// The value of `heard` when this seat was inserted into `by_silence`. Changes only under the lock.
     noted: AtomicU64,
     task: OnceLock<AbortHandle>,
 }

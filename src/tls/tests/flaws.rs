@@ -203,7 +203,7 @@ fn the_error_for_a_wrong_format_says_what_the_file_holds() {
     assert_eq!(
         Held::new(marked, &key, &root.pem).open().err(),
         None,
-        "with the mark of some editors"
+        "with a byte order mark"
     );
 }
 

@@ -261,11 +261,11 @@ async fn only_a_client_certificate_identifies_a_client() {
         visit(shown).await.and_then(|visitor| visitor.certificate().cloned())
     };
     assert_eq!(ask(None).await, None);
-    assert_eq!(ask(Some(folder.pair("one"))).await, None, "a node is no client");
+    assert_eq!(ask(Some(folder.pair("one"))).await, None, "a node is not a client");
     assert_eq!(ask(Some(elsewhere.pair("app"))).await, None, "of another authority");
-    let known = ask(Some(folder.pair("app"))).await.expect("it counts");
+    let known = ask(Some(folder.pair("app"))).await.expect("accepted");
     assert_eq!((known.name.as_str(), &known.serial), ("app", &serial(&folder.file("app"))));
-    let visitor = visit(Some(folder.pair("app"))).await.expect("it counts");
+    let visitor = visit(Some(folder.pair("app"))).await.expect("accepted");
     let later = UnixTime::now().as_secs().cast_signed() + 10 * 24 * 3_600;
     assert_eq!(visitor.certificate_at(later), None, "expired on an open connection");
     node.revoked().set([known.serial.clone()].into());
