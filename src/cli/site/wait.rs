@@ -83,8 +83,8 @@ pub(crate) async fn before_bulk_writes(
     };
     polling::until(Some(BULK_PATIENCE.parse()?), check).await.with_context(|| {
         format!(
-            "nothing was written, because {bucket} may lack writes of another site. Repeat this after `starling site wait`, \
-             or write into another bucket"
+            "nothing was written, because {bucket} may lack writes of another site. Repeat this once `starling site wait` \
+             succeeds with the same token, or write into another bucket"
         )
     })
 }

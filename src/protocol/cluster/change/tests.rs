@@ -329,7 +329,7 @@ proptest! {
     /// After any sequence of transitions, aborts and drops, the state only waits for the drop of copies that exist, and
     /// settled tables have no more nodes than there are members.
     #[test]
-    fn every_copy_is_accounted_for(
+    fn the_state_waits_only_for_copies_that_exist(
         steps in proptest::collection::vec((0_u8..8, any::<u8>()), 1..40),
     ) {
         let mut state = state(&["a", "b", "c"]);
