@@ -73,8 +73,11 @@ impl PullNote {
     }
 
     /// Orders the notes of a pull. Every note is safe to go on from; an older one only repeats work.
+    ///
+    /// The handovers break ties. Otherwise two nodes could keep notes that name each other as the puller, and neither would pull.
     pub fn is_newer_than(&self, other: &Self) -> bool {
-        (self.pages, self.failures) > (other.pages, other.failures)
+        let rank = |note: &Self| (note.pages, note.failures, note.handovers);
+        rank(self) > rank(other)
     }
 
     /// The same note, some time later.
@@ -149,6 +152,16 @@ mod tests {
             copied.after_page(PulledPage { is_caught_up: true, ..page() }).behind_ms,
             Some(0)
         );
+    }
+
+    #[test]
+    fn notes_that_name_different_pullers_never_tie() {
+        let fail = |note: PullNote| note.after_failure(PullTrouble::Failing("x".into()));
+        let kept = PullNote::default().after_page(page());
+        let handed_over =
+            fail(fail(PullNote::default()).aged(HAND_OVER_AFTER_MS)).after_page(page());
+        assert_ne!(kept.handovers, handed_over.handovers);
+        assert!(handed_over.is_newer_than(&kept) && !kept.is_newer_than(&handed_over));
     }
 
     #[test]

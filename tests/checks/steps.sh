@@ -157,12 +157,13 @@ python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
 }
 
-# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket.
+# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket, and a thirtieth play sites.
 play_seeds() {
     local simulator="$CARGO_TARGET_DIR/debug/sim" commit
     commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
     "$simulator" --seeds "$1" --from "$((16#${commit:-0}))" "${@:2}"
     "$simulator" --exact --seeds "$((($1 + 4) / 5))" --from "$((16#${commit:-0}))"
+    (($1 < 30)) || "$simulator" --sites --seeds "$(($1 / 30))" --from "$((16#${commit:-0}))"
 }
 
 # ---- quick

@@ -28,7 +28,8 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
 
 #[test]
 fn sites_converge_after_random_faults() {
-    (0..8).for_each(assert_good);
+    // With seed 1136, two nodes have notes that name each other as the puller.
+    (0..7).chain([1136]).for_each(assert_good);
 }
 
 #[test]

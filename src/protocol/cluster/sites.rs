@@ -240,3 +240,20 @@ pub fn refuse_other_kind(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_eighth_site_is_refused_and_known_sites_can_still_change_their_address() {
+        let mut sites = Sites::default();
+        let mut put = |number: u128| {
+            let name = format!("site-{number}").parse().unwrap();
+            sites.put(&name, ClusterId::new(number), &SiteAddress::default())
+        };
+        (1..=7).for_each(|number| put(number).unwrap());
+        assert!(matches!(put(8), Err(SiteError::Conflict(why)) if why.contains("at most 7")));
+        assert_eq!(put(7), Ok(()));
+    }
+}
