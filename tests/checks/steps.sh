@@ -30,6 +30,7 @@ python-cluster     slow           the Python client against real nodes
 typescript-cluster slow           the TypeScript client against real nodes
 rust-cluster       slow           the Rust client against real nodes
 patterns           slow           the programs of docs/patterns.md, while nodes die
+go                 slow           the Go program of docs/clients.md, against real nodes
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
 s3                 slow           backups in S3
 instructions       slow           the instructions of a GET, a PUT and batches, in the release build
@@ -133,7 +134,7 @@ lint() {
 # Runs the commands of the tested pages on the cluster.
 run_pages() {
     local page wrong=()
-    for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,alerts}.md; do
+    for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,patterns,alerts}.md; do
         python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
             wrong+=("$page")
     done
@@ -355,6 +356,19 @@ step_patterns() {
     ensure_python_client
     build_binary
     python_tests "$CLIENT_VENV" examples/tests
+}
+
+step_go() {
+    command -v go >/dev/null || ensure_packages golang-go
+    start_cluster
+    cd examples/go
+    export CGO_ENABLED=0
+    local unformatted
+    unformatted="$(gofmt -l .)"
+    [[ -z "$unformatted" ]] || die "run gofmt -w in examples/go on: $unformatted"
+    go vet .
+    TEST_NODE="$NODE" go test -count=1 .
+    [[ "$(go run . "$NODE" party ada)" == ada ]] || die "the program in examples/go did not print its list"
 }
 
 step_proxies() {
