@@ -20,6 +20,22 @@ use starling_types::{Bucket, IndexName, Level, NodeId, Separator, SiteName, Ttl}
 pub struct BucketsView<Policy = Resolve> {
     /// By their names.
     pub buckets: BTreeMap<Bucket, ListedBucket<Policy>>,
+    /// The rights of the caller's token. Absent if the node does not enforce tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "GrantView")]
+    pub grant: Option<GrantView>,
+}
+
+/// The rights of a token, and the keys to which they apply.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct GrantView {
+    /// `admin` includes all other rights, in all buckets.
+    pub rights: Vec<String>,
+    /// Names of buckets. A `*` at the end matches any text.
+    pub buckets: Vec<String>,
+    /// The rights apply only to keys that begin with this text. Null: to all keys.
+    pub prefix: Option<String>,
 }
 
 /// A bucket in a list.

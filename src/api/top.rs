@@ -1,5 +1,7 @@
 //! `GET /v1/top`.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +18,9 @@ pub struct TopView {
     pub tokens: Vec<TokenRatesView>,
     /// Up to 100 keys that had 10 siblings or more within the last five minutes, the most first.
     pub many_siblings: Vec<ManySiblingsView>,
+    /// For each bucket, the number of requests that now wait for its changes or stream them.
+    #[serde(default)]
+    pub followers: BTreeMap<String, u64>,
 }
 
 /// How much a bucket or a key is used.

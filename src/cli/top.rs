@@ -154,7 +154,12 @@ fn sum(tops: &[TopView], limit: usize, order: TopOrder) -> TopView {
     let mut listed = std::collections::BTreeSet::new();
     siblings
         .retain(|it| listed.len() < limit && listed.insert((it.bucket.clone(), it.key.clone())));
+    let mut followers = BTreeMap::new();
+    for (bucket, count) in tops.iter().flat_map(|top| &top.followers) {
+        *followers.entry(bucket.clone()).or_default() += count;
+    }
     TopView {
+        followers,
         buckets: sum_rates(tops.iter().flat_map(|top| &top.buckets), limit, order),
         keys: sum_rates(tops.iter().flat_map(|top| &top.keys), limit, order),
         tokens: sum_rates(tops.iter().flat_map(|top| &top.tokens), limit, order),
@@ -243,6 +248,7 @@ mod tests {
         let node = |own: &str, siblings| TopView {
             buckets: Vec::new(),
             tokens: Vec::new(),
+            followers: BTreeMap::from([("b".into(), 2)]),
             keys: vec![key(own, 3.0), key("shared", 2.0)],
             many_siblings: vec![ManySiblingsView {
                 bucket: "b".into(),
@@ -253,5 +259,6 @@ mod tests {
         let top = sum(&[node("x", 11), node("y", 12)], 2, TopOrder::Requests);
         assert_eq!(top.keys, [key("shared", 4.0), key("x", 3.0)]);
         assert_eq!(top.many_siblings, node("", 12).many_siblings);
+        assert_eq!(top.followers["b"], 4);
     }
 }

@@ -10,7 +10,7 @@ use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{audit, json, query, target};
 use starling_api::buckets::{
-    BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, ListedBucket,
+    BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, GrantView, ListedBucket,
 };
 use starling_types::{AuthMode, Bucket};
 
@@ -43,7 +43,16 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     app.service
         .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
         .await;
-    Ok(answer::json(&BucketsView { buckets }))
+    Ok(answer::json(&BucketsView { buckets, grant: enforced_grant(app, call) }))
+}
+
+fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {
+    let grant = &call.caller.as_ref()?.entry.grant;
+    (app.service.auth() == AuthMode::Enforce).then(|| GrantView {
+        rights: grant.rights().iter().map(|right| right.to_string()).collect(),
+        buckets: grant.buckets().iter().map(ToString::to_string).collect(),
+        prefix: grant.tenancy().prefix.clone(),
+    })
 }
 
 /// A token for some buckets must not learn what the others hold, nor a token with a prefix what the other keys hold.

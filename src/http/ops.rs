@@ -85,7 +85,9 @@ pub async fn change_log(
 /// `invalid-parameter`.
 pub async fn top(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
-    Ok(answer::json(&app.observer.top()))
+    let mut top = app.observer.top();
+    top.followers = app.watchers.followers();
+    Ok(answer::json(&top))
 }
 
 /// `DELETE /v1/alarms`.

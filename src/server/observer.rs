@@ -132,6 +132,7 @@ impl Observer for ProcessObserver {
                 .collect(),
             tokens: tokens.collect(),
             many_siblings: many_siblings.collect(),
+            ..TopView::default()
         }
     }
 

@@ -1,16 +1,19 @@
 //! The limit on requests that wait for changes. They cost next to nothing while they wait, so they don't count as requests
 //! in flight.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::bucket_of;
 use crate::app::{App, Call};
 use crate::body::RequestBody;
 use crate::error::{Code, Failure};
 use crate::presence::Presence;
+use crate::router::RouteKind;
 use crate::shown::Shown;
 use starling_node::operation::Patience;
 
@@ -19,12 +22,42 @@ use starling_node::operation::Patience;
 pub struct Watchers {
     places: Arc<Semaphore>,
     stop: CancellationToken,
+    followers: FollowerCounts,
+}
+
+type FollowerCounts = Arc<Mutex<BTreeMap<String, u64>>>;
+
+/// Counts as a follower of a bucket until it is dropped.
+#[derive(Debug)]
+struct CountedFollower {
+    counts: FollowerCounts,
+    bucket: String,
+}
+
+impl CountedFollower {
+    fn new(counts: &FollowerCounts, bucket: String) -> Self {
+        let mut locked = counts.lock().unwrap_or_else(PoisonError::into_inner);
+        *locked.entry(bucket.clone()).or_default() += 1;
+        Self { counts: Arc::clone(counts), bucket }
+    }
+}
+
+impl Drop for CountedFollower {
+    fn drop(&mut self) {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = counts.get_mut(&self.bucket).filter(|count| **count > 1) {
+            *count -= 1;
+        } else {
+            counts.remove(&self.bucket);
+        }
+    }
 }
 
 /// One request's place among them.
 #[derive(Debug)]
 pub struct Watcher {
     _place: OwnedSemaphorePermit,
+    _follower: Option<CountedFollower>,
     /// Cancelled when the server stops, or when the client has gone.
     stop: CancellationToken,
     presence: Option<Arc<Presence>>,
@@ -40,7 +73,12 @@ impl Watchers {
     /// Has places for so many requests.
     pub fn new(most: usize) -> Self {
         let places = Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
-        Self { places, stop: CancellationToken::new() }
+        Self { places, stop: CancellationToken::new(), followers: Arc::default() }
+    }
+
+    /// The number of requests that follow each bucket. Waits for one key don't count.
+    pub fn followers(&self) -> BTreeMap<String, u64> {
+        self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Ends all waits, now and from now on: a stop must not wait for them.
@@ -84,6 +122,9 @@ impl App {
         let stop = self.watchers.stop.child_token();
         let presence = call.head.extensions.get::<Arc<Shown>>().map(|it| Arc::clone(&it.presence));
         presence.iter().for_each(|presence| presence.begin_wait(stop.clone()));
-        Ok(Watcher { _place: place, stop, presence })
+        let follower = bucket_of(call)
+            .filter(|_| call.route.is_some_and(|route| route.kind == RouteKind::Changes))
+            .map(|bucket| CountedFollower::new(&self.watchers.followers, bucket.to_string()));
+        Ok(Watcher { _place: place, _follower: follower, stop, presence })
     }
 }
