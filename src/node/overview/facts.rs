@@ -154,6 +154,7 @@ impl Look<'_> {
             leaving: state.nodes.iter().filter(leaves).map(|node| node.id.clone()).collect(),
             waits_for: waited.filter(|id| self.is_down(id)).collect(),
             is_ending: running.phase == PhaseView::Finish,
+            is_comparing: running.phase == PhaseView::Switch,
             partitions_done: running.partitions_done,
             partitions_total: running.partitions_total,
             bytes_moved: running.bytes_moved,

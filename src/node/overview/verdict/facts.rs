@@ -187,6 +187,8 @@ pub struct Change {
     pub waits_for: Vec<NodeId>,
     /// The new layout is in effect, and nodes drop what they held before.
     pub is_ending: bool,
+    /// The data is copied. `partitions_done` now counts the compared partitions.
+    pub is_comparing: bool,
     pub partitions_done: u32,
     pub partitions_total: u32,
     pub bytes_moved: u64,

@@ -267,6 +267,8 @@ fn a_change_that_runs_needs_nobody() {
     let facts = Facts { change: Some(change([])), ..well(5) };
     let sentence = "All data is safe. Data is moving, nothing to do.";
     check(&facts, Severity::Info, code, sentence);
+    let facts = Facts { change: Some(Change { is_comparing: true, ..change([]) }), ..well(5) };
+    assert!(check(&facts, Severity::Info, code, sentence).why.starts_with("The data is copied."));
     let ending = Change { is_ending: true, ..change([]) };
     let facts = Facts { change: Some(ending), ..well(5) };
     let sentence = "All data is safe. A change is ending, nothing to do.";

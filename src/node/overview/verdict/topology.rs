@@ -104,6 +104,9 @@ fn progress(change: &Change) -> String {
         return "Nodes drop what they held before.".into();
     }
     let Change { partitions_done: done, partitions_total: total, .. } = change;
+    if change.is_comparing {
+        return "The data is copied. The new replicas are being compared with the old ones.".into();
+    }
     if *total == 0 {
         return "It begins just now.".into();
     }
