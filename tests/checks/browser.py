@@ -15,6 +15,8 @@ from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.action_chains import ActionChains
 
+DESKTOP, PHONE = 1360, 360
+
 # Nothing of it leaves this machine, and it keeps nothing.
 FLAGS = (
     "--headless",
@@ -96,7 +98,7 @@ class Browser:
         return self.driver.execute_script(script, *arguments)
 
     def text(self, selector: str) -> str:
-        """What an element of the page says."""
+        """The text of an element."""
         return str(self.run("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
 
     def press(self, *keys: str) -> None:
@@ -116,6 +118,34 @@ class Browser:
     def wait_for(self, selector: str, wanted: str, seconds: float = 60) -> None:
         """Waits until an element says something."""
         self.wait(f"{wanted!r} in {selector}", lambda: wanted in self.text(selector), seconds)
+
+    def click(self, label: str) -> None:
+        """Waits for a visible button or link with this text, and clicks it."""
+        script = """
+        const controls = (document.querySelector("dialog[open]") ?? document).querySelectorAll("a, button");
+        const control = [...controls].find(it => it.checkVisibility() && it.textContent === arguments[0]);
+        control?.focus();
+        control?.click();
+        return Boolean(control);
+        """
+        self.wait(f"control {label!r}", lambda: self.run(script, label))
+
+    def count(self, selector: str) -> int:
+        """The number of matching elements."""
+        return int(self.run("return document.querySelectorAll(arguments[0]).length", selector))
+
+    def check_looks(self, name: str, pictures: Path | None = None, *, is_dark: bool = False) -> None:
+        """Checks width, contrast and labels on a laptop and a phone, in both colour schemes."""
+        for width, suffix in ((DESKTOP, ""), (PHONE, "-phone")):
+            for dark in (not is_dark, is_dark):
+                self.show(width, is_dark=dark)
+                where = f"{name}, {width} pixels wide, {'dark' if dark else 'light'}"
+                assert not self.is_too_wide(), f"{where}: the page scrolls sideways"
+                assert not (faint := self.faint()), f"{where}: hard to read: {faint}"
+            assert not (roles := self.nameless()), f"{where}: without a name: {roles}"
+            if pictures:
+                self.save(pictures / f"{name}{suffix}.png")
+        self.show(DESKTOP, is_dark=False)
 
     def focused(self) -> str:
         """The name of the element that has the focus; empty for the page itself."""
@@ -138,16 +168,16 @@ class Browser:
         return bool(self.run("const e = document.documentElement; return e.scrollWidth > e.clientWidth"))
 
     def complaints(self) -> list[str]:
-        """What the console has got since the last time, without the browser's own pages."""
+        """The console's messages since the last call, without the browser's own pages."""
         said = [str(entry["message"]) for entry in self.driver.get_log("browser")]  # type: ignore[no-untyped-call]
         return [message for message in said if not message.startswith("chrome://")]
 
     def save(self, path: Path) -> None:
         """Writes the whole page as a picture, small where pngquant is installed."""
-        size = self.driver.execute_cdp_cmd("Page.getLayoutMetrics", {})["cssContentSize"]
+        height = self.run("return document.body.offsetHeight")
         # Without the place of a scroll bar, which no picture has.
         width = self.run("return innerWidth")
-        clip = {"x": 0, "y": 0, "width": width, "height": size["height"], "scale": 1}
+        clip = {"x": 0, "y": 0, "width": width, "height": height, "scale": 1}
         picture = self.driver.execute_cdp_cmd(
             "Page.captureScreenshot", {"captureBeyondViewport": True, "clip": clip}
         )

@@ -6,64 +6,17 @@ chromium and chromium-driver, and selenium.
 """
 
 import argparse
-import json
-import os
-import subprocess
 import tempfile
 import threading
 import time
-import urllib.request
 from pathlib import Path
 
 from browser import Browser
+from data_check import DataCheck
 from gate import PREFIX, Gate
 from selenium.webdriver.common.keys import Keys
 from token_check import TokenCheck
-
-SCRIPT = Path(__file__).resolve().parents[2] / "scripts/cluster.sh"
-DESKTOP, PHONE = 1360, 360
-HOSTILE = "<img src=x onerror=alert(1)><script>document.title = 'run'</script>"
-
-
-class Cluster:
-    """A cluster of this check's own."""
-
-    def __init__(self, folder: str, base_port: int) -> None:
-        self.base_port = base_port
-        place = {"CLUSTER_DIR": f"{folder}/cluster", "CLUSTER_BASE_PORT": str(base_port)}
-        # So slow that a change lasts until the page was looked at.
-        pace = {"STARLING_STREAMING_MAX_BYTES_PER_SECOND": "60000"}
-        self.environment = {**os.environ, **place, **pace}
-
-    def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Begins a command of cluster.sh."""
-        return subprocess.Popen([SCRIPT, *arguments], env=self.environment, stdout=subprocess.DEVNULL)
-
-    def run(self, *arguments: str) -> None:
-        """Runs a command of cluster.sh."""
-        assert self.begin(*arguments).wait() == 0, f"cluster.sh {' '.join(arguments)} failed"
-
-    def url(self, node: int, path: str) -> str:
-        """The URL of a path at a node."""
-        return f"http://127.0.0.1:{self.base_port + 10 * (node - 1)}{path}"
-
-    def ask(self, method: str, path: str, body: str | None = None, **headers: str) -> str:
-        """Asks node 1."""
-        named = {name.replace("_", "-"): value for name, value in headers.items()}
-        data = None if body is None else body.encode()
-        request = urllib.request.Request(self.url(1, path), data, named, method=method)
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(request, timeout=20) as answer:
-            return str(answer.read().decode())
-
-    def write_many(self, start: int, count: int) -> None:
-        """Writes keys in one batch, and reads as many."""
-        keys = [f"book-{number}" for number in range(start, start + count)]
-        writes = [{"method": "PUT", "bucket": "books", "key": key, "text": key * 50} for key in keys]
-        reads = [{"method": "GET", "bucket": "books", "key": key} for key in keys]
-        for operations in (writes, reads):
-            body = json.dumps({"operations": operations})
-            self.ask("POST", "/v1/batch", body, Content_Type="application/json")
+from ui_cluster import Cluster
 
 
 class Clients:
@@ -95,7 +48,7 @@ class Clients:
 
 
 class Check:
-    """The page, and what is asked of it."""
+    """Checks the page while nodes fail and join."""
 
     def __init__(self, browser: Browser, cluster: Cluster, pictures: Path | None) -> None:
         self.browser = browser
@@ -115,22 +68,10 @@ class Check:
         heading, title = browser.run("return [document.querySelector('#say').textContent, document.title]")
         assert title.endswith(heading), f"the title is {title!r}, and the heading {heading!r}"
         self.say(heading)
-        # The squares follow the sentence.
-        browser.wait("squares", lambda: browser.run("return document.querySelectorAll('#map path').length"))
-        for width in (DESKTOP, PHONE):
-            for night in (not is_dark, is_dark):
-                browser.show(width, is_dark=night)
-                where = f"{name}, {width} pixels wide, {'dark' if night else 'light'}"
-                assert not browser.is_too_wide(), f"{where}: the page scrolls sideways"
-                assert not (faint := browser.faint()), f"{where}: hard to read: {faint}"
-            assert not (roles := browser.nameless()), f"{where}: without a name: {roles}"
-            if self.pictures:
-                suffix = "" if width == DESKTOP else "-phone"
-                browser.save(self.pictures / f"{name}{suffix}.png")
-                assert sentence in browser.text("#say"), (
-                    f"{where}: it has passed before the picture was taken"
-                )
-        browser.show(DESKTOP, is_dark=False)
+        has_grid = "return document.querySelector('#map path')?.checkVisibility() ?? false"
+        browser.wait("grid only during trouble", lambda: browser.run(has_grid) == (name != "all-well"))
+        browser.check_looks(name, self.pictures, is_dark=is_dark)
+        assert not self.pictures or sentence in browser.text("#say"), f"{name} ended before its picture"
 
     def is_calm(self) -> None:
         """The heading is said aloud whenever it is touched: nothing touches it while its words stay."""
@@ -148,39 +89,23 @@ class Check:
         browser.wait("newer answers", has_asked_again)
         assert browser.run("return window.touched") == 0
 
-    def find(self, text: str) -> None:
-        """Types into the field for keys, and presses Enter."""
-        field = self.browser.driver.find_element("id", "path")
-        field.clear()
-        field.send_keys(text, Keys.ENTER)
-
-    def keys_of_any_bytes(self) -> None:
-        """What is stored is shown as text, whatever it is."""
-        browser = self.browser
-        self.cluster.ask("PUT", "/v1/kv64/notes/Li4v_w", HOSTILE, Content_Type="text/html")
-        self.find("notes/../%FF")
-        browser.wait_for("#summary", "notes/../%FF has one value")
-        assert browser.text("#found pre") == HOSTILE
-        assert browser.run("return document.querySelectorAll('#found :is(img, script)').length") == 0
-        self.find("notes/")
-        browser.wait_for("#found", "notes/../%FF")
-        self.find("notes/%")
-        browser.wait_for("#summary", "%25")
-        self.find("notes/none")
-        browser.wait_for("#summary", "has no value")
+    def find(self, path: str) -> None:
+        """Opens a key."""
+        self.browser.run("location.hash = arguments[0]", path)
+        self.browser.wait_for("#view-title", path.split("/")[1])
 
     def changing_key(self) -> None:
         """The key that is shown follows its writes, its deletion and its expiry."""
         browser, cluster = self.browser, self.cluster
         self.find("notes/live")
-        browser.wait_for("#summary", "notes/live has no value")
+        browser.wait_for("#summary", "has no value")
         for text in ("first", "second"):
             cluster.ask("PUT", "/v1/kv/notes/live", text)
-            browser.wait_for("#found pre", text)
+            browser.wait_for("#versions pre", text)
         cluster.ask("DELETE", "/v1/kv/notes/live")
         browser.wait_for("#summary", "has no value")
         cluster.ask("PUT", "/v1/kv/notes/live", "third")
-        browser.wait_for("#found pre", "third")
+        browser.wait_for("#versions pre", "third")
         cluster.ask("PUT", "/v1/kv/notes/live?ttl=1s", "brief")
         browser.wait_for("#summary", "has no value")
         self.say("The page follows a key.")
@@ -190,9 +115,9 @@ class Check:
         self.cluster.ask("PUT", "/v1/buckets/stock", '{"exact": true}', Content_Type="application/json")
         self.cluster.ask("PUT", "/v1/kv/stock/tea", "3")
         self.find("stock/tea")
-        self.browser.wait_for("#summary", "stock/tea has one value")
-        shown = self.browser.text("#found")
-        assert "Its bucket is exact" in shown and "leader" in shown and "revision " in shown, shown
+        self.browser.wait_for("#summary", "has one value")
+        self.browser.wait_for("#replicas", "leader")
+        self.browser.wait_for("#versions", "revision ")
 
     def fetches(self) -> int:
         """How often the page has asked for a value since it was opened."""
@@ -206,9 +131,9 @@ class Check:
         browser.run("performance.setResourceTimingBufferSize(10000)")
         cluster.ask("PUT", "/v1/kv/films/reel", "frame " * 1_300_000, Content_Type="text/plain")
         self.find("films/reel")
-        browser.wait_for("#summary", "films/reel has one value")
-        assert "7.8 MB" in browser.text("#found"), browser.text("#found")
-        assert len(browser.text("#found pre")) < 3000
+        browser.wait_for("#summary", "has one value")
+        assert "7.8 MB" in browser.text("#versions"), browser.text("#versions")
+        assert len(browser.text("#versions pre")) < 3000
         cluster.run("kill", "5")
         browser.wait_for("#say", "Start node-5 again.", 60)
         cluster.run("restart", "5")
@@ -236,17 +161,27 @@ class Check:
             cluster.ask("PUT", "/v1/kv/users/ada", name, **headers)
         browser.driver.get(cluster.url(1, "/ui"))
         browser.wait_for("#say", "All data is safe.")
-        self.tab_to("node-2")
+        browser.wait_for("#buckets", "users")
+        self.tab_to("users")
+        browser.press(Keys.ENTER)
+        browser.wait_for("#view", "2 siblings")
+        self.tab_to("ada")
+        browser.press(Keys.ENTER)
+        browser.wait_for("#summary", "has 2 siblings")
+        browser.check_looks("siblings", self.pictures)
+        browser.click("starling")
+
+    def grid_by_keyboard(self) -> None:
+        """Chooses a partition with the arrow keys."""
         self.tab_to("Partitions, those with the fewest copies first")
-        browser.press(Keys.ARROW_DOWN, Keys.ARROW_RIGHT)
-        browser.wait_for("#chosen", "Partition ")
-        self.tab_to("Bucket and key")
-        browser.press("users/ada", Keys.ENTER)
-        browser.wait_for("#summary", "has 2 versions")
+        self.browser.press(Keys.ARROW_DOWN, Keys.ARROW_RIGHT)
+        self.browser.wait_for("#chosen", "Partition ")
 
     def keep_one(self) -> None:
         """Chooses between siblings with the keyboard alone: once with second thoughts, then for good."""
         browser, cluster = self.browser, self.cluster
+        self.find("users/ada")
+        browser.wait_for("#summary", "has 2 siblings")
         self.tab_to("Keep this one: Ada Lovelace")
         browser.press(Keys.ENTER)
         browser.wait_for("#question", "users/ada")
@@ -255,16 +190,16 @@ class Check:
         browser.press(Keys.ENTER)
         self.tab_to("Keep it")
         browser.press(Keys.ENTER)
-        browser.wait_for("#summary", "users/ada has one value")
-        assert browser.text("#found pre") == "Ada Lovelace"
-        assert "text/x-name, by: check" in browser.text("#found")
+        browser.wait_for("#summary", "has one value")
+        assert browser.text("#versions pre") == "Ada Lovelace"
+        assert all(fact in browser.text("#versions") for fact in ("text/x-name", "by: check"))
         assert cluster.ask("GET", "/v1/kv/users/ada") == "Ada Lovelace"
 
     def dead_node(self) -> None:
         """The page outlives its node: it says so, and leads to the others."""
         browser = self.browser
         self.cluster.run("kill", "1")
-        browser.wait_for("#say", "Not known. node-1 does not answer: open another node.")
+        browser.wait_for("#say", "Not known. node-1 does not respond: open another node.")
         browser.driver.find_element("css selector", "#more a").click()
         browser.wait_for("#who", "as node-2 sees it")
         browser.wait_for("#say", "Start node-1 again.", 60)
@@ -281,24 +216,22 @@ class Check:
             gate.close()
         self.say("The page asks for a token, and works with it.")
         self.browser.driver.get(self.cluster.url(1, "/ui#users/ada"))
-        self.browser.wait_for("#summary", "has 2 versions")
+        self.browser.wait_for("#summary", "has 2 siblings")
 
     def all(self) -> None:
         """Goes through all situations."""
         cluster = self.cluster
         self.siblings_by_keyboard()
-        if self.pictures:
-            # Until there are requests to be seen.
-            time.sleep(40)
         self.situation("all-well", "All data is safe. Nothing to do.")
         self.token()
         self.is_calm()
         self.large_value()
         browser = self.browser
-        browser.driver.get(cluster.url(1, "/ui#users/ada"))
-        browser.wait_for("#summary", "has 2 versions")
+        browser.click("starling")
+        browser.wait_for("#buckets", "films")
         cluster.run("kill", "4")
         self.situation("node-down", "All data is safe. Start node-4 again.", is_dark=True)
+        self.grid_by_keyboard()
         cluster.run("kill", "2")
         self.situation("at-risk", "Data is at risk. Start node-2 or node-4 now.")
         cluster.run("restart", "2")
@@ -307,13 +240,14 @@ class Check:
         change = cluster.begin("add")
         self.situation("change", "All data is safe. node-6 is joining, nothing to do.")
         self.keep_one()
-        self.keys_of_any_bytes()
         assert change.wait() == 0, "node-6 was not taken in"
         self.changing_key()
         self.exact_key()
-        # The browser itself notes each refusal, and each 404 of a key that the page waits for.
+        # The browser itself notes each refusal, and each 404 of a key.
         noted = self.browser.complaints()
-        complaints = [text for text in noted if " 503 " not in text and "?wait=" not in text]
+        complaints = [
+            text for text in noted if " 503 " not in text and not ("/kv64/" in text and " 404 " in text)
+        ]
         assert not complaints, complaints
         self.dead_node()
         self.say("all is well")
@@ -330,6 +264,16 @@ def check_single_node(browser: Browser, cluster: Cluster) -> None:
         assert not (complaints := browser.complaints()), complaints
     finally:
         # The page would go on asking.
+        browser.driver.get("about:blank")
+        cluster.run("down")
+
+
+def check_data(browser: Browser, cluster: Cluster, pictures: Path | None) -> None:
+    """Checks the views of buckets and keys, on nodes that enforce tokens."""
+    try:
+        cluster.start_with_tokens()
+        DataCheck(browser, cluster, pictures).all()
+    finally:
         browser.driver.get("about:blank")
         cluster.run("down")
 
@@ -367,6 +311,7 @@ def main() -> None:
         browser = Browser()
         try:
             check_single_node(browser, Cluster(f"{folder}/single", arguments.base_port + 70))
+            check_data(browser, Cluster(f"{folder}/data", arguments.base_port + 60), arguments.pictures)
             cluster.run("up", "5")
             for start in range(0, 5000, 500):
                 cluster.write_many(start, 500)

@@ -1,9 +1,7 @@
-"""What the page /ui does where the node asks for a token."""
+"""Checks the token form of the page /ui."""
 
 from browser import Browser
 from selenium.webdriver.common.keys import Keys
-
-DESKTOP, PHONE = 1360, 360
 
 
 class TokenCheck:
@@ -20,18 +18,6 @@ class TokenCheck:
         """Types a token where the focus is, and presses Enter."""
         assert self.browser.focused() == "Token", f"the focus is on {self.browser.focused()!r}"
         self.browser.press(token, Keys.ENTER)
-
-    def looks_right(self, where: str) -> None:
-        """Checks the form on a desk and on a phone, by day and by night."""
-        browser = self.browser
-        for width in (DESKTOP, PHONE):
-            for is_dark in (True, False):
-                browser.show(width, is_dark=is_dark)
-                place = f"{where}, {width} pixels wide, {'dark' if is_dark else 'light'}"
-                assert not browser.is_too_wide(), f"{place}: the page scrolls sideways"
-                assert not (faint := browser.faint()), f"{place}: hard to read: {faint}"
-            assert not (roles := browser.nameless()), f"{place}: without a name: {roles}"
-        browser.show(DESKTOP, is_dark=False)
 
     def is_kept_in_the_tab(self) -> None:
         """The token is in no URL, and in nothing that outlives the tab."""
@@ -55,7 +41,7 @@ class TokenCheck:
         browser = self.browser
         self.give(weak_token)
         browser.wait_for("#who", "cluster ")
-        browser.driver.find_element("id", "path").send_keys("users/ada", Keys.ENTER)
+        browser.run("location.hash = 'users/ada'")
         browser.wait_for("#summary", "Not with this token: ")
         self.forget()
 
@@ -70,10 +56,10 @@ class TokenCheck:
         browser = self.browser
         browser.driver.get(self.page)
         browser.wait_for("#say", "asks for a token")
-        self.looks_right("without a token")
+        browser.check_looks("without a token")
         self.give("starling_0000_wrong")
         browser.wait_for("#say", "does not accept this token")
-        self.looks_right("with a wrong token")
+        browser.check_looks("with a wrong token")
         if self.weak_token:
             browser.driver.refresh()
             browser.wait_for("#say", "does not accept this token")
@@ -81,10 +67,14 @@ class TokenCheck:
         self.give(self.token)
         browser.wait_for("#who", "cluster ")
         assert browser.run("return document.querySelector('#enter').hidden"), "the form is still there"
-        browser.driver.find_element("id", "path").send_keys("users/ada", Keys.ENTER)
-        browser.wait_for("#summary", "users/ada has ")
+        browser.run("location.hash = 'users/ada'")
+        browser.wait_for("#summary", "The key has ")
         self.is_kept_in_the_tab()
         self.forget()
         # The browser itself notes each refusal.
-        others = [text for text in browser.complaints() if " 401 " not in text and " 403 " not in text]
+        others = [
+            text
+            for text in browser.complaints()
+            if not any(f" {status} " in text for status in (401, 403, 404))
+        ]
         assert not others, others

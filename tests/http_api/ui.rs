@@ -1,4 +1,4 @@
-//! The page for browsers, and what leads there.
+//! The files of the web page, and the redirects to it.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::node::Server;
 
-/// What Chromium sends where someone types an address.
+/// Chromium's `Accept` header for a typed address.
 const BROWSER: &str =
     "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8";
 
@@ -33,7 +33,7 @@ async fn the_root_leads_browsers_to_the_page_and_tells_others_the_main_paths() {
     assert_eq!((reply.status, reply.header("allow")), (405, Some("GET, HEAD")));
 }
 
-/// The names that a text has between these two.
+/// Finds all substrings between two delimiters.
 fn names_between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
     text.split(before).skip(1).filter_map(|rest| rest.split(after).next()).collect()
 }

@@ -1,4 +1,4 @@
-// The page's only way to its node. What the node answers is described in /openapi.json.
+// Sends all requests of the page. /openapi.json describes the responses.
 
 import { credentials } from "./token.mjs";
 
@@ -58,144 +58,126 @@ import { credentials } from "./token.mjs";
  * @property {Verdict | null} verdict
  * @property {{wanted: number, partitions: number[]}} [copies]
  * @property {{wanted: number, partitions: number[]}[]} bucket_copies
+ * @property {{finished: string, age_seconds: number} | null} [last_backup]
  */
 
-/** The node answered that it can't do what it was asked. */
+/**
+ * @typedef {object} RequestOptions
+ * @property {string} [method]
+ * @property {Record<string, string>} [headers]
+ * @property {string | Uint8Array} [body]
+ * @property {AbortSignal} [signal]
+ * @property {number} [waitMs] extra time for a request that the node may hold back
+ */
+
+/** An error response. */
 export class Refusal extends Error {
   /** @param {{status?: number, code?: string, detail?: string, maybe_applied?: boolean}} problem */
-  constructor({ status = 0, code = "", detail = "the answer is none that this page knows", maybe_applied = false }) {
+  constructor({ status = 0, code = "", detail = `unexpected response with status ${status}`, maybe_applied }) {
     super(detail);
     this.status = status;
     this.code = code;
-    this.maybeApplied = maybe_applied;
+    // A proxy's error does not say whether the node got the write.
+    this.maybeApplied = maybe_applied ?? status >= 500;
   }
 }
 
-/** How far this machine's clock is ahead of the node's, in ms. */
-let ahead = 0;
+export const RETRY_MS = 3000;
+const MAX_SILENCE_MS = 8000;
+/** `fetch` reports no progress of an upload, so the timeout assumes this rate. */
+const UPLOAD_BYTES_PER_MS = 50;
 
-/** The time by the node's clock, by which values expire, in ms. */
-export const nodeTime = () => Date.now() - ahead;
+let clockAheadMs = 0;
 
-/** How long the node may be silent. */
-const PATIENCE_MS = 8000;
+/** The time by the node's clock, which decides when values expire. */
+export const nodeTime = () => Date.now() - clockAheadMs;
 
 /**
- * Sends a request to the node, and reads its answer. All requests of the page go through here.
- *
- * It throws a `Refusal` where the node refuses, and another error where it does not answer.
+ * Sends a request, and reads its response. Throws if the node is silent for too long.
  * @template T
- * @param {string} path
- * @param {{body?: object, signal?: AbortSignal, waiting?: {ms: number, etag: string | null}}} how a body makes it a
- *   POST; the signal cancels the request; `waiting` makes it a HEAD that the node may hold for so long
- * @param {(answer: Response) => Promise<T>} read
+ * @param {string} url
+ * @param {RequestOptions} options
+ * @param {(response: Response) => Promise<T>} read
  * @returns {Promise<T>}
  */
-async function send(path, { body, signal, waiting }, read) {
-  signal?.throwIfAborted();
-  const patience = new AbortController();
-  const cancel = () => patience.abort();
-  signal?.addEventListener("abort", cancel);
+export async function send(url, { method, headers, body, signal, waitMs = 0 }, read) {
+  const timeout = new AbortController();
+  const timeoutMs = MAX_SILENCE_MS + waitMs + (body?.length ?? 0) / UPLOAD_BYTES_PER_MS;
   let timer = 0;
-  const wait = () => {
+  const restartTimer = () => {
     clearTimeout(timer);
-    timer = setTimeout(cancel, PATIENCE_MS + (waiting?.ms ?? 0));
+    timer = setTimeout(() => timeout.abort(), timeoutMs);
   };
-  wait();
+  restartTimer();
   try {
-    const answer = await fetch(path, {
-      method: body ? "POST" : waiting ? "HEAD" : "GET",
-      headers: {
-        Accept: "application/json, */*;q=0.5",
-        ...credentials(),
-        ...(body && { "Content-Type": "application/json" }),
-        ...(waiting?.etag && { "If-None-Match": waiting.etag }),
-      },
-      body: body && JSON.stringify(body),
+    const response = await fetch(url, {
+      method,
+      headers: { Accept: "application/json, */*;q=0.5", ...credentials(), ...headers },
+      body: /** @type {BodyInit | undefined} */ (body),
       cache: "no-store",
-      signal: patience.signal,
+      // A proxy's login page must not pass for a value, or for a successful write.
+      redirect: "error",
+      signal: signal ? AbortSignal.any([signal, timeout.signal]) : timeout.signal,
     });
-    const date = Date.parse(answer.headers.get("Date") ?? "");
-    if (date) ahead = Date.now() - date;
-    if (waiting) return await read(answer);
-    if (answer.status >= 400) throw new Refusal({ ...(await answer.json()), status: answer.status });
-    // A large value may take long, as long as it keeps coming.
-    const coming = new TransformStream({
-      transform(part, to) {
-        wait();
-        to.enqueue(part);
+    const date = Date.parse(response.headers.get("Date") ?? "");
+    if (date) clockAheadMs = Date.now() - date;
+    if (method === "HEAD" || response.status === 204) return await read(response);
+    // A large value may take any time, as long as data arrives.
+    const watched = new TransformStream({
+      transform(part, output) {
+        restartTimer();
+        output.enqueue(part);
       },
     });
-    const { status, headers } = answer;
-    return await read(new Response(answer.body?.pipeThrough(coming), { status, headers }));
+    return await read(new Response(response.body?.pipeThrough(watched), response));
   } finally {
     clearTimeout(timer);
-    signal?.removeEventListener("abort", cancel);
   }
 }
 
 /**
- * Asks the node for JSON.
- * @param {string} path
- * @param {{body?: object, signal?: AbortSignal}} [how]
+ * Throws a `Refusal` for an error response.
+ * @param {Response} response
+ */
+export async function accepted(response) {
+  if (response.status < 400) return response;
+  throw new Refusal({ ...(await response.json().catch(() => ({}))), status: response.status });
+}
+
+/**
+ * Requests JSON.
+ * @param {string} url
+ * @param {RequestOptions} [options]
  * @returns {Promise<any>}
  */
-export function ask(path, how = {}) {
-  return send(path, how, (answer) => answer.json());
+export function ask(url, options = {}) {
+  return send(url, options, async (response) => (await accepted(response)).json());
 }
 
 /**
- * Fetches the beginning of what is stored, and cancels the rest.
- * @param {string} path
- * @param {number} most in bytes
+ * Describes a failed request in a sentence.
+ * @param {unknown} error
+ */
+export function describe(error) {
+  if (!(error instanceof Refusal)) return "The node does not respond.";
+  if (error.code === "foreign-origin")
+    return "The node does not trust this address. Open the page at the node's own address.";
+  return `${error.code === "forbidden" ? "Not with this token" : "The node says"}: ${error.message}.`;
+}
+
+/** @param {unknown} error */
+export const isTemporary = (error) => !(error instanceof Refusal) || error.status === 429 || error.status >= 500;
+
+/**
+ * Sleeps, and goes on sleeping while the tab is hidden: all tabs share six connections to the node.
+ * @param {number} ms
  * @param {AbortSignal} signal
- * @returns {Promise<{status: number, headers: Headers, start: Uint8Array, isWhole: boolean}>}
+ * @returns {Promise<boolean>} false if the signal is aborted
  */
-export function fetchStart(path, most, signal) {
-  return send(path, { signal }, async ({ status, headers, body }) => {
-    const reader = body?.getReader();
-    const parts = [];
-    let length = 0;
-    let isWhole = !reader;
-    while (reader && !isWhole && length <= most) {
-      const { done, value } = await reader.read();
-      if (value) parts.push(value);
-      length += value?.length ?? 0;
-      isWhole = done;
-    }
-    reader?.cancel().catch(() => {});
-    const start = new Uint8Array(await new Blob(parts).arrayBuffer()).subarray(0, most);
-    return { status, headers, start, isWhole: isWhole && length <= most };
-  });
-}
-
-/**
- * Fetches all versions of a key; `null` if it has only one.
- * @param {string} path
- * @param {AbortSignal} [signal]
- * @returns {Promise<{context: string, siblings: any[]} | null>}
- */
-export function fetchSiblings(path, signal) {
-  return send(path, { signal }, async (answer) => (answer.status === 300 ? answer.json() : null));
-}
-
-/**
- * Fetches what is stored, as a browser would save it.
- * @param {string} path
- */
-export function fetchValue(path) {
-  return send(path, {}, (answer) => answer.blob());
-}
-
-/** How long one request waits for a change. Proxies often end a request after 30 s. */
-const WAIT_MS = 20_000;
-
-/**
- * Waits for a while until a key has changed, and returns the status of the response.
- * @param {string} path
- * @param {string | null} etag that of the known value; `null` waits for any value
- * @param {AbortSignal} signal
- */
-export function waitAt(path, etag, signal) {
-  return send(`${path}?wait=${WAIT_MS}ms`, { signal, waiting: { ms: WAIT_MS, etag } }, async ({ status }) => status);
+export async function pause(ms, signal) {
+  await new Promise((resolve) => setTimeout(resolve, ms));
+  if (document.hidden) {
+    await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+  }
+  return !signal.aborted;
 }

@@ -1,77 +1,65 @@
-// Keys and values are any bytes. Here they become something to read, and back.
+// Converts between bytes and text. Keys and values may be any bytes.
 
-/** @typedef {{bucket: string, key: Uint8Array}} Path */
-
-const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
-/** Tabs and line ends belong to texts; other control characters don't. */
+/** Control characters, except tabs and line ends. */
 const CONTROL = /[^\P{Cc}\t\r\n]/u;
-/** In keys, what nobody sees is told apart too, but for what joins letters. */
+/** Invisible characters, which would make different keys look equal. Some scripts need the two joiners. */
 const INVISIBLE = /[^\P{C}\t\r\n\u200c\u200d]/u;
 
+/** @param {string} text */
+export const utf8 = (text) => new TextEncoder().encode(text);
+
+/** @param {Uint8Array} bytes */
+const toLatin1 = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+
+/** @param {string} text */
+const fromLatin1 = (text) => new Uint8Array(text.length).map((_, index) => text.charCodeAt(index));
+
+/** @param {string} character */
+const percent = (character) => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
+
 /**
- * Reads `bucket/key`. As in a URL, `%XX` is a byte of the key; everything else stands for itself.
+ * `fetch` represents each byte of a header as one character.
  * @param {string} text
- * @returns {Path | string} what is wrong, where it is no path
  */
-export function readPath(text) {
-  const slash = text.indexOf("/");
-  const bucket = slash < 0 ? text : text.slice(0, slash);
-  if (!BUCKET.test(bucket)) {
-    return "Write the bucket, a slash and the key, such as users/ada. A bucket has letters, digits and . _ - in its name.";
-  }
-  // The odd parts are the escapes.
-  const parts = slash < 0 ? [] : text.slice(slash + 1).split(/(%[0-9A-Fa-f]{2})/);
-  if (parts.some((part, index) => index % 2 === 0 && part.includes("%"))) {
-    return "A percent sign in a key is written as %25, as in a URL.";
-  }
-  const bytes = parts.flatMap((part, index) =>
-    index % 2 === 1 ? [parseInt(part.slice(1), 16)] : [...new TextEncoder().encode(part)],
+export const toHeader = (text) => toLatin1(utf8(text));
+
+/** @param {string} header */
+export const fromHeader = (header) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(fromLatin1(header));
+
+/**
+ * Parses a typed or linked key. `%XX` is one byte, and all other characters stand for themselves.
+ * @param {string} text
+ */
+export function parseKey(text) {
+  return fromLatin1(
+    toLatin1(utf8(text)).replace(/%([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16))),
   );
-  return { bucket, key: Uint8Array.from(bytes) };
-}
-
-/** @param {number} byte */
-function escape(byte) {
-  return `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
 }
 
 /**
- * The address of this page with a key. `readPath` reads what follows its `#`.
- * @param {Path} path
+ * Encodes a key for a query string or a fragment.
+ * @param {Uint8Array} key
  */
-export function linkTo({ bucket, key }) {
-  const plain = /[A-Za-z0-9/._~-]/;
-  const shown = [...key].map((byte) =>
-    plain.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : escape(byte),
-  );
-  return `#${bucket}/${shown.join("")}`;
-}
+export const encodeKey = (key) => toLatin1(key).replace(/[^A-Za-z0-9/._~-]/g, percent);
 
 /**
- * The reverse of `readPath`, for people.
- * @param {Path} path
+ * The readable form of a key. `parseKey` reverses it.
+ * @param {Uint8Array} key
  */
-export function writePath({ bucket, key }) {
-  const text = asText(key, INVISIBLE);
-  const shown =
-    text === null
-      ? [...key]
-          .map((byte) => (byte > 0x20 && byte < 0x7f && byte !== 0x25 ? String.fromCharCode(byte) : escape(byte)))
-          .join("")
-      : text.replace(/[%\t\r\n]/g, (character) => escape(character.charCodeAt(0)));
-  return `${bucket}/${shown}`;
+export function keyText(key) {
+  return asText(key, INVISIBLE)?.replace(/[%\t\r\n]|^ | $/g, percent) ?? toLatin1(key).replace(/[^!-~]|%/g, percent);
 }
 
 /**
- * The text that the bytes are in UTF-8; `null` where they are none that can be read.
+ * Decodes UTF-8. Returns `null` for invalid bytes and forbidden characters.
  * @param {Uint8Array} bytes
- * @param {RegExp} [odd] what no text may have
- * @param {boolean} [isCut] whether a character may lack its end
+ * @param {RegExp} [forbidden]
+ * @param {boolean} [isCut] whether the last character may be incomplete
  */
-export function asText(bytes, odd = CONTROL, isCut = false) {
+export function asText(bytes, forbidden = CONTROL, isCut = false) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes, { stream: isCut });
-    return odd.test(text) ? null : text;
+    return forbidden.test(text) ? null : text;
   } catch {
     return null;
   }
@@ -85,11 +73,10 @@ export function asHex(bytes) {
 /** @param {string} text base64 or base64url */
 export function fromBase64(text) {
   const binary = atob(text.replace(/-/g, "+").replace(/_/g, "/"));
-  return Uint8Array.from(binary, (character) => character.charCodeAt(0));
+  return fromLatin1(binary);
 }
 
 /** @param {Uint8Array} bytes */
 export function toBase64Url(bytes) {
-  const binary = [...bytes].map((byte) => String.fromCharCode(byte)).join("");
-  return btoa(binary).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
+  return btoa(toLatin1(bytes)).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
 }

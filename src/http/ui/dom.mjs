@@ -1,13 +1,13 @@
-// Builds elements and keeps those on the page up to date. Text is put in as text: nothing here reads HTML.
+// Builds elements and updates them in place. Strings always become text nodes, never HTML.
 
 /** @typedef {Element | string | number | false | null | undefined} Child */
-/** @typedef {Record<string, string | number | boolean | null | undefined>} Attributes */
+/** @typedef {Record<string, string | number | boolean | null | undefined | ((event: Event) => unknown)>} Attributes */
 
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "path", "rect"]);
 
 /**
- * Makes an element. An attribute that is `true` is there without a value; `false` and `null` leave it out.
+ * Makes an element. `true` gives an empty attribute, and `false` or `null` none. Only `onclick` takes a function.
  * @param {string} tag
  * @param {Attributes} [attributes]
  * @param {...(Child | Child[])} children
@@ -16,7 +16,8 @@ const SVG_TAGS = new Set(["svg", "path", "rect"]);
 export function make(tag, attributes = {}, ...children) {
   const element = SVG_TAGS.has(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
-    if (value !== false && value !== null && value !== undefined) {
+    if (typeof value === "function") element.onclick = value;
+    else if (value !== false && value !== null && value !== undefined) {
       element.setAttribute(name, value === true ? "" : String(value));
     }
   }
@@ -34,15 +35,16 @@ function nodesOf(children) {
 }
 
 /**
- * A text in which names of nodes are not broken at their hyphens, nor parted from what follows them. What stands in
- * backticks is code.
+ * Formats a sentence: text in backticks becomes code, and names of nodes don't wrap at their hyphens.
  * @param {string} text
  */
 export function prose(text) {
   const parts = text.split(/(`[^`]+`|[\w.]+-[\w.-]*\w[,.:;)]*)/);
   const shown = parts.map((part, index) => {
     if (index % 2 === 0) return part;
-    return part.startsWith("`") ? make("code", {}, part.slice(1, -1)) : make("span", { class: "name" }, part);
+    return part.startsWith("`")
+      ? make("code", { class: "name" }, part.slice(1, -1))
+      : make("span", { class: "name" }, part);
   });
   return shown.filter((part) => part !== "");
 }
@@ -59,8 +61,8 @@ export function at(id) {
 }
 
 /**
- * Gives an element these children. Those that are there already stay, and so do the focus, what is selected, and
- * what a screen reader has read out. A `data-key` tells children apart that change places.
+ * Gives an element these children. Existing nodes are reused, which keeps the focus and the selection, and stops
+ * screen readers from repeating them. A `data-key` identifies a child that may move.
  * @param {Element} parent
  * @param {...(Child | Child[])} children
  */
@@ -127,12 +129,13 @@ function adopt(there, next) {
     return;
   }
   for (const { name } of [...there.attributes]) {
-    // Whoever reads the page opens and closes its details.
+    // The user decides whether a `details` element is open.
     if (!next.hasAttribute(name) && name !== "open") there.removeAttribute(name);
   }
   for (const { name, value } of next.attributes) {
     if (there.getAttribute(name) !== value) there.setAttribute(name, value);
   }
+  if (there instanceof HTMLElement && next instanceof HTMLElement) there.onclick = next.onclick;
   update(there, [...next.childNodes]);
 }
 
@@ -140,7 +143,7 @@ const NOTICE_MS = 8000;
 let noticed = 0;
 
 /**
- * Says for a while what has just been done.
+ * Shows a message for a few seconds.
  * @param {string} text
  */
 export function notice(text) {
@@ -149,7 +152,7 @@ export function notice(text) {
   noticed = setTimeout(() => notice(""), NOTICE_MS);
 }
 
-/** Each state has a shape of its own, so that nobody has to tell colours apart: an outline, and a sign in it. */
+/** Each state has its own outline and mark, so that colour is never the only difference. */
 const SHAPES = {
   ok: ["M12 1a11 11 0 1 0 0 22 11 11 0 0 0 0-22z", "m7 12.5 3.5 3.5L17 9"],
   info: [
@@ -164,7 +167,7 @@ const SHAPES = {
 /** @typedef {keyof typeof SHAPES} Kind */
 
 /**
- * What a program calls a kind that this page knows; any other is unknown.
+ * Maps a severity to a shape. Later releases may add severities.
  * @param {string} name
  * @returns {Kind}
  */
@@ -173,7 +176,7 @@ export function kindOf(name) {
 }
 
 /**
- * A sign for the eye. What it says also stands beside it in words.
+ * An icon. Screen readers skip it, so the text beside it must give the state too.
  * @param {Kind} kind
  */
 export function sign(kind) {

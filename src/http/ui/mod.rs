@@ -1,7 +1,7 @@
-//! `/ui`: the page that shows the cluster in a browser, and `/` and `/ui/`, which lead there.
+//! `/ui`: the page that shows the cluster in a browser, and `/` and `/ui/`, which redirect to it.
 //!
 //! The page's files are part of the binary and served as they are: there is no build step, and nothing is loaded from
-//! elsewhere. What the page shows it asks from the API, as any client.
+//! elsewhere. The page uses the API like any other client.
 
 use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, LOCATION, REFERRER_POLICY, VARY,
@@ -16,7 +16,6 @@ use super::error::{Code, Failure};
 use super::{accept, preconditions, query};
 use starling_api::index::Index;
 
-/// A file of the page.
 struct File {
     name: &'static str,
     text: &'static str,
@@ -28,30 +27,45 @@ macro_rules! files {
 
 const PAGE: File = File { name: "page.html", text: include_str!("page.html") };
 
-/// What the page loads, from `/ui/<name>`.
+/// The files under `/ui/<name>`.
 const FILES: &[File] = files![
     "api.mjs",
+    "browse.mjs",
+    "buckets.mjs",
     "bytes.mjs",
+    "catalog.mjs",
+    "data.css",
     "dom.mjs",
-    "found.mjs",
+    "editor.mjs",
     "icon.svg",
-    "keys.mjs",
-    "lookup.mjs",
+    "key.mjs",
+    "listing.mjs",
+    "live.mjs",
     "nodes.mjs",
+    "operate.mjs",
+    "overview.css",
+    "overview.mjs",
     "page.mjs",
-    "parts.css",
+    "read.mjs",
+    "replicas.mjs",
     "requests.mjs",
     "ring.mjs",
+    "route.mjs",
+    "search.mjs",
     "style.css",
     "tasks.mjs",
+    "text.mjs",
     "token.mjs",
-    "top.css",
-    "top.mjs",
+    "value.mjs",
+    "verdict.css",
+    "verdict.mjs",
+    "widgets.mjs",
     "words.mjs",
+    "write.mjs",
 ];
 
-/// The page runs its own files and talks to its own node, nothing else. No text can become HTML or a script in it, so
-/// that a stored value can't either, though it has the same origin.
+/// The page may load only from its own node. Trusted Types stop any string, and so any stored value, from becoming
+/// HTML or a script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
@@ -66,7 +80,7 @@ impl File {
         }
     }
 
-    /// The file, or 304 where the client has it. Browsers ask each time, as the next release has other files.
+    /// Returns the file or a 304. Browsers must revalidate, because an upgrade changes the files.
     fn serve(&self, call: &Call<'_>) -> Result<Answer, Failure> {
         query::none(call.head.uri.query())?;
         let (_, if_none_match) = preconditions::of_read(&call.head.headers)?;
@@ -105,7 +119,7 @@ pub async fn page(call: &Call<'_>) -> Result<Answer, Failure> {
 /// `GET /ui/{file}`.
 ///
 /// # Errors
-/// Those of the page; `no-such-route` where it has no such file.
+/// The errors of [`page`]; `no-such-route` for an unknown file.
 pub async fn file(call: &Call<'_>) -> Result<Answer, Failure> {
     let Some(file) = FILES.iter().find(|file| file.name == call.rest()) else {
         let detail = "the page has no such file; it is at /ui";
@@ -114,7 +128,7 @@ pub async fn file(call: &Call<'_>) -> Result<Answer, Failure> {
     file.serve(call)
 }
 
-/// `GET /ui/`: leads to the page.
+/// `GET /ui/`: redirects to the page.
 ///
 /// # Errors
 /// `invalid-parameter`.
@@ -123,7 +137,7 @@ pub async fn with_slash(call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(redirect("../ui"))
 }
 
-/// Leads to a path, which is relative: a proxy may have put the node under a path of its own.
+/// The path is relative, because a proxy may serve the node under a prefix.
 fn redirect(path: &'static str) -> Answer {
     let mut answer = Answer::new(Payload::default());
     *answer.status_mut() = StatusCode::SEE_OTHER;
@@ -131,7 +145,7 @@ fn redirect(path: &'static str) -> Answer {
     answer
 }
 
-/// `GET /`: leads browsers to the page, and names the main paths to everyone else.
+/// `GET /`: redirects browsers to the page, and names the main paths to everyone else.
 ///
 /// # Errors
 /// `invalid-parameter`.

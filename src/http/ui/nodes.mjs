@@ -1,16 +1,17 @@
-// The table of nodes: the worst first, and of many the healthy ones folded away.
+// The table of nodes, the worst first.
 
 import { at, fill, make, prose, sign } from "./dom.mjs";
 import { refusedWithout } from "./ring.mjs";
+import { small } from "./widgets.mjs";
 import { clock, count, list, number, pageOf, size, span } from "./words.mjs";
 
 /** @typedef {import("./api.mjs").Cluster} Cluster */
 /** @typedef {import("./api.mjs").ClusterNode} ClusterNode */
 /** @typedef {{target: string, count: number}} Hints */
 
-/** Up to so many nodes are all shown. */
+/** In a larger cluster, healthy nodes are folded away. */
 const MOST_SHOWN = 12;
-/** Of more, so many healthy ones are shown beside those that are not. */
+/** The number of healthy nodes that a folded table still shows. */
 const HEALTHY_SHOWN = 4;
 const COLUMNS = ["Node", "State", "Partitions", "Up to date", "Disk", "Can it stop now?"];
 
@@ -25,30 +26,18 @@ export function showNodes(cluster, hints) {
   const ill = nodes.filter((node) => rank(node) < HEALTHY).length;
   const isFolded = nodes.length > MOST_SHOWN && !isUnfolded;
   const shown = isFolded ? nodes.slice(0, Math.max(ill + HEALTHY_SHOWN, MOST_SHOWN / 2)) : nodes;
-  fill(at("nodes-about"), prose(`Any node takes any request; there is no leader. ${whichMayStop(cluster.nodes)}`));
-  fill(
-    at("nodes-rows"),
-    shown.map((node) =>
-      row(
-        node,
-        cluster,
-        hints.filter((hint) => hint.target === node.id),
-      ),
-    ),
-  );
+  fill(at("nodes-about"), prose(`Any node takes any request. ${whichMayStop(cluster.nodes)}`));
+  const rows = shown.map((node) => row(node, cluster, hints));
+  fill(at("nodes-rows"), rows);
   const rest = nodes.length - shown.length;
   const button = at("nodes-fold");
   button.hidden = nodes.length <= MOST_SHOWN || (isFolded && rest === 0);
   button.setAttribute("aria-expanded", String(!isFolded));
   button.textContent = isFolded ? `Show ${number(rest)} more, all up` : "Show fewer";
-}
-
-/** @param {() => void} show */
-export function unfoldOnClick(show) {
-  at("nodes-fold").addEventListener("click", () => {
+  button.onclick = () => {
     isUnfolded = !isUnfolded;
-    show();
-  });
+    showNodes(cluster, hints);
+  };
 }
 
 const HEALTHY = 4;
@@ -65,7 +54,7 @@ function rank(node) {
 }
 
 /**
- * What is wrong with a node that answers.
+ * The problems that a running node reports.
  * @param {ClusterNode} node
  */
 function troubles({ state, status }) {
@@ -77,7 +66,7 @@ function troubles({ state, status }) {
     status.overloaded && "overloaded",
     status.slow_sync_ms && `slow disk: ${number(status.slow_sync_ms)} ms a sync`,
     status.clock_ahead_ms && `clock is ${status.clock_ahead_ms > 0 ? "ahead" : "behind"}`,
-    status.incomplete_partitions > 0 && "being filled",
+    status.incomplete_partitions > 0 && "receiving data",
   ].filter((trouble) => typeof trouble === "string");
 }
 
@@ -93,7 +82,7 @@ function whichMayStop(nodes) {
 }
 
 /**
- * Roles are named, as narrow screens lay rows out as blocks, which would take them away.
+ * The roles are explicit, because the layout for phones would remove them.
  * @param {ClusterNode} node
  * @param {Cluster} cluster
  * @param {Hints[]} hints
@@ -110,11 +99,6 @@ function row(node, cluster, hints) {
   );
 }
 
-/** @param {string | null | undefined | false} text */
-function small(text) {
-  return text ? make("small", {}, text) : null;
-}
-
 /** @param {ClusterNode} node */
 function state(node) {
   const wrong = troubles(node);
@@ -128,9 +112,9 @@ function state(node) {
  * @param {ClusterNode} node
  * @param {Hints[]} hints
  */
-function upToDate({ state, role, status }, hints) {
-  const waiting = hints.reduce((sum, hint) => sum + hint.count, 0);
-  if (waiting > 0) return ["no", small(`${count(waiting, "write")} to be brought`)];
+function upToDate({ id, state, role, status }, hints) {
+  const waiting = hints.filter((hint) => hint.target === id).reduce((sum, hint) => sum + hint.count, 0);
+  if (waiting > 0) return ["no", small(`${count(waiting, "hint")} to deliver`)];
   if (role === "joining" || (status?.incomplete_partitions ?? 0) > 0) return ["not yet"];
   if (role === "candidate" || state === "down" || !status) return ["–"];
   return ["yes", small(`compared ${span(status.oldest_proof_seconds)} ago`)];

@@ -1,133 +1,125 @@
-// Keeps the page up to date: asks the node every other second, and shows what it says.
+// The entry point: polls the state of the cluster, and opens the view that the URL names.
 
 import { Refusal, ask } from "./api.mjs";
-import { at } from "./dom.mjs";
-import { answerOnClick, findAgain, findOnInput } from "./keys.mjs";
-import { showNodes, unfoldOnClick } from "./nodes.mjs";
-import { noteRequests, showRequests } from "./requests.mjs";
-import { chooseOnInput, showRing } from "./ring.mjs";
-import { offerNodes, showTasks, tasksPath } from "./tasks.mjs";
+import { bucketView } from "./browse.mjs";
+import { showBuckets } from "./buckets.mjs";
+import { loadCatalog } from "./catalog.mjs";
+import { at, notice } from "./dom.mjs";
+import { KeyView } from "./key.mjs";
+import { showOverview } from "./overview.mjs";
+import { noteRequests } from "./requests.mjs";
+import { chooseOnInput } from "./ring.mjs";
+import { currentRoute } from "./route.mjs";
+import { searchOnSubmit, searchView } from "./search.mjs";
+import { loadTasks } from "./tasks.mjs";
 import { askForToken, showOpen, takeTokenOnInput } from "./token.mjs";
-import { copyOnClick, notKnown, showTop } from "./top.mjs";
+import { ISOLATED, notKnown, showVerdict } from "./verdict.mjs";
 import { clock } from "./words.mjs";
 
 /** @typedef {import("./api.mjs").Cluster} Cluster */
-/** @typedef {import("./ring.mjs").Table} Table */
 
 const EVERY_MS = 2000;
-/** A page that nobody looks at asks seldom: its title still tells of trouble. */
+/** A hidden tab still polls, because its title reports trouble. */
 const HIDDEN_EVERY_MS = 15_000;
 const SILENT_EVERY_MS = 1000;
-/** One lost answer is no news. */
+/** A shorter silence is not reported. */
 const SILENCE_MS = 3000;
+/** A return to the overview counts the keys again if the last count is older. */
+const RECOUNT_MS = 5000;
 
 /** @type {Cluster | null} */
 let cluster = null;
-/** When the node last answered, in ms since 1970. */
-let heard = 0;
-/** Since when it has not, in ms since 1970. */
-let silent = 0;
-/** @type {import("./nodes.mjs").Hints[]} */
-let hints = [];
-/** @type {Table | null} */
-let table = null;
-/** @type {Table | null} what a change leads to */
-let next = null;
-/** What the squares were drawn from. */
-let drawn = "";
+let respondedAt = 0;
+let silentSince = 0;
 let timer = 0;
+/** @type {AbortController | null} Ends the open view. It is `null` until the node accepts the token. */
+let view = null;
 
-async function round() {
-  const asked = Date.now();
+async function poll() {
+  const askedAt = Date.now();
   try {
-    cluster = await askCluster();
-    heard = Date.now();
-    silent = 0;
-    showOpen();
+    showCluster(await ask("v1/cluster"));
+    silentSince = 0;
   } catch (error) {
     if (error instanceof Refusal && [401, 403].includes(error.status)) {
-      // It would be refused again: the next round begins with another token.
-      showTop(askForToken(error), null);
-      return;
+      // Polling resumes when the user enters a token.
+      view?.abort();
+      view = null;
+      return showVerdict(askForToken(error), null);
     }
-    silent ||= asked;
-    if (cluster === null || Date.now() - silent > SILENCE_MS) showSilence(error);
-  }
-  if (cluster && !silent) {
-    showCluster(cluster);
-    const done = await Promise.allSettled([showDetails(), showTables(cluster)]);
-    // The next round tries again.
-    for (const part of done) if (part.status === "rejected") console.warn(part.reason);
+    silentSince ||= askedAt;
+    if (cluster === null || Date.now() - silentSince > SILENCE_MS) {
+      document.body.classList.add("old");
+      showVerdict(notKnown(error, cluster, respondedAt), cluster);
+    }
   }
   clearTimeout(timer);
-  timer = setTimeout(round, document.hidden ? HIDDEN_EVERY_MS : silent ? SILENT_EVERY_MS : EVERY_MS);
+  timer = setTimeout(poll, document.hidden ? HIDDEN_EVERY_MS : silentSince ? SILENT_EVERY_MS : EVERY_MS);
 }
 
-/** @returns {Promise<Cluster>} */
-async function askCluster() {
-  const answer = /** @type {Cluster} */ (await ask("v1/cluster"));
-  if (answer.verdict) return answer;
-  // Behind a proxy, any node may answer.
-  throw new Refusal({ detail: `${answer.this_node} runs an older release, which has no such page` });
-}
-
-/** @param {Cluster} cluster */
-function showCluster(cluster) {
-  const { cluster_id: id, this_node: node, nodes, epoch, layout_version: layout } = cluster;
+/** @param {Cluster} latest */
+function showCluster(latest) {
+  const { cluster_id: id, this_node: node, nodes, epoch, layout_version: layout, verdict } = latest;
+  // Behind a proxy, any node may respond.
+  if (verdict === undefined) throw new Refusal({ detail: `${node} runs an older release, which has no such page` });
+  const states = (/** @type {Cluster} */ of) => `${of.layout_version} ${of.nodes.map(({ state }) => state)}`;
+  if (cluster && states(cluster) !== states(latest)) dispatchEvent(new Event("nodeschange"));
+  cluster = latest;
+  respondedAt = Date.now();
+  showOpen();
   document.body.classList.remove("old");
-  if (cluster.verdict) showTop(cluster.verdict, cluster);
-  at("who").textContent = `cluster ${id.slice(0, 8)}, as ${node} sees it at ${clock(heard)}`;
+  document.body.classList.toggle("isolated", !verdict);
+  showVerdict(verdict ?? ISOLATED, latest);
+  at("who").textContent = `cluster ${id.slice(0, 8)}, as ${node} sees it at ${clock(respondedAt)}`;
   const software = nodes.find((other) => other.id === node)?.software ?? "";
   at("foot").textContent = `Starling ${software}, epoch ${epoch}, layout ${layout}, cluster ${id}.`;
-  offerNodes(cluster);
-  noteRequests(cluster, heard);
-  showRequests(heard);
-  showNodes(cluster, hints);
+  noteRequests(latest, respondedAt);
+  if (!view) openView();
+  else if (!at("overview").hidden) showOverview(latest);
 }
 
-/** @param {unknown} error */
-function showSilence(error) {
-  document.body.classList.add("old");
-  showTop(notKnown(error, cluster, heard), cluster);
-}
-
-/** Shows what else the node tells. It may have other things to do: the rest of the page does without. */
-async function showDetails() {
-  const [repair, tasks] = await Promise.allSettled([ask("v1/repair"), ask(tasksPath())]);
-  if (repair.status === "fulfilled") {
-    hints = repair.value.nodes.flatMap((/** @type {{hints: import("./nodes.mjs").Hints[]}} */ node) => node.hints);
+async function openView() {
+  const isFirst = !view;
+  view?.abort();
+  view = new AbortController();
+  const { signal } = view;
+  // After a failure, the view works with the last known properties, and reports its own errors.
+  await loadCatalog().catch(() => {});
+  if (signal.aborted) return;
+  // Questions and notices belong to the previous view.
+  at("no").click();
+  notice("");
+  const focusedId = at("view").contains(document.activeElement) ? document.activeElement?.id : "";
+  const content = viewOfRoute(signal);
+  at("view").replaceChildren(...(content ? [content] : []));
+  at("overview").hidden = content !== null;
+  document.body.classList.toggle("browsing", content !== null);
+  if (!content && cluster) {
+    showBuckets(RECOUNT_MS);
+    showOverview(cluster);
   }
-  showTasks(tasks.status === "fulfilled" ? tasks.value : null);
+  if (isFirst) return;
+  const target = (focusedId && document.getElementById(focusedId)) || at(content ? "view-title" : "buckets-title");
+  target.focus();
+  if (target instanceof HTMLInputElement && target.type === "text") target.selectionStart = target.value.length;
 }
 
 /**
- * Fetches the tables of the ring where they have changed, and draws them where they or the nodes have.
- * @param {Cluster} cluster
+ * Returns `null` for the overview.
+ * @param {AbortSignal} signal
  */
-async function showTables(cluster) {
-  const { layout_version: layout, transition, nodes, copies, bucket_copies: others } = cluster;
-  if (table?.layout_version !== layout) table = /** @type {Table} */ (await ask("v1/cluster/ring"));
-  const isMoving = transition !== null && transition.phase !== "finish";
-  // The change may end before its table is asked for.
-  if (!isMoving) next = null;
-  else if (next?.layout_version !== transition.to_layout)
-    next = await ask("v1/cluster/ring?next=true").catch(() => null);
-  const places = JSON.stringify([layout, next?.layout_version, nodes.map(({ id, state }) => [id, state])]);
-  const seen = places + JSON.stringify([copies, others]);
-  if (seen === drawn) return;
-  const isElsewhere = drawn !== "" && !drawn.startsWith(places);
-  drawn = seen;
-  showRing(cluster, table, next);
-  showNodes(cluster, hints);
-  if (isElsewhere) findAgain();
+function viewOfRoute(signal) {
+  const { path, options } = currentRoute();
+  if (path?.key.length) return new KeyView(path, signal).element;
+  if (path) return bucketView({ bucket: path.bucket, options, signal });
+  const text = options.get("find");
+  return text ? searchView(text, signal) : null;
 }
 
-copyOnClick();
-answerOnClick();
 chooseOnInput();
-unfoldOnClick(() => cluster && showNodes(cluster, hints));
-at("tasks-node").addEventListener("change", showDetails);
-document.addEventListener("visibilitychange", () => document.hidden || round());
-takeTokenOnInput(round);
-findOnInput();
-round();
+searchOnSubmit();
+takeTokenOnInput(poll);
+at("tasks-node").addEventListener("change", loadTasks);
+addEventListener("hashchange", () => view && openView());
+document.addEventListener("visibilitychange", () => document.hidden || poll());
+poll();

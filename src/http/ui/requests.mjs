@@ -1,4 +1,4 @@
-// How many requests the nodes answer, and how fast: differences of the totals that they tell.
+// Charts of request rates and latencies. The rates are computed from the totals that the nodes report.
 
 import { at, fill, make } from "./dom.mjs";
 import { rounded } from "./words.mjs";
@@ -16,14 +16,14 @@ const POINTS = 30;
 const WIDTH = 120;
 const HEIGHT = 34;
 
-/** What each node told last, and how it has fared since the page was opened. */
+/** The last sample and the recent rates of each node. */
 /** @type {Map<string, {last: Sample, stretches: Stretch[]}>} */
 const history = new Map();
 /** @type {{at: number, slowest: Latency}[]} */
 const latencies = [];
 
 /**
- * Takes in what an answer says of requests.
+ * Records a sample of each node.
  * @param {Cluster} cluster
  * @param {number} now in ms
  */
@@ -61,7 +61,7 @@ function note(node, sample) {
   }
   const { last, stretches } = known;
   const seconds = (sample.at - last.at) / 1000;
-  // Ages are told in whole seconds: over a shorter time, that would be seen.
+  // Ages come in whole seconds. Over a shorter time, their rounding would distort the rate.
   if (seconds < LEAST_SECONDS) return;
   const rate = (/** @type {keyof Requests} */ name) => Math.max(0, sample.totals[name] - last.totals[name]) / seconds;
   const rates = { reads: rate("reads"), writes: rate("writes"), refused: rate("refused"), failed: rate("failed") };
@@ -71,7 +71,7 @@ function note(node, sample) {
 }
 
 /**
- * How many a second there were at some moment, on all nodes together; `null` where no node told.
+ * The rate of all nodes together at one moment, or `null` if there is no sample.
  * @param {keyof Requests} name
  * @param {number} moment
  */
@@ -94,7 +94,7 @@ export function showRequests(now) {
     at("requests"),
     line("Reads", rates("reads"), "/s"),
     line("Writes", rates("writes"), "/s"),
-    line("Turned away or failed", sum(rates("refused"), rates("failed")), "/s", true),
+    line("Refused or failed", sum(rates("refused"), rates("failed")), "/s", true),
     line("Reads, 99 of 100 within", times("read_p99"), " ms"),
     line("Writes, 99 of 100 within", times("write_p99"), " ms"),
   );
@@ -112,7 +112,7 @@ function sum(some, others) {
  * @param {string} name
  * @param {(number | null)[]} values
  * @param {string} unit
- * @param {boolean} [isBad] whether any of them are bad news
+ * @param {boolean} [isBad] whether a value above zero is a problem
  */
 function line(name, values, unit, isBad = false) {
   const last = values[values.length - 1] ?? null;

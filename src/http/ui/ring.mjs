@@ -1,5 +1,4 @@
-// The picture of all partitions: one square each, those with the fewest copies up first. In that order a thousand of
-// them read as one picture, which those of a ring do not.
+// The grid of partitions. It is sorted by the number of copies that are up, so that affected partitions form one block.
 
 import { at, fill, make, prose } from "./dom.mjs";
 import { count, number } from "./words.mjs";
@@ -25,18 +24,18 @@ let chosen = -1;
 /**
  * @param {Cluster} cluster
  * @param {Table} table
- * @param {Table | null} next the table that a change leads to
+ * @param {Table | null} next the table after the running transition
  */
 export function showRing(cluster, table, next) {
   down = new Set(cluster.nodes.filter((node) => node.state === "down").map((node) => node.id));
   partitions = stateOf(table, next);
-  // A small cluster keeps fewer copies than it is to.
+  // A cluster can't keep more copies than it has nodes.
   const holders = cluster.nodes.filter((node) => node.vnodes > 0 && node.role !== "joining").length;
   const copies = Math.min(cluster.replication_factor, holders);
   at("ring-about").textContent =
     `The hash of a key puts it into one of ${count(table.partitions.length, "partition")}. Each is kept on ` +
-    `${count(copies, "node")}${copies > 1 ? ", and more than half of them must answer" : ""}. Point at a node above to see what it holds.`;
-  // The node knows which copies lack data. One of an older release does not say.
+    `${count(copies, "node")}${copies > 1 ? ", and more than half of them must respond" : ""}. Point at a node above to see what it holds.`;
+  // The node knows which copies lack data. Older releases don't report that.
   fill(at("legend"), legend(cluster.copies?.partitions ?? countCopies(partitions), copies));
   const others = cluster.bucket_copies.flatMap(({ wanted, partitions }) => [
     make("p", {}, `Buckets with an n of ${wanted}:`),
@@ -59,7 +58,7 @@ function stateOf(table, next) {
     const after = next?.partitions[id]?.replicas ?? replicas;
     return { id, replicas, next: after, holders: [...replicas].sort().join(), up, level: levelOf(up, replicas.length) };
   });
-  // Those that lie on the same nodes stay together.
+  // Partitions on the same nodes stay together.
   return all.sort((a, b) => a.up - b.up || Number(a.holders > b.holders) - Number(a.holders < b.holders));
 }
 
@@ -156,10 +155,8 @@ function draw() {
   mark();
 }
 
-/** Shows which partition is chosen, wherever its square is now. */
+/** Outlines the chosen partition, and names its replicas. */
 function mark() {
-  // A key may be found before the table is here.
-  if (partitions.length === 0) return;
   const index = partitions.findIndex((partition) => partition.id === chosen);
   const partition = partitions[index];
   const square = at("mark");
@@ -170,26 +167,22 @@ function mark() {
   const names = (/** @type {string[]} */ nodes) =>
     nodes.map((node) => (down.has(node) ? `${node} (down)` : node)).join(", ");
   const moves = partition.next.join() !== partition.replicas.join();
-  const text = `Partition ${partition.id}: ${names(partition.replicas)}${moves ? `; after the change: ${names(partition.next)}` : ""}`;
+  const text = `Partition ${partition.id}: ${names(partition.replicas)}${moves ? `; after the transition: ${names(partition.next)}` : ""}`;
   fill(at("chosen"), prose(text));
   const place = /** @type {HTMLInputElement} */ (at("place"));
   place.value = String(index);
   place.setAttribute("aria-valuetext", text);
 }
 
-/** @param {number} id */
-export function choosePartition(id) {
-  chosen = id;
-  mark();
-}
-
 /** @param {number} index */
 function chooseAt(index) {
   const partition = partitions[Math.min(Math.max(index, 0), partitions.length - 1)];
-  if (partition) choosePartition(partition.id);
+  if (!partition) return;
+  chosen = partition.id;
+  mark();
 }
 
-/** Lets partitions be chosen with the pointer and with the keys of a slider, and nodes be pointed at. */
+/** Selects a partition by click or arrow key, and highlights the partitions of the node under the pointer. */
 export function chooseOnInput() {
   const place = /** @type {HTMLInputElement} */ (at("place"));
   place.addEventListener("input", () => chooseAt(Number(place.value)));

@@ -1,5 +1,6 @@
-// What a node does beside requests: what goes on now, and everything else on demand.
+// The background tasks of a node. Idle tasks are folded away.
 
+import { ask } from "./api.mjs";
 import { at, fill, make, sign } from "./dom.mjs";
 import { count, span } from "./words.mjs";
 
@@ -7,10 +8,9 @@ import { count, span } from "./words.mjs";
 
 const KINDS = /** @type {const} */ ({ idle: "ok", running: "info", waiting: "warn", failed: "bad" });
 
-/** Where the tasks of the chosen node are. */
-export function tasksPath() {
+export async function loadTasks() {
   const node = chooser().value;
-  return node ? `v1/tasks?node=${encodeURIComponent(node)}` : "v1/tasks";
+  showTasks(await ask(node ? `v1/tasks?node=${encodeURIComponent(node)}` : "v1/tasks").catch(() => null));
 }
 
 function chooser() {
@@ -18,7 +18,7 @@ function chooser() {
 }
 
 /**
- * Lets another node be chosen. The one that the page is from needs no name.
+ * Fills the menu of nodes. The empty value stands for the node that serves the page.
  * @param {import("./api.mjs").Cluster} cluster
  */
 export function offerNodes({ nodes, this_node: here }) {
@@ -30,19 +30,19 @@ export function offerNodes({ nodes, this_node: here }) {
   );
 }
 
-/** @param {{node: string, tasks: Task[]} | null} told `null`: the node does not tell */
-export function showTasks(told) {
-  if (!told) {
+/** @param {{node: string, tasks: Task[]} | null} report `null` if the request failed */
+function showTasks(report) {
+  if (!report) {
     fill(at("tasks"));
     fill(at("idle"));
-    at("idle-about").textContent = "This node does not tell what it does.";
+    at("idle-about").textContent = "This node does not report its tasks.";
     return;
   }
-  const { tasks } = told;
+  const { tasks } = report;
   const active = tasks.filter((task) => task.state !== "idle");
   const idle = tasks.filter((task) => task.state === "idle");
   fill(at("tasks"), active.map(item));
-  at("idle-about").textContent = `${count(idle.length, "task")} with nothing to do`;
+  at("idle-about").textContent = count(idle.length, "idle task");
   fill(at("idle"), idle.map(item));
 }
 

@@ -1,5 +1,4 @@
-// The token by which a node knows who looks at the page. It is kept for this tab alone, and leaves it only in the header
-// `Authorization`.
+// The user's access token. It is stored for this tab only, and sent only in the header `Authorization`.
 
 import { at } from "./dom.mjs";
 
@@ -8,16 +7,16 @@ import { at } from "./dom.mjs";
 
 const KEPT_AS = "starling-token";
 const ABOUT = "It stays in this tab, and is gone when you close it.";
-const READABLE = "This page came without TLS: whoever can read the network can read the token.";
+const READABLE = "This page does not use TLS: anyone who can read the network can read the token.";
 
-/** The token; empty: there is none. */
+/** Empty if there is no token. */
 let token = remembered();
 
 function remembered() {
   try {
     return sessionStorage.getItem(KEPT_AS) ?? "";
   } catch {
-    // This browser lets pages keep nothing.
+    // The browser blocks storage.
     return "";
   }
 }
@@ -29,19 +28,15 @@ function keep(text) {
     if (text) sessionStorage.setItem(KEPT_AS, text);
     else sessionStorage.removeItem(KEPT_AS);
   } catch {
-    // Then it lasts until the page is loaded again.
+    // Without storage, the token lasts until the next reload.
   }
 }
 
-/** Whether requests carry a token. */
-export function hasToken() {
+function hasToken() {
   return token !== "";
 }
 
-/**
- * The headers that say who asks.
- * @returns {Record<string, string>}
- */
+/** @returns {Record<string, string>} */
 export function credentials() {
   return token ? { Authorization: `Bearer ${token}` } : {};
 }
@@ -52,8 +47,8 @@ function field() {
 
 /**
  * Asks for a token, and says why.
- * @param {Refusal} refusal what the node answered without one, or to the last one
- * @returns {Verdict} what stands at the top meanwhile
+ * @param {Refusal} refusal the node's 401 or 403
+ * @returns {Verdict} the headline above the form
  */
 export function askForToken({ status, message }) {
   const isRefused = hasToken();
@@ -69,16 +64,23 @@ export function askForToken({ status, message }) {
   at("metrics").hidden = true;
   const why = isRefused
     ? `The node says: ${message}.`
-    : "Whoever manages the cluster makes one with `starling token create`.";
+    : "An administrator can create one with `starling token create`.";
   const does = !isRefused
     ? "asks for a token"
     : status === 403
       ? "lets this token see nothing"
       : "does not accept this token";
-  return { severity: "unknown", code: "no-answer", sentence: `Not known. The node ${does}.`, why, advice: [], also: [] };
+  return {
+    severity: "unknown",
+    code: "no-answer",
+    sentence: `Not known. The node ${does}.`,
+    why,
+    advice: [],
+    also: [],
+  };
 }
 
-/** Shows the page again, once the node has answered. */
+/** Shows the page again, once the node accepts the token. */
 export function showOpen() {
   document.body.classList.remove("closed");
   at("enter").hidden = true;
@@ -89,7 +91,7 @@ export function showOpen() {
 }
 
 /**
- * Takes the token that is typed, and forgets it on request.
+ * Handles the token form, and the button that forgets the token.
  * @param {() => Promise<void>} retry asks the node again
  */
 export function takeTokenOnInput(retry) {
@@ -101,13 +103,12 @@ export function takeTokenOnInput(retry) {
     field().setCustomValidity(isPlain ? "" : "A token has no spaces, accents or line breaks: copy it again.");
     if (!field().reportValidity()) return;
     keep(typed);
-    // What the page's address names was not found without it.
-    retry().then(() => dispatchEvent(new Event("hashchange")));
+    retry();
   });
   field().addEventListener("input", () => field().setCustomValidity(""));
   at("forget").addEventListener("click", () => {
     keep("");
-    // Nothing that it has shown stays behind.
+    // The reload removes all data that was read with the token.
     location.reload();
   });
 }

@@ -1,4 +1,4 @@
-// How the page writes numbers, times, sizes and lists.
+// Formats numbers, times, sizes and lists.
 
 const NUMBERS = new Intl.NumberFormat("en");
 const UNITS = ["B", "kB", "MB", "GB", "TB", "PB"];
@@ -40,7 +40,7 @@ export function size(bytes) {
  * @param {number} value
  */
 export function rounded(value) {
-  return number(value >= 100 ? Math.round(value) : Number(value.toPrecision(2)));
+  return number(value >= 100 ? Math.round(value) : Number(value < 0.1 ? value.toFixed(2) : value.toPrecision(2)));
 }
 
 /**
@@ -53,7 +53,7 @@ export function list(names) {
 }
 
 /**
- * The time of day, with the date where it is not today's.
+ * The time of day, with the date unless it is today.
  * @param {string | number} moment RFC 3339, or in ms since 1970
  */
 export function clock(moment) {
@@ -66,7 +66,7 @@ export function clock(moment) {
 }
 
 /**
- * Where the page of another node is. While a cluster moves over to TLS, some nodes speak it and others don't.
+ * The URL of another node's page. While a cluster moves to TLS, only some nodes use it.
  * @param {{http: string | null, tls?: boolean | null}} node
  */
 export function pageOf({ http, tls }) {

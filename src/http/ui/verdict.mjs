@@ -1,28 +1,43 @@
-// The top of the page: whether all data is safe, and what to do. The node has worked it out; the page adds only what
-// no node can say of itself, that it does not answer.
+// The headline: whether all data is safe, and what to do. The node computes it, unless the node does not respond.
 
 import { Refusal } from "./api.mjs";
-import { at, fill, kindOf, make, notice, prose, sign } from "./dom.mjs";
+import { at, fill, kindOf, make, prose, sign } from "./dom.mjs";
+import { command } from "./widgets.mjs";
 import { clock, pageOf } from "./words.mjs";
 
 /** @typedef {import("./api.mjs").Cluster} Cluster */
 /** @typedef {import("./api.mjs").Verdict} Verdict */
 /** @typedef {import("./api.mjs").Transition} Transition */
 
-/** The code of the one verdict that is the page's own. */
+/** The page uses this code while it gets no verdict from the node. */
 const NO_ANSWER = "no-answer";
 const TITLES = { ok: "✓", info: "→", warn: "▲", bad: "✖", unknown: "?" };
+/** The phases of a transition, with their parts of the bar in percent. */
 const STEPS = [
-  ["prepare", "copy the data"],
-  ["switch", "compare it"],
-  ["finish", "drop what has moved"],
+  { name: "prepare", text: "copy the data", from: 0, to: 70 },
+  { name: "switch", text: "compare it", from: 70, to: 90 },
+  { name: "finish", text: "drop the old copies", from: 90, to: 100 },
 ];
+
+/** @type {Verdict} */
+export const ISOLATED = {
+  severity: "info",
+  code: "isolated",
+  sentence: "Your buckets. This token sees only its own data.",
+  why: "The state of the cluster needs a token that is not isolated.",
+  advice: [],
+  also: [],
+};
+
+/** @type {{layout: number, percent: number} | null} */
+let highest = null;
 
 /**
  * @param {Verdict} verdict
  * @param {Cluster | null} cluster
  */
-export function showTop(verdict, cluster) {
+export function showVerdict(verdict, cluster) {
+  if (cluster && !cluster.transition) highest = null;
   const kind = kindOf(verdict.severity);
   at("verdict").className = kind;
   fill(at("sign"), sign(kind));
@@ -39,7 +54,7 @@ export function showTop(verdict, cluster) {
 }
 
 /**
- * Changes the heading, which screen readers say aloud, only where its words change.
+ * Leaves an unchanged heading alone, because screen readers announce every update.
  * @param {string} sentence
  */
 function say(sentence) {
@@ -49,34 +64,32 @@ function say(sentence) {
 }
 
 /** @param {import("./api.mjs").Advice} advice */
-function advice({ label, text, command }) {
-  return [
-    make("dt", {}, label),
-    make(
-      "dd",
-      {},
-      prose(text),
-      command &&
-        make(
-          "span",
-          { class: "command" },
-          make("code", {}, command),
-          make("button", { type: "button", "data-copy": command, "aria-label": `Copy: ${command}` }, "Copy"),
-        ),
-    ),
-  ];
+function advice({ label, text, command: line }) {
+  return [make("dt", {}, label), make("dd", {}, prose(text), line && command(line))];
+}
+
+/**
+ * The finished part of the whole transition. The node counts each phase from zero, and its count also falls while
+ * another node restarts, so the highest value is kept.
+ * @param {Transition} transition
+ */
+function percentDone({ to_layout: layout, phase, partitions_total: total, partitions_done: done }) {
+  const { from = 0, to = 0 } = STEPS.find(({ name }) => name === phase) ?? {};
+  const percent = from + ((to - from) * done) / Math.max(total, done, 1);
+  highest = { layout, percent: Math.max(percent, highest?.layout === layout ? highest.percent : 0) };
+  return highest.percent;
 }
 
 /** @param {Transition} transition */
-function progress({ phase, partitions_total: total, partitions_done: done }) {
+function progress(transition) {
   return make(
     "div",
     { class: "progress" },
-    make("progress", { max: Math.max(total, 1), value: done, "aria-label": "Partitions moved" }),
+    make("progress", { max: 100, value: percentDone(transition), "aria-label": "Progress of the transition" }),
     make(
       "ol",
       {},
-      STEPS.map(([name, text]) => make("li", { "aria-current": name === phase && "step" }, text)),
+      STEPS.map(({ name, text }) => make("li", { "aria-current": name === transition.phase && "step" }, text)),
     ),
   );
 }
@@ -96,39 +109,21 @@ function otherPages({ nodes, this_node: here }) {
 }
 
 /**
- * What stands at the top while the node does not say how the cluster is.
- * @param {unknown} error what came in place of its answer
- * @param {Cluster | null} cluster the last that it said
- * @param {number} heard when it said that, in ms since 1970
+ * The headline after a failed poll.
+ * @param {unknown} error
+ * @param {Cluster | null} cluster the last response
+ * @param {number} heard the time of that response, in ms since 1970
  * @returns {Verdict}
  */
 export function notKnown(error, cluster, heard) {
   const node = cluster?.this_node ?? "This node";
   const does = !(error instanceof Refusal)
-    ? "does not answer"
+    ? "does not respond"
     : error.code === "not-ready"
       ? "is starting"
       : "can't tell";
   const sentence = `Not known. ${node} ${does}: open another node.`;
-  const old = cluster ? `What you see below is from ${clock(heard)}.` : "";
+  const old = cluster ? `The information below is from ${clock(heard)}.` : "";
   const why = error instanceof Refusal ? `It says: ${error.message}. ${old}` : old;
   return { severity: "unknown", code: NO_ANSWER, sentence, why, advice: [], also: [] };
-}
-
-/** Lets commands be copied, also where the page came without TLS and the clipboard is closed to scripts. */
-export function copyOnClick() {
-  document.addEventListener("click", async ({ target }) => {
-    const button = target instanceof Element ? target.closest("[data-copy]") : null;
-    const code = button?.previousElementSibling;
-    if (!button || !code) return;
-    getSelection()?.selectAllChildren(code);
-    const text = button.getAttribute("data-copy") ?? "";
-    const done = navigator.clipboard
-      ? await navigator.clipboard.writeText(text).then(
-          () => true,
-          () => false,
-        )
-      : document.execCommand("copy");
-    notice(done ? "Copied." : "The command is selected: copy it with your keyboard.");
-  });
 }

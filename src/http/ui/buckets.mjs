@@ -1,0 +1,104 @@
+// The table of buckets.
+
+import { bucketNames, catalog, loadContents, loadLeaders } from "./catalog.mjs";
+import { at, fill, make, prose, sign } from "./dom.mjs";
+import { bucketLink } from "./route.mjs";
+import { button, small, table } from "./widgets.mjs";
+import { count, number, rounded, size } from "./words.mjs";
+
+/** @typedef {import("./catalog.mjs").Properties} Properties */
+
+const FOLDED_ROWS = 15;
+const COLUMNS = ["Bucket", "Kind", "Keys", "Size", "Requests", "Properties"];
+
+let isUnfolded = false;
+
+const shownNames = () => bucketNames().slice(0, isUnfolded ? undefined : FOLDED_ROWS);
+
+/**
+ * Shows the buckets at once, and again when the slower figures arrive.
+ * @param {number} [maxAgeMs] of the numbers of keys
+ */
+export function showBuckets(maxAgeMs) {
+  draw();
+  loadContents(maxAgeMs).then(draw);
+  loadLeaders(shownNames()).then(draw);
+}
+
+function draw() {
+  const total = bucketNames().length;
+  const toggle = () => {
+    isUnfolded = !isUnfolded;
+    draw();
+  };
+  fill(
+    at("buckets"),
+    make("p", { class: "about" }, prose(introduction(total))),
+    table("Buckets", COLUMNS, shownNames().map(row)),
+    total > FOLDED_ROWS && button(isUnfolded ? "Show fewer" : `Show all ${number(total)}`, toggle, { class: "more" }),
+  );
+}
+
+/** @param {number} total */
+function introduction(total) {
+  const { grant, contents, countError, top } = catalog;
+  if (grant && !grant.rights.includes("admin")) {
+    if (!grant.rights.includes("read")) return "This token lacks the right `read`, so it can't open buckets.";
+    const keys = grant.prefix ? `the keys that begin with \`${grant.prefix}\` in ` : "";
+    return `This token may read ${keys}\`${grant.buckets.join(", ")}\`. If a bucket is missing here, search for its name.`;
+  }
+  if (countError) return `The keys can't be counted now, so buckets may be missing. ${countError}`;
+  if (!contents) return "Counting keys …";
+  if (total === 0) return "There are no buckets yet. The first write creates one: `starling put users ada hello`";
+  return `Open a bucket to browse its keys.${top ? " Requests and followers are those of this node." : ""}`;
+}
+
+/** @param {string} name */
+function row(name) {
+  const properties = catalog.buckets.get(name) ?? {};
+  const { keys, bytes, estimated } = catalog.contents?.get(name) ?? {};
+  const about = estimated ? "~" : "";
+  const rates = catalog.top?.buckets.find(({ bucket }) => bucket === name);
+  const leader = properties.exact ? catalog.leaders.get(name) : undefined;
+  const cells = [
+    make("a", { href: bucketLink(name) }, name),
+    [
+      bucketKind(properties),
+      leader === null ? make("small", {}, sign("bad"), " no leader") : small(leader && `leader ${leader}`),
+    ],
+    keys !== undefined && about + number(keys),
+    bytes !== undefined && about + size(bytes),
+    catalog.top && `${rounded(rates ? rates.reads_per_second + rates.writes_per_second : 0)}/s`,
+    propertyTags(name),
+  ];
+  return { key: name, cells };
+}
+
+/** @param {Properties} properties */
+export function bucketKind({ exact, documents, resolve }) {
+  return exact ? "exact" : documents ? "documents" : resolve === "lww" ? "last write wins" : "ordinary";
+}
+
+/** @param {string} name */
+export function propertyTags(name) {
+  const bucket = catalog.buckets.get(name) ?? {};
+  const limits = bucket.limits ?? {};
+  const followers = catalog.top?.followers?.[name];
+  const used = bucket.used_bytes === undefined ? "" : `, ${size(bucket.used_bytes)} used`;
+  const tags = [
+    bucket.dropping && "being dropped",
+    ...Object.entries(bucket.indexes ?? {}).map(([index, { unique }]) => {
+      const state = bucket.index_states?.[index] ?? "ready";
+      return `${unique ? "unique " : ""}index ${index}${state === "ready" ? "" : ` (${state})`}`;
+    }),
+    bucket.changes && (typeof followers === "number" ? `changes: ${count(followers, "follower")}` : "changes"),
+    bucket.ttl && `ttl ${bucket.ttl}`,
+    bucket.group_by && `grouped by ${bucket.group_by}`,
+    limits.stored_bytes && `quota ${size(limits.stored_bytes)}${used}`,
+    limits.requests_per_second && `limit ${count(limits.requests_per_second, "request")}/s`,
+    limits.bytes_per_second && `limit ${size(limits.bytes_per_second)}/s`,
+    limits.requests_at_once && `limit ${number(limits.requests_at_once)} at once`,
+    bucket.sites?.length && `shared with ${bucket.sites.join(", ")}`,
+  ];
+  return tags.filter(Boolean).map((text) => make("span", { class: "tag" }, text));
+}

@@ -1,0 +1,104 @@
+// The search field: opens `bucket/key`, or looks for a name and a key prefix in all buckets.
+
+import { describe } from "./api.mjs";
+import { keyText } from "./bytes.mjs";
+import { bucketNames, catalog, loadContents, may } from "./catalog.mjs";
+import { at, fill, make } from "./dom.mjs";
+import { addPreviews, fetchKeys, keyTable, prefixQuery } from "./listing.mjs";
+import { bucketLink, go, keyLink, parsePath } from "./route.mjs";
+import { button, heading } from "./widgets.mjs";
+import { count } from "./words.mjs";
+
+/** A list of an ordinary bucket reads all its partitions, so one click searches only this many buckets. */
+const MAX_BUCKETS = 25;
+const KEYS_PER_BUCKET = 5;
+
+export function searchOnSubmit() {
+  at("find").addEventListener("submit", (event) => {
+    event.preventDefault();
+    const text = /** @type {HTMLInputElement} */ (at("path")).value;
+    const path = parsePath(text);
+    const isPath = path && text.includes("/") && bucketNames().includes(path.bucket);
+    go(isPath ? linkOf(path) : `#?${new URLSearchParams({ find: text })}`);
+  });
+}
+
+/** @param {import("./route.mjs").Path} path */
+function linkOf(path) {
+  const prefix = keyText(path.key);
+  return prefix.endsWith("/") ? bucketLink(path.bucket, { prefix }) : keyLink(path);
+}
+
+/**
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
+export function searchView(text, signal) {
+  const summary = make("p", { id: "summary", class: "about", role: "status" }, "Searching …");
+  const results = make("div");
+  const path = parsePath(text);
+
+  /**
+   * @param {string[]} names
+   * @param {number} start
+   */
+  async function search(names, start) {
+    const end = Math.min(names.length, start + MAX_BUCKETS);
+    fill(summary, "Searching …");
+    for (const bucket of names.slice(start, end)) {
+      const found = await searchBucket(bucket, text, signal);
+      if (signal.aborted) return;
+      if (found) results.append(found);
+    }
+    const isEmpty = !results.hasChildNodes();
+    fill(
+      summary,
+      `Searched ${count(end, "bucket")} by name and by the beginning of their keys. `,
+      catalog.countError && "The list of buckets may be incomplete. ",
+      isEmpty && "Nothing was found. ",
+      // The bucket may be new, or the token may not list it.
+      isEmpty && path && may("read", path.bucket) && make("a", { href: linkOf(path) }, `Open ${text}`),
+      " ",
+      end < names.length && button("Search more buckets", () => search(names, end)),
+    );
+  }
+
+  loadContents().then(() => {
+    const names = bucketNames();
+    if (signal.aborted) return;
+    if (path && text.includes("/") && names.includes(path.bucket)) return location.replace(linkOf(path));
+    return search(
+      names.sort((a, b) => Number(hasInName(b, text)) - Number(hasInName(a, text))),
+      0,
+    );
+  });
+  return make("section", {}, heading(`Search for “${text}”`), summary, results);
+}
+
+/** @type {(bucket: string, text: string) => boolean} */
+const hasInName = (bucket, text) => bucket.toLowerCase().includes(text.toLowerCase());
+
+/**
+ * @param {string} bucket
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
+async function searchBucket(bucket, text, signal) {
+  const isNamed = hasInName(bucket, text);
+  const wanted = isNamed ? "" : text;
+  const granted = catalog.grant?.prefix?.replaceAll("%", "%25") ?? "";
+  const prefix = wanted.startsWith(granted) ? wanted : granted + wanted;
+  const title = make("h3", {}, make("a", { href: bucketLink(bucket) }, bucket));
+  try {
+    const { entries, cursor } = await fetchKeys(`v1/keys/${bucket}?${prefixQuery(prefix)}`, {
+      limit: KEYS_PER_BUCKET,
+      signal,
+    });
+    if (entries.length === 0 && !cursor && !isNamed) return null;
+    await addPreviews(bucket, entries, signal);
+    const more = cursor && make("a", { href: bucketLink(bucket, { prefix }) }, `Search further in ${bucket}`);
+    return make("div", {}, title, keyTable(bucket, entries), more);
+  } catch (error) {
+    return make("div", {}, title, make("p", {}, describe(error)));
+  }
+}
