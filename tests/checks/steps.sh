@@ -30,6 +30,7 @@ python-cluster     slow           the Python client against real nodes
 typescript-cluster slow           the TypeScript client against real nodes
 rust-cluster       slow           the Rust client against real nodes
 patterns           slow           the programs of docs/patterns.md, while nodes die
+go                 slow           the Go program of docs/clients.md, against real nodes
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
 s3                 slow           backups in S3
 instructions       slow           the instructions of a GET, a PUT and batches, in the release build
@@ -133,7 +134,7 @@ lint() {
 # Runs the commands of the tested pages on the cluster.
 run_pages() {
     local page wrong=()
-    for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,alerts}.md; do
+    for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,patterns,alerts}.md; do
         python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
             wrong+=("$page")
     done
@@ -157,12 +158,13 @@ python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
 }
 
-# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket.
+# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket, and a thirtieth play sites.
 play_seeds() {
     local simulator="$CARGO_TARGET_DIR/debug/sim" commit
     commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
     "$simulator" --seeds "$1" --from "$((16#${commit:-0}))" "${@:2}"
     "$simulator" --exact --seeds "$((($1 + 4) / 5))" --from "$((16#${commit:-0}))"
+    (($1 < 30)) || "$simulator" --sites --seeds "$(($1 / 30))" --from "$((16#${commit:-0}))"
 }
 
 # ---- quick
@@ -354,6 +356,19 @@ step_patterns() {
     ensure_python_client
     build_binary
     python_tests "$CLIENT_VENV" examples/tests
+}
+
+step_go() {
+    command -v go >/dev/null || ensure_packages golang-go
+    start_cluster
+    cd examples/go
+    export CGO_ENABLED=0
+    local unformatted
+    unformatted="$(gofmt -l .)"
+    [[ -z "$unformatted" ]] || die "run gofmt -w in examples/go on: $unformatted"
+    go vet .
+    TEST_NODE="$NODE" go test -count=1 .
+    [[ "$(go run . "$NODE" party ada)" == ada ]] || die "the program in examples/go did not print its list"
 }
 
 step_proxies() {

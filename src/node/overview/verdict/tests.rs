@@ -267,6 +267,8 @@ fn a_running_transition_needs_no_action() {
     let facts = Facts { change: Some(change([])), ..well(5) };
     let sentence = "All data is safe. Data is moving, nothing to do.";
     check(&facts, Severity::Info, code, sentence);
+    let facts = Facts { change: Some(Change { is_comparing: true, ..change([]) }), ..well(5) };
+    assert!(check(&facts, Severity::Info, code, sentence).why.starts_with("The data is copied."));
     let ending = Change { is_ending: true, ..change([]) };
     let facts = Facts { change: Some(ending), ..well(5) };
     let sentence = "All data is safe. A transition is ending, nothing to do.";
