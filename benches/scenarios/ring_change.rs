@@ -111,7 +111,10 @@ pub async fn change(address: SocketAddr, change: Value) -> anyhow::Result<Change
             changed.settled = begun.elapsed();
             return Ok(changed);
         }
-        ensure!(begun.elapsed() < Duration::from_secs(1_800), "the transition timed out: {transition}");
+        ensure!(
+            begun.elapsed() < Duration::from_secs(1_800),
+            "the transition timed out: {transition}"
+        );
         sleep(Duration::from_millis(100)).await;
     }
 }

@@ -112,7 +112,9 @@ fn init(args: &InitArgs) -> anyhow::Result<Outcome> {
     if before.is_empty() {
         tell!("next, for each node: starling cert node ID --address HOST{}", folder.flag());
     } else {
-        tell!("the previous certificate authority stays in that file, so its certificates remain valid");
+        tell!(
+            "the previous certificate authority stays in that file, so its certificates remain valid"
+        );
         tell!(
             "next, copy the file to all nodes and clients, and only then renew their certificates: see docs/security.md"
         );

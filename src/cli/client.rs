@@ -334,7 +334,10 @@ pub(super) fn problem(answer: &Answer) -> anyhow::Error {
             )
         }
         Err(_) => {
-            anyhow!("the node responded with {}, but this is not a Starling response", answer.status)
+            anyhow!(
+                "the node responded with {}, but this is not a Starling response",
+                answer.status
+            )
         }
     }
 }

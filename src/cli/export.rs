@@ -78,9 +78,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         .with("prefix", args.prefix.as_deref())
         .with("values", Some("true".as_ref()));
     let bar = ProgressBar::new_spinner();
-    bar.set_style(
-        ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"),
-    );
+    bar.set_style(ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"));
     if args.format != ExportFormat::Ndjson {
         let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
         let written = readable::export(pages, rows.as_mut(), (path, args.fresh), &bar).await;

@@ -135,5 +135,8 @@ fn unknown(name: &str) -> String {
     let names: Vec<String> = KEYS.iter().map(|key| variable_of(key)).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let hint = nearest(name, &names).map(|near| format!("; did you mean {near}?"));
-    format!("environment variable {name} is not a setting and is ignored{}", hint.unwrap_or_default())
+    format!(
+        "environment variable {name} is not a setting and is ignored{}",
+        hint.unwrap_or_default()
+    )
 }

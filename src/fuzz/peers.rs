@@ -184,7 +184,10 @@ fn read_frame(bytes: &[u8]) -> ParsedShape {
     let mut buffer = BytesMut::from(bytes);
     match parse(&mut buffer, MOST_BYTES).map_err(kind)? {
         Parsed::Partial(size) => {
-            assert!(size > bytes.len() && size <= HEAD_BYTES + MOST_BYTES, "it expects {size} bytes");
+            assert!(
+                size > bytes.len() && size <= HEAD_BYTES + MOST_BYTES,
+                "it expects {size} bytes"
+            );
             assert_eq!(buffer, bytes, "a partial frame was consumed");
             Err(shape("cut off"))
         }

@@ -84,7 +84,9 @@ pub async fn redeem(
     let invited = app.service.invited(id)?.ok_or_else(expired)?;
     let claim = Claim { id, key: &key, addresses: &addresses };
     if !claim.is_signed(&invited.key, &signature) {
-        return Err(wrong("the signature is not valid; sign this key and these addresses with the invitation"));
+        return Err(wrong(
+            "the signature is not valid; sign this key and these addresses with the invitation",
+        ));
     }
     app.service.redeem(id, *blake3::hash(&key).as_bytes()).await?;
     let issued = credentials.issue(&invited.node, &addresses, &key);

@@ -219,7 +219,8 @@ fn cause(status: StatusCode, unread: &[u8]) -> (Code, &'static str) {
         return (Code::TargetTooLong, TARGET_TOO_LONG);
     }
     if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
-        let detail = "there are more than 100 headers, or the header block is above 48 KiB; send less";
+        let detail =
+            "there are more than 100 headers, or the header block is above 48 KiB; send less";
         return (Code::HeadersTooLarge, detail);
     }
     let detail = "this is not a well-formed HTTP/1.1 request; check the request line (bytes beyond \

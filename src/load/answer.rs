@@ -62,7 +62,8 @@ impl Layout {
             }
         }
         let body_bytes = body_bytes.ok_or_else(|| malformed("it has no Content-Length"))?;
-        let end = length.checked_add(body_bytes).ok_or_else(|| malformed("its body is too long"))?;
+        let end =
+            length.checked_add(body_bytes).ok_or_else(|| malformed("its body is too long"))?;
         layout.body = length..end;
         Ok(Some(layout))
     }

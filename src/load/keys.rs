@@ -31,10 +31,7 @@ pub enum Distribution {
     /// Zipfian, with the newest keys as the most popular.
     Latest,
     /// `keys` percent of the keys get `requests` percent of the requests.
-    HotSet {
-        keys: u8,
-        requests: u8,
-    },
+    HotSet { keys: u8, requests: u8 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -44,7 +44,10 @@ impl Handler for Node {
 
     fn receive(self: Arc<Self>, caller: &Caller, message: Bytes) {
         if is_stranger(&self.layout, caller) {
-            return tracing::debug!(?caller, "a membership message from a node outside the cluster was dropped");
+            return tracing::debug!(
+                ?caller,
+                "a membership message from a node outside the cluster was dropped"
+            );
         }
         match decode_with::<Gossip>(&message, self.runtime.release.messages) {
             Ok((gossip, aside)) => {

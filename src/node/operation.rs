@@ -235,7 +235,9 @@ pub enum TopologyError {
     #[error("no transition is running")]
     NoTransition,
     /// The cluster state has changed meanwhile.
-    #[error("the cluster state has changed meanwhile; check it, and retry if the request still applies")]
+    #[error(
+        "the cluster state has changed meanwhile; check it, and retry if the request still applies"
+    )]
     EpochChanged,
     /// A node that was declared dead, or a majority that was declared lost, responds.
     #[error("{0}")]

@@ -399,7 +399,8 @@ impl Node {
         if previous.is_none() {
             return Ok(true);
         }
-        let others = self.layout.get().expect("the layout is set before greetings begin").others().count();
+        let others =
+            self.layout.get().expect("the layout is set before greetings begin").others().count();
         let is_whole = !self.has_lost_data && self.doubts.are_none();
         if *is_clean && greeted.is_confirmed(others) && is_whole {
             tracing::info!(boot = %boot.this.number, "the last stop was clean: actors are kept");

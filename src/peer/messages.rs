@@ -136,9 +136,7 @@ pub enum Request {
     /// Asks the receiver to coordinate a write, because the sender is not a replica of the key.
     Write(Box<ForwardedWrite>),
     /// Describes the receiver's copy of a key, for diagnostics.
-    Inspect {
-        path: KeyPath,
-    },
+    Inspect { path: KeyPath },
     /// Reads a page of a vnode's records, for a replica that may lack some.
     Page {
         vnode: VnodeId,
@@ -169,10 +167,7 @@ pub enum Request {
         after: Option<KeyPath>,
     },
     /// Reads the given records of a vnode, as many as fit into a response.
-    Fetch {
-        vnode: VnodeId,
-        paths: Vec<KeyPath>,
-    },
+    Fetch { vnode: VnodeId, paths: Vec<KeyPath> },
     /// Asks which of the given records are missing or different in the receiver's vnode.
     Lacks {
         vnode: VnodeId,
@@ -183,16 +178,10 @@ pub enum Request {
     /// exchange.
     SameRoots(Vec<(VnodeId, u64)>),
     /// Reads a key even from an incomplete vnode. Sent by a replica whose own copy is damaged.
-    Take {
-        path: KeyPath,
-        table: ReplicationFactor,
-    },
+    Take { path: KeyPath, table: ReplicationFactor },
     /// Tells the receiver to adopt the sender's purge number for a vnode and reread its records. The sender has
     /// rejected records that were read under a lower number.
-    Adopt {
-        vnode: VnodeId,
-        purge: PurgeNumber,
-    },
+    Adopt { vnode: VnodeId, purge: PurgeNumber },
     /// Asks which shared vnodes differ. Carries their roots, 8 bytes each, ordered by table and partition.
     Roots(Bytes),
     /// Asks which branches of these vnodes differ.
@@ -204,15 +193,9 @@ pub enum Request {
     /// Merges records into several of the receiver's vnodes.
     Deliver(Vec<(VnodeId, Vec<(KeyPath, Carried)>)>),
     /// Merges records into one of the receiver's vnodes.
-    Push {
-        vnode: VnodeId,
-        records: Vec<(KeyPath, Carried)>,
-    },
+    Push { vnode: VnodeId, records: Vec<(KeyPath, Carried)> },
     /// One step of purging.
-    Purge {
-        vnode: VnodeId,
-        order: PurgeOrder,
-    },
+    Purge { vnode: VnodeId, order: PurgeOrder },
     /// Releases the quarantined keys whose only copies are damaged.
     AcceptLoss,
     /// Asks for the receiver's cluster state.
@@ -247,9 +230,7 @@ pub enum Request {
     /// Lists a bucket's records. Since version 12.
     List(Box<ListAsk>),
     /// Asks whether the receiver still stores data of a bucket. Since version 12.
-    Holdings {
-        bucket: Bucket,
-    },
+    Holdings { bucket: Bucket },
     /// Acquires or releases the turn for a write without a context. The client's request id identifies the write. Since
     /// version 12.
     Turn {

@@ -224,9 +224,7 @@ pub enum OperationError {
     #[error(
         "the disk of {node} is nearly full, and no other replica could take the write; free some space or add a node"
     )]
-    DiskFull {
-        node: NodeId,
-    },
+    DiskFull { node: NodeId },
     /// This node is not yet, or no longer, serving. Nothing was sent.
     #[error("{0}")]
     NotReady(String),

@@ -264,7 +264,9 @@ mod tests {
         let found = Bytes::from_static(b"old");
         let Known::Nothing(before) = cache.get(b"k") else { panic!("nothing is known yet") };
         let _ = cache.change([&put("k", "new")].into_iter(), || {
-            let Known::Nothing(amid) = cache.get(b"k") else { panic!("expected a miss during the write") };
+            let Known::Nothing(amid) = cache.get(b"k") else {
+                panic!("expected a miss during the write")
+            };
             cache.keep(&amid, b"k", Some(&found));
             cache.keep(&before, b"k", Some(&found));
             FAILED

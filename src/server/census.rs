@@ -112,8 +112,11 @@ impl Census {
                 "Keys with a value that this node stores",
                 size.keys as f64,
             );
-            let bytes =
-                Sample::gauge("bucket_stored_bytes", "Size of the values that this node stores", size.bytes as f64);
+            let bytes = Sample::gauge(
+                "bucket_stored_bytes",
+                "Size of the values that this node stores",
+                size.bytes as f64,
+            );
             [keys, bytes].map(|sample| sample.with_label("bucket", bucket))
         });
         samples.collect()

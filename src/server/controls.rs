@@ -37,7 +37,9 @@ impl Controls {
         let filter = &settings.log.filter;
         match log.configure(filter) {
             Ok(()) => tracing::info!(filter, "reloaded log.filter"),
-            Err(error) => tracing::error!(%error, "could not reload log.filter; keeping the current filter"),
+            Err(error) => {
+                tracing::error!(%error, "could not reload log.filter; keeping the current filter")
+            }
         }
     }
 }

@@ -144,7 +144,11 @@ fn storage_samples(store: &dyn Store) -> Vec<Sample> {
             "Group commits: batches that were written together",
             s.groups as f64,
         ),
-        Sample::counter("storage_failed_groups", "Group commits that failed", s.failed_groups as f64),
+        Sample::counter(
+            "storage_failed_groups",
+            "Group commits that failed",
+            s.failed_groups as f64,
+        ),
         Sample::counter("storage_syncs", "Times the log was synced", s.syncs as f64),
         Sample::counter("storage_sync_seconds", "Time spent syncing the log", s.sync_seconds),
         Sample::counter("storage_cache_hits", "Reads answered from memory", s.cache_hits as f64),

@@ -111,7 +111,10 @@ fn show_levels(arguments: &Arguments) {
         println!("{row}");
         fewest = fewest.min(row.calm.reads).min(row.failures.reads);
     }
-    println!("\n{} runs per figure; each share is based on at least {fewest} reads", arguments.seeds);
+    println!(
+        "\n{} runs per figure; each share is based on at least {fewest} reads",
+        arguments.seeds
+    );
 }
 
 fn parse_bug(name: &str) -> Result<PlantedBug, String> {
@@ -340,7 +343,8 @@ fn read_seeds(file: &Path) -> Result<Vec<u64>, String> {
         .map_err(|error| format!("{} can't be read: {error}", file.display()))?;
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or("").trim());
     let numbers = lines.filter(|line| !line.is_empty());
-    let parsed = numbers
-        .map(|line| line.parse().map_err(|_| format!("{}: {line:?} is not a seed", file.display())));
+    let parsed = numbers.map(|line| {
+        line.parse().map_err(|_| format!("{}: {line:?} is not a seed", file.display()))
+    });
     parsed.collect()
 }

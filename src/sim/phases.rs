@@ -215,7 +215,10 @@ fn what_changes(world: &World) -> Option<String> {
     if let Some(transition) = &state.transition {
         let view = serving(world).next().and_then(|(_, node)| node.cluster().ok()?.transition);
         let waits_for = view.map(|view| view.waiting_for);
-        return Some(format!("the transition of epoch {} waits for {waits_for:?}", transition.begun));
+        return Some(format!(
+            "the transition of epoch {} waits for {waits_for:?}",
+            transition.begun
+        ));
     }
     if let Some(former) = state.former.first() {
         return Some(format!("{} has not handed over its former vnodes", former.node));

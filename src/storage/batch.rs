@@ -11,22 +11,11 @@ const OVERHEAD_BYTES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchEntry {
     /// Sets a key to a value.
-    Put {
-        space: Space,
-        key: Bytes,
-        value: Bytes,
-    },
+    Put { space: Space, key: Bytes, value: Bytes },
     /// Removes a key.
-    Delete {
-        space: Space,
-        key: Bytes,
-    },
+    Delete { space: Space, key: Bytes },
     /// Removes the keys in `start..end`. Requires `start < end`.
-    DeleteRange {
-        space: Space,
-        start: Bytes,
-        end: Bytes,
-    },
+    DeleteRange { space: Space, start: Bytes, end: Bytes },
 }
 
 /// Changes that are applied together or not at all, in the order they were added.

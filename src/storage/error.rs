@@ -87,9 +87,7 @@ pub enum OpenError {
         "{dir} is in use by another process; stop that node, or give this one a `data_dir` of its \
          own", dir = dir.display()
     )]
-    Locked {
-        dir: PathBuf,
-    },
+    Locked { dir: PathBuf },
     /// The file system can't lock files, so nothing would keep two nodes out of one directory.
     #[error(
         "{dir} is on a file system that can't lock files ({cause}); keep `data_dir` on a local disk, or \

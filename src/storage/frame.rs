@@ -19,9 +19,7 @@ pub enum FrameError {
     Checksum,
     /// Intact, but of a format this release does not know.
     #[error("a stored value has format {found}, newer than this release knows; start a newer one")]
-    Newer {
-        found: u8,
-    },
+    Newer { found: u8 },
     /// Intact and of a known format, but not a value of the expected type.
     #[error("a stored value has a valid checksum, but not the expected type")]
     Malformed,

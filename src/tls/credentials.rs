@@ -296,7 +296,8 @@ impl Credentials {
 
     fn node(&self, chain: Option<&[CertificateDer<'_>]>) -> io::Result<Node> {
         let found = chain.and_then(<[_]>::first).and_then(node_of);
-        let (id, subject) = found.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
+        let (id, subject) =
+            found.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
         Ok(Node { id, standing: self.revoked.watch(subject.serial) })
     }
 }

@@ -13,25 +13,16 @@ use starling_types::NodeId;
 pub enum TlsError {
     /// The file is missing, or this user may not read it.
     #[error("{} can't be read: {cause}", path.display())]
-    Unreadable {
-        path: PathBuf,
-        cause: String,
-    },
+    Unreadable { path: PathBuf, cause: String },
     #[error("{} can't be written: {cause}", path.display())]
-    Unwritable {
-        path: PathBuf,
-        cause: String,
-    },
+    Unwritable { path: PathBuf, cause: String },
     #[error("{0} holds no certificate in PEM: {1}")]
     NoCertificate(Source, Instead),
     #[error("{0} holds no private key in PEM: {1}")]
     NoKey(Source, Instead),
     /// A certificate or key can't be parsed.
     #[error("{origin} can't be used: {cause}")]
-    Unusable {
-        origin: Source,
-        cause: String,
-    },
+    Unusable { origin: Source, cause: String },
     /// The key matches none of the certificates.
     #[error("the private key in {key} does not belong to {certificate}")]
     Mismatch {

@@ -232,8 +232,8 @@ impl Pair {
         let which = |index| Box::new(Which::new(source, &chain, index));
         let no_key = |_| TlsError::NoKey(key_source.clone(), Instead::of_key(key));
         let private = PrivateKeyDer::from_pem_slice(without_mark(key)).map_err(no_key)?;
-        let subject =
-            Subject::of(&chain[0]).ok_or_else(|| source.unusable("the certificate is malformed"))?;
+        let subject = Subject::of(&chain[0])
+            .ok_or_else(|| source.unusable("the certificate is malformed"))?;
         let private = provider().key_provider.load_private_key(private);
         let private =
             private.map_err(|_| TlsError::NoKey(key_source.clone(), Instead::of_key(key)))?;

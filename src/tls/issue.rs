@@ -146,7 +146,8 @@ impl Authority {
             certificate: Box::new(Which::new(&source, &all, 0)),
             key: key_path.into(),
         })?;
-        let subject = Subject::of(own).ok_or_else(|| source.unusable("the certificate is malformed"))?;
+        let subject =
+            Subject::of(own).ok_or_else(|| source.unusable("the certificate is malformed"))?;
         let issuer = Issuer::from_ca_cert_der(own, key).map_err(not_issued)?;
         Ok(Self { issuer, not_after: subject.not_after })
     }

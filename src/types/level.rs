@@ -28,7 +28,9 @@ pub enum Level {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
     /// The text is neither a level's name nor a number.
-    #[error("{0:?} is not a consistency level; use one, two, three, quorum, all, or for writes any")]
+    #[error(
+        "{0:?} is not a consistency level; use one, two, three, quorum, all, or for writes any"
+    )]
     Unknown(String),
     /// The text is not a number from 1 to 255.
     #[error("{0:?} is not a number of replicas; use 1 to n, the size of the replica set")]

@@ -48,15 +48,15 @@ readonly OPTIMISED=(--config "$ROOT/.cargo/simulator.toml")
 
 # `quick` leaves these to `default`. They play an hour of virtual time or many rounds, and take as long as all others together.
 readonly LONG_TESTS=(
-    a_bucket_that_moves_takes_its_dates_along
-    a_counted_hint_outlives_any_age_and_others_do_not
+    a_bucket_that_moves_keeps_its_expiry_dates
+    only_uncounted_hints_are_dropped_for_age
     a_long_repair_does_not_keep_other_replicas_from_being_compared
     a_thousand_unclean_restarts_leave_tokens_within_their_bound
     deleted_keys_are_gone_for_good_once_all_replicas_agree_and_not_before
     expired_keys_are_purged_and_leave_nothing_behind
-    lost_and_damaged_digests_are_made_anew
-    of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so
-    what_has_expired_is_purged_while_disks_are_full
+    lost_and_damaged_digests_are_rebuilt
+    one_of_two_concurrent_transitions_is_decided_and_its_caller_is_told
+    expired_values_are_purged_while_disks_are_full
 )
 
 # ---- Helpers

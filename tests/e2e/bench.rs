@@ -64,7 +64,11 @@ async fn bench_counts_its_requests_and_saves_its_results() {
     assert!(text(&compared.stdout).contains("1.000"), "{}", text(&compared.stdout));
     let other = bench(&node, &format!("--compare {save} {}", log.display())).await;
     assert_eq!(other.status.code(), Some(1));
-    assert!(text(&other.stderr).contains("not written by starling bench"), "{}", text(&other.stderr));
+    assert!(
+        text(&other.stderr).contains("not written by starling bench"),
+        "{}",
+        text(&other.stderr)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

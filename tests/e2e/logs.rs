@@ -56,7 +56,10 @@ async fn a_command_changes_the_level_of_a_running_node() {
     assert!(!is_logged("before-change").await);
     assert!(log("debug").await.stdout.starts_with(b"node-1 logs debug;"));
     let misspelt = log("dbug").await;
-    assert!(String::from_utf8_lossy(&misspelt.stderr).contains("is not a log level"), "{misspelt:?}");
+    assert!(
+        String::from_utf8_lossy(&misspelt.stderr).contains("is not a log level"),
+        "{misspelt:?}"
+    );
     assert!(is_logged("while-debugging").await);
     assert_eq!(log("--reset").await.stdout, b"node-1 logs info\n");
     assert!(!is_logged("after-reset").await);

@@ -149,8 +149,7 @@ async fn an_unreadable_directory_reports_the_remedy_and_is_rebuilt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuild_without_a_source_deletes_nothing() {
-    for (count, why) in [(1, "no other node is named"), (2, "answers, so no data can be copied")]
-    {
+    for (count, why) in [(1, "no other node is named"), (2, "answers, so no data can be copied")] {
         let mut cluster = Cluster::start(count).await;
         cluster.ask(0, Request::put("/v1/kv/b/k", "v")).await.expect(204);
         cluster.kill9_all();

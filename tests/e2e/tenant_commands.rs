@@ -145,7 +145,8 @@ async fn top_shows_tokens_by_requests_or_by_bytes() {
 async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
     let shell = TenantShell::start().await;
     let rows: String = (0..=150).map(|id| format!("k{id},m{}\n", id % 150)).collect();
-    fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}")).expect("written");
+    fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}"))
+        .expect("written");
     for (bucket, emptying) in [
         ("a", ["index drop a mail", "bucket clear a --yes"]),
         ("b", ["bucket drop b --yes", "put b k150 early"]),

@@ -140,9 +140,7 @@ impl Sweep<'_> {
                 tell!("starling: the deletion has stalled, so it looks at the backups again");
                 marker.store().await.context("start the command again to continue")?;
             }
-            bail!(
-                "the deletion has stalled {ATTEMPTS} times; start the command again to continue"
-            )
+            bail!("the deletion has stalled {ATTEMPTS} times; start the command again to continue")
         };
         let freed = swept.await;
         let unmarked = marker.remove().await;

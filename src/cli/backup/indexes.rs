@@ -26,7 +26,9 @@ impl SavedIndexes {
     /// Drops the indexes that could refuse a key.
     pub(super) async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
-        send(client, bucket, &drops).await.context("its unique indexes can't be dropped (--keep-properties restores only its keys)")?;
+        send(client, bucket, &drops).await.context(
+            "its unique indexes can't be dropped (--keep-properties restores only its keys)",
+        )?;
         for name in drops.keys().filter(|name| !self.properties["indexes"][name].is_null()) {
             tell!(
                 "starling: the unique index {name} of {bucket} is dropped until the keys are restored. If this command \

@@ -78,7 +78,8 @@ fn differences(old: &Report, new: &Report) -> String {
     for name in names {
         let (old, new) = (of(old, name), of(new, name));
         if old != new {
-            writeln!(text, "not the same: {name} was {old}, is {new}").expect("writing to a String can't fail");
+            writeln!(text, "not the same: {name} was {old}, is {new}")
+                .expect("writing to a String can't fail");
         }
     }
     if !text.is_empty() {

@@ -128,9 +128,8 @@ fn pairs<T>(
 ) -> Result<BTreeMap<NodeId, T>, WrongUsage> {
     let pair = |text: &String| {
         let wrong = |why: String| WrongUsage(format!("{flag} {text}: {why}"));
-        let (id, value) = text
-            .split_once('=')
-            .ok_or_else(|| wrong("must have the form ID=VALUE".into()))?;
+        let (id, value) =
+            text.split_once('=').ok_or_else(|| wrong("must have the form ID=VALUE".into()))?;
         Ok((parse(id).map_err(wrong)?, parse_value(value).map_err(wrong)?))
     };
     given.iter().map(pair).collect()
@@ -231,9 +230,7 @@ async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> 
 fn unknown_progress(change: &ChangeRequest) -> String {
     let is_anybody_leaving = change.leave.iter().chain(change.replace.keys()).next().is_some();
     let of_node = match is_anybody_leaving {
-        true => {
-            " (a node's admin-token stops working once that node has left: use another token)"
-        }
+        true => " (a node's admin-token stops working once that node has left: use another token)",
         false => "",
     };
     format!(
@@ -279,7 +276,10 @@ fn render(plan: &PlanView) -> String {
     let BalanceView { before, after } = plan.balance;
     let mut page = format!("planned for epoch {}\n\n{}\n", plan.epoch, table.render());
     page += &format!("largest share over ideal: {before:.3} before, {after:.3} after\n");
-    page += &format!("about {} s at the configured rate, estimated from this node's data\n", plan.eta_seconds);
+    page += &format!(
+        "about {} s at the configured rate, estimated from this node's data\n",
+        plan.eta_seconds
+    );
     for violation in &plan.violations {
         page += &format!("note: {violation}\n");
     }

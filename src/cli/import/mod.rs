@@ -35,10 +35,10 @@ use self::progress::{Progress, Target};
 pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
 pub(super) use self::tally::counted;
+use super::bucket_drop::last_drop;
 use super::client::{Client, NodeArgs, json as json_of};
 use super::exit::Outcome;
 use super::level;
-use super::bucket_drop::last_drop;
 use super::pages::{Pages, send_again};
 use super::site;
 use crate::output::tell;
@@ -105,7 +105,8 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let opened = Opened::open(path, about, args.skip_footer)?;
     let Cluster { cluster_id, limits } = cluster_of(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
-    let target = Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
+    let target =
+        Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
     let limits =
         Limits::new(limits).needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
@@ -118,7 +119,8 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let mut last_written = None;
-    let destination = Destination { client: client.clone(), bucket: bucket.clone(), level, jobs, replacing };
+    let destination =
+        Destination { client: client.clone(), bucket: bucket.clone(), level, jobs, replacing };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
         expired += batch.expired;

@@ -127,7 +127,8 @@ mod tests {
         let path = folder.path().join("export");
         fs::write(&path, "lines").expect("written");
         let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
-        let target = |bucket| Target { cluster: "c1", bucket, last_drop: 0, about: About::default() };
+        let target =
+            |bucket| Target { cluster: "c1", bucket, last_drop: 0, about: About::default() };
         let of = |bucket, is_fresh| Progress::of(Some(&path), target(bucket), is_fresh);
         assert_eq!(of(&bucket, false).done(), 0);
         of(&bucket, false).keep(7);

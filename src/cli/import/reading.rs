@@ -101,7 +101,9 @@ impl Opened {
             return Ok(Self::File(Box::new(move || Ok(sheet.entries()))));
         }
         if about.sheet.is_some() {
-            return Err(WrongUsage("--sheet is for workbooks, and the file is not one".into()).into());
+            return Err(
+                WrongUsage("--sheet is for workbooks, and the file is not one".into()).into()
+            );
         }
         let text = Text::of(source, about.encoding)?;
         let (first, _) = peek(text.read()?, LOOKED_AT_BYTES)?;

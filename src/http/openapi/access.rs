@@ -16,8 +16,12 @@ pub fn tokens() -> Paths {
         parameters(&["RequestId"]),
         with_errors(reply("The tokens", "Tokens"), &[400, 405, 409, 429, 500, 503]),
     );
-    let made =
-        one_of(201, "The token with its secret, which is returned only once", "application/json", schema("MadeToken"));
+    let made = one_of(
+        201,
+        "The token with its secret, which is returned only once",
+        "application/json",
+        schema("MadeToken"),
+    );
     let mut create = operation(
         "cluster",
         "postToken",

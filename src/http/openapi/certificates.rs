@@ -31,7 +31,10 @@ pub(super) fn certificates() -> Paths {
         "getCertificates",
         "The revoked certificates",
         parameters(&["RequestId"]),
-        with_errors(reply("The revoked certificates that have not expired", "Revoked"), &[400, 405, 429, 500, 503]),
+        with_errors(
+            reply("The revoked certificates that have not expired", "Revoked"),
+            &[400, 405, 429, 500, 503],
+        ),
     );
     let done = json!({"204": {"description": "Every node that is up refuses it"}});
     let revoke = operation(

@@ -23,8 +23,7 @@ pub fn checkpoints() -> Paths {
         {"name": "offset", "in": "query", "description": "The first byte", "schema": {"type": "integer", "minimum": 0, "default": 0}},
         parameter("RequestId")
     ]);
-    let piece =
-        one_of(200, "Up to 4 MiB; empty past the end", "application/octet-stream", bytes());
+    let piece = one_of(200, "Up to 4 MiB; empty past the end", "application/octet-stream", bytes());
     let summary = "A piece of a file of a checkpoint";
     let file = operation("operations", "getCheckpointFile", summary, parameters, failing(piece));
     let noted = json!({"204": {"description": "The cluster has recorded the backup's time"}});

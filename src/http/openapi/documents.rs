@@ -6,7 +6,8 @@ use super::parts::{one_of, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
 pub fn documents() -> Paths {
-    let document = one_of(200, "The OpenAPI document", "application/json", json!({"type": "object"}));
+    let document =
+        one_of(200, "The OpenAPI document", "application/json", json!({"type": "object"}));
     let openapi = operation(
         "operations",
         "getOpenApi",

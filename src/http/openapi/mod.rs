@@ -124,7 +124,10 @@ fn explain() -> Paths {
             &format!("get{id}"),
             "Where a key lies, and what each replica holds",
             parameters(&["Bucket", key, "Timeout", "RequestId"]),
-            with_errors(reply("The key's partition and replicas", "Explain"), &[400, 405, 429, 500, 503]),
+            with_errors(
+                reply("The key's partition and replicas", "Explain"),
+                &[400, 405, 429, 500, 503],
+            ),
         );
         (format!("/v1/{path}/{{bucket}}/{{key}}"), Value::from(reading(get)))
     };
@@ -134,7 +137,12 @@ fn explain() -> Paths {
 fn buckets() -> Paths {
     let changed = || {
         let mut responses = reply("The bucket's new properties", "Bucket");
-        let moves = one_of(202, "The bucket's data is moving, or an index is being built", "application/json", parts::schema("Bucket"));
+        let moves = one_of(
+            202,
+            "The bucket's data is moving, or an index is being built",
+            "application/json",
+            parts::schema("Bucket"),
+        );
         let both = responses.as_object_mut().expect("responses by status");
         both.extend(moves.as_object().expect("responses by status").clone());
         responses
@@ -252,10 +260,7 @@ fn cluster() -> Paths {
         "finishUpgrade",
         "Raise the feature level now, which ends the rollback window",
         parameters(&["RequestId"]),
-        with_errors(
-            reply("The new feature level", "Upgraded"),
-            &[400, 405, 409, 429, 500, 503],
-        ),
+        with_errors(reply("The new feature level", "Upgraded"), &[400, 405, 409, 429, 500, 503]),
     );
     let abort = json!({"post": bare("abortLayout", "Return to the old layout")});
     vec![

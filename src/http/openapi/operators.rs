@@ -7,15 +7,15 @@ use super::{Paths, operation, reading};
 
 pub fn operators() -> Paths {
     let summary = "Stop reporting the alarms that this node has raised so far";
-    let alarms =
-        call("deleteAlarms", summary, reply("The kinds of the alarms", "Acknowledged"), &[400, 405, 429]);
-    let summary = "The busiest buckets and keys of the last minute, and keys with many siblings";
-    let top = call(
-        "getTop",
+    let alarms = call(
+        "deleteAlarms",
         summary,
-        reply("The usage through this node", "Top"),
+        reply("The kinds of the alarms", "Acknowledged"),
         &[400, 405, 429],
     );
+    let summary = "The busiest buckets and keys of the last minute, and keys with many siblings";
+    let top =
+        call("getTop", summary, reply("The usage through this node", "Top"), &[400, 405, 429]);
     vec![
         ("/v1/top".into(), reading(top).into()),
         ("/v1/alarms".into(), json!({"delete": alarms})),

@@ -309,11 +309,19 @@ fn single_parameters() -> Map<String, Value> {
         ),
         (
             "RingN",
-            query("n", "The ring of another replication factor", json!({"type": "integer", "minimum": 1})),
+            query(
+                "n",
+                "The ring of another replication factor",
+                json!({"type": "integer", "minimum": 1}),
+            ),
         ),
         (
             "TasksNode",
-            query("node", "Ask another node, which must be up. Default: the one that answers", text()),
+            query(
+                "node",
+                "Ask another node, which must be up. Default: the one that answers",
+                text(),
+            ),
         ),
         (
             "RingNext",

@@ -157,7 +157,8 @@ impl Greetings {
             self.runtime.metrics.alarm("foreign-node");
             return Ok(());
         }
-        let mine = self.layout.get().expect("the layout is set before greetings begin").state.cluster;
+        let mine =
+            self.layout.get().expect("the layout is set before greetings begin").state.cluster;
         Err(StartError::OtherCluster { mine, node, theirs })
     }
 

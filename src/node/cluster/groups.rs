@@ -288,8 +288,7 @@ impl Groups {
                  with `starling export` and `starling import`"
             )
         } else if held.has_hints {
-            "until its hints are delivered to the nodes that were down (see GET /v1/repair)"
-                .into()
+            "until its hints are delivered to the nodes that were down (see GET /v1/repair)".into()
         } else {
             let at = rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);
             format!("until its deleted keys are purged, soon after {at}")

@@ -196,7 +196,8 @@ impl Handoff {
             let Some((key, _)) = next.entries.first() else { break };
             let (range, receivers) = match parse_hint_key(key) {
                 Ok((_, vnode, path)) => {
-                    let layout = self.layout.get().expect("the layout is set before handoff begins");
+                    let layout =
+                        self.layout.get().expect("the layout is set before handoff begins");
                     let receivers = receivers_of(&layout.replica_set(&path), target);
                     (hints_for_vnode(target.as_ref(), vnode), receivers)
                 }

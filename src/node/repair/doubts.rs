@@ -112,9 +112,7 @@ impl Doubts {
                     self.replica.vnodes.mark_incomplete(shared).await?;
                 }
                 Space::Hints => {
-                    tracing::error!(
-                        "some hints are lost; anti-entropy will repair the replicas"
-                    );
+                    tracing::error!("some hints are lost; anti-entropy will repair the replicas");
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}
                 Space::Changes => self.replica.empty_feeds(&layout).await?,

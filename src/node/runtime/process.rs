@@ -211,7 +211,10 @@ mod tests {
         process.resume();
         sleep(Duration::from_micros(10_500)).await;
         let killed_at = count.load(Ordering::Relaxed);
-        assert!(killed_at > stopped_at && killed_at < stopped_at + 15, "missed ticks are not replayed");
+        assert!(
+            killed_at > stopped_at && killed_at < stopped_at + 15,
+            "missed ticks are not replayed"
+        );
         process.kill();
         sleep(Duration::from_millis(50)).await;
         assert_eq!(count.load(Ordering::Relaxed), killed_at);

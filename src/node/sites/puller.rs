@@ -183,13 +183,15 @@ impl Puller {
         for peer in layout.state.voters().filter_map(|voter| layout.peer(&voter.id)) {
             // A node in a later epoch refuses the request.
             let call = peers.call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline);
-            confirmations
-                .push(async move { peer.id == layout.this().id || peer.is_up() && call.await.is_ok() });
+            confirmations.push(async move {
+                peer.id == layout.this().id || peer.is_up() && call.await.is_ok()
+            });
         }
         let mut missing = layout.state.voters().count().div_ceil(2);
         while missing > 0 {
             let is_confirmed = confirmations.next().await.ok_or_else(|| {
-                let why = "fewer than half of this site's nodes respond; see `starling cluster status`";
+                let why =
+                    "fewer than half of this site's nodes respond; see `starling cluster status`";
                 PullTrouble::Failing(why.into())
             })?;
             missing -= usize::from(is_confirmed);

@@ -94,7 +94,8 @@ impl Sharing {
             );
             label(sample).with_label("state", state.to_string())
         });
-        let help = "This site has all writes that the other site had acknowledged this many seconds ago";
+        let help =
+            "This site has all writes that the other site had acknowledged this many seconds ago";
         let behind =
             view.behind_seconds.map(|seconds| Sample::gauge("site_behind_seconds", help, seconds));
         let counters = [

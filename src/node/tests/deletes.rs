@@ -132,7 +132,9 @@ async fn a_hint_blocks_purges_of_its_partition_until_it_is_delivered() {
     assert_eq!(world.count(outside, Space::Hints), 1);
     tokio::time::sleep(GRACE * 10).await;
     world.network.rejoin(&address(outside));
-    world.within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0).await;
+    world
+        .within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0)
+        .await;
     assert_eq!(world.values(inside, &key).await, ["kept"], "the hinted write was not purged");
 }
 
@@ -153,7 +155,9 @@ async fn a_hint_sent_under_a_purge_number_blocks_the_purge_with_that_number() {
     let number = PurgeNumber::new(1);
     member.node.replica.vnodes.enter_purge(vnode, number).await.expect("it is kept");
     world.network.rejoin(&address(outside));
-    world.within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0).await;
+    world
+        .within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0)
+        .await;
     assert!(!keeps_none(&world, outside, vnode, number).await);
     assert!(keeps_none(&world, outside, vnode, number.next()).await);
     // A restart makes the node forget what it had sent before.

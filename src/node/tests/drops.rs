@@ -10,7 +10,8 @@ use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, address, id, keys, path, values_of};
 use crate::layout::Place;
 use crate::operation::{
-    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, ListError, OperationError, Service, TopologyError,
+    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, ListError, OperationError, Service,
+    TopologyError,
 };
 use crate::view::BucketView;
 use crate::{PlantedBug, StartError};

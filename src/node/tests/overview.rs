@@ -78,7 +78,10 @@ async fn nodes_that_go_down_are_reported_with_advice() {
     assert!(!node(&view, 1).may_stop && !node(&view, 2).may_stop, "the last two are needed");
     let away = node(&view, 3);
     assert_eq!(away.state, NodeState::Down);
-    assert!(away.since.is_some() && away.status.is_some(), "the last known status is shown: {away:?}");
+    assert!(
+        away.since.is_some() && away.status.is_some(),
+        "the last known status is shown: {away:?}"
+    );
     world.crash(2);
     says(&world, 1, "Data can't be reached. node-1 sees 1 of 3 nodes: is it cut off?").await;
     world.start(&[2, 3]).await;

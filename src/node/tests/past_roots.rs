@@ -78,7 +78,8 @@ async fn a_replica_knows_the_root_that_a_former_holder_left_with() {
         let (vnode, replicas) = node.place_of(key).expect("it serves");
         replicas.contains(&id(1)) && world.state(1).has_former(vnode.partition)
     };
-    let key = keys.iter().find(is_shared).expect("node-4 received three quarters of the partitions");
+    let key =
+        keys.iter().find(is_shared).expect("node-4 received three quarters of the partitions");
     let (vnode, _) = node.place_of(key).expect("it serves");
     let left_with = (vnode, node.replica.trees.known_root(vnode).expect("its trees are loaded"));
     world.put(1, key, "later").ok().await;

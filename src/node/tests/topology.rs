@@ -66,8 +66,7 @@ pub(super) fn assert_converged(world: &World, keys: &[KeyPath], n: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_received_record_is_fsynced_before_a_no_op_merge_is_acknowledged()
- {
+async fn a_received_record_is_fsynced_before_a_no_op_merge_is_acknowledged() {
     let record = written(&keys(1)[0]).await;
     let world = three_and_a_candidate(&[]).await;
     world.change(1, join(4)).await.expect("it fits");

@@ -153,7 +153,8 @@ impl Transfer {
         layout: &Arc<Layout>,
         job: &Job,
     ) -> anyhow::Result<()> {
-        let transition = layout.state.transition.as_ref().expect("jobs exist only during a transition");
+        let transition =
+            layout.state.transition.as_ref().expect("jobs exist only during a transition");
         let by = layout.state.transition_id().expect("there is one");
         match transition.phase {
             TransitionPhase::Prepare => self.take_bulk(layout, job, by).await,
@@ -366,7 +367,8 @@ impl Transfer {
         let mut done = 0;
         let mut all = true;
         for job in &jobs {
-            let taken = self.incoming.get(job.vnode, by.expect("jobs exist only during a transition"));
+            let taken =
+                self.incoming.get(job.vnode, by.expect("jobs exist only during a transition"));
             let is_done = match phase {
                 Some(TransitionPhase::Switch) => {
                     let open = self.open_passes(&layout, job, &taken);

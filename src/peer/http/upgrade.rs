@@ -92,14 +92,20 @@ pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<F
     }
     let lane = request.headers().get(LANE);
     if !lane.is_some_and(|value| Lane::ALL.iter().any(|lane| value == lane.name())) {
-        return (refusal(StatusCode::BAD_REQUEST, "Starling-Lane must be control, data or background\n"), false);
+        return (
+            refusal(StatusCode::BAD_REQUEST, "Starling-Lane must be control, data or background\n"),
+            false,
+        );
     }
     let theirs = match request.headers().get(VERSIONS).map(|value| value.to_str()) {
         None => Some(MessageVersions::FIRST),
         Some(text) => text.ok().and_then(|text| text.parse().ok()),
     };
     let Some(theirs) = theirs else {
-        return (refusal(StatusCode::BAD_REQUEST, "Starling-Versions must be a range such as 11-12\n"), false);
+        return (
+            refusal(StatusCode::BAD_REQUEST, "Starling-Versions must be a range such as 11-12\n"),
+            false,
+        );
     };
     let Some(version) = versions.common_with(theirs) else {
         let text = "speaks only other versions of the messages\n";

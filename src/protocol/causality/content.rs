@@ -154,7 +154,10 @@ impl Value {
 
     /// Encodes everything except the body.
     fn encode_head(&self, out: &mut Vec<u8>) {
-        debug_assert!(self.meta.len() <= MAX_META_ENTRIES, "the API allows at most 4 KiB of metadata");
+        debug_assert!(
+            self.meta.len() <= MAX_META_ENTRIES,
+            "the API allows at most 4 KiB of metadata"
+        );
         put_optional(out, self.content_type.as_ref());
         put_optional(out, self.content_encoding.as_ref());
         put_varint(out, self.meta.len() as u64);

@@ -130,7 +130,9 @@ pub enum ChangeError {
     #[error("too many certificates are revoked; give the cluster a new certificate authority")]
     TooManyRevoked,
     /// The request was based on a different cluster state.
-    #[error("the cluster state has changed meanwhile; review it, and retry if the request still applies")]
+    #[error(
+        "the cluster state has changed meanwhile; review it, and retry if the request still applies"
+    )]
     EpochChanged,
     /// Too few holders survive.
     #[error(

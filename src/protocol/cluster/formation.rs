@@ -82,7 +82,9 @@ pub enum FormationError {
     FormedWithout(NodeId),
     /// The cluster that this node has promised exists already, but its ring has changed since, or a
     /// founder has lost its disk.
-    #[error("{0} is in the cluster that this node has promised, but that cluster has changed since")]
+    #[error(
+        "{0} is in the cluster that this node has promised, but that cluster has changed since"
+    )]
     FormedSince(NodeId),
 }
 

@@ -136,10 +136,7 @@ pub enum GrantError {
     #[error("`buckets` is empty; list some buckets, or give [\"*\"] for all")]
     NoBuckets,
     /// The list of patterns is too long to review.
-    #[error(
-        "`buckets` has more than {} patterns; use prefixes, as in logs-*",
-        Grant::MAX_BUCKETS
-    )]
+    #[error("`buckets` has more than {} patterns; use prefixes, as in logs-*", Grant::MAX_BUCKETS)]
     TooManyBuckets,
     /// An administrator could escape isolation by creating another token.
     #[error("admin sees everything: leave out prefix and isolated, or leave admin out")]

@@ -79,7 +79,13 @@ impl<'de> Visitor<'de> for Fields {
             former: next(&mut from)?,
             features: if factor & HAS_MORE == 0 { <_>::default() } else { next(&mut from)? },
         };
-        if places_keys(&state) { Ok(state) } else { Err(A::Error::custom("the tables of the cluster state do not match its partitions, nodes or n")) }
+        if places_keys(&state) {
+            Ok(state)
+        } else {
+            Err(A::Error::custom(
+                "the tables of the cluster state do not match its partitions, nodes or n",
+            ))
+        }
     }
 }
 

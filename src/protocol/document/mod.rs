@@ -116,7 +116,9 @@ pub enum DocumentLimit {
     #[error("an edit has at most {MOST_PATHS} paths; split it into several edits")]
     Paths,
     /// [`MOST_LEVELS`].
-    #[error("a document has at most {MOST_LEVELS} levels of objects and arrays; reduce the nesting")]
+    #[error(
+        "a document has at most {MOST_LEVELS} levels of objects and arrays; reduce the nesting"
+    )]
     Levels,
     /// [`MOST_DOCUMENT_BYTES`].
     #[error(

@@ -25,7 +25,8 @@ impl IndexId {
     /// Derives the id from the declaration and the cluster state's hash. The hash alone is not unique: after a restore
     /// of all disks, the same state can be followed by a different declaration.
     pub fn new(name: &IndexName, definition: &IndexDefinition, state_hash: u64) -> Self {
-        let declaration = postcard::to_stdvec(&(name, definition)).expect("plain data always encodes");
+        let declaration =
+            postcard::to_stdvec(&(name, definition)).expect("plain data always encodes");
         Self(xxh3_64_with_seed(&declaration, state_hash).to_be_bytes())
     }
 }

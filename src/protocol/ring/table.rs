@@ -90,7 +90,10 @@ impl Table {
         factor: ReplicationFactor,
         partitions: PartitionCount,
     ) -> Self {
-        assert!(previous.is_none_or(|table| table.partitions == partitions), "the number of partitions is fixed");
+        assert!(
+            previous.is_none_or(|table| table.partitions == partitions),
+            "the number of partitions is fixed"
+        );
         let members = holders(members);
         assert!(members.len() <= MAX_NODES, "{} nodes in a table", members.len());
         let count = partitions.get() as usize;

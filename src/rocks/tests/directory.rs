@@ -161,7 +161,8 @@ async fn a_damaged_block_is_reported_and_never_served() {
         "{read:?}"
     );
     // RocksDB itself looks at the file only when it compacts it.
-    let broken = timeout(Duration::from_secs(60), store.broken()).await.expect("the damage is reported");
+    let broken =
+        timeout(Duration::from_secs(60), store.broken()).await.expect("the damage is reported");
     assert!(broken.damaged.is_some(), "{broken:?}");
     // The damage is still reported after closing, for the caller that reopens the store.
     store.close().await.expect("healthy");

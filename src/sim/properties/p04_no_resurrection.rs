@@ -43,7 +43,8 @@ pub(super) fn check_finals(key: &KeyEvidence, promises: Promises, violations: &m
     }
     let mut held = key.finals.iter().flat_map(|(_, record)| record.versions());
     if let Some(version) = held.find(|it| !it.is_tombstone() && gone.contains(it.dot())) {
-        let text = format!("{} is back in a final record\n{}", version.dot(), key.story(|_, _| true));
+        let text =
+            format!("{} is back in a final record\n{}", version.dot(), key.story(|_, _| true));
         violations.push(Violation::new(NAME, text));
     }
 }

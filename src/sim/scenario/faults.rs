@@ -88,26 +88,15 @@ pub enum Fault {
     /// All machines lose power at once.
     PowerCutOfAll,
     /// The node is stopped cleanly, and started again after a while.
-    Stop {
-        node: usize,
-    },
+    Stop { node: usize },
     /// The process is stopped as by SIGSTOP, and resumed after a while.
-    Pause {
-        node: usize,
-    },
+    Pause { node: usize },
     /// The process gets little CPU time.
-    Slow {
-        node: usize,
-    },
+    Slow { node: usize },
     /// Messages in one direction are silently dropped.
-    Cut {
-        from: usize,
-        to: usize,
-    },
+    Cut { from: usize, to: usize },
     /// A node is cut off from all others, both ways.
-    Isolate {
-        node: usize,
-    },
+    Isolate { node: usize },
     /// The network splits into two sides.
     Split {
         /// Nodes `0..first` form one side.
@@ -116,15 +105,9 @@ pub enum Fault {
     /// The nodes form a circle and reach only their neighbours, so each sees a different majority.
     RingOfMajorities,
     /// Connections in one direction are refused.
-    Refuse {
-        from: usize,
-        to: usize,
-    },
+    Refuse { from: usize, to: usize },
     /// The connection of one node to another breaks.
-    Break {
-        from: usize,
-        to: usize,
-    },
+    Break { from: usize, to: usize },
     /// The conditions of the whole network change.
     Weather(Weather),
     /// One direction becomes slow.
@@ -141,61 +124,35 @@ pub enum Fault {
         wedges: bool,
     },
     /// Reads from a disk fail now and then.
-    ReadErrors {
-        node: usize,
-    },
+    ReadErrors { node: usize },
     /// A disk takes long to sync.
-    SlowDisk {
-        node: usize,
-    },
+    SlowDisk { node: usize },
     /// A disk is full.
-    FullDisk {
-        node: usize,
-    },
+    FullDisk { node: usize },
     /// Some records of a disk are damaged.
-    Corrupt {
-        node: usize,
-    },
+    Corrupt { node: usize },
     /// The machine goes down, and comes back with an empty disk.
-    LoseDisk {
-        node: usize,
-    },
+    LoseDisk { node: usize },
     /// A snapshot of the disk is taken, and restored when the fault ends.
-    OldCopy {
-        node: usize,
-    },
+    OldCopy { node: usize },
     /// A second process starts on a copy of a running node's disk.
-    StartCopy {
-        node: usize,
-    },
+    StartCopy { node: usize },
     /// A snapshot is taken. When the fault ends, the process is suspended, and a new process starts from the snapshot
     /// at another address. Once the new process serves, the old one resumes.
-    WakeUp {
-        node: usize,
-    },
+    WakeUp { node: usize },
     /// Snapshots of all disks are taken at one moment, and restored when the fault ends.
     RestoreAll {
         /// The nodes are stopped cleanly for the copy.
         is_stopped: bool,
     },
     /// The machine loses power, and comes back at a new address.
-    Move {
-        node: usize,
-    },
+    Move { node: usize },
     /// Two machines lose power, and each comes back at the address of the other.
-    Swap {
-        node: usize,
-        other: usize,
-    },
+    Swap { node: usize, other: usize },
     /// A disk acknowledges syncs without doing them, and loses power when the fault ends.
-    LyingDisk {
-        node: usize,
-    },
+    LyingDisk { node: usize },
     /// A wall clock jumps, and keeps the new offset.
-    ClockJump {
-        node: usize,
-        by_ms: i64,
-    },
+    ClockJump { node: usize, by_ms: i64 },
 }
 
 impl Fault {

@@ -14,18 +14,11 @@ pub(super) const RESIZED_BUCKET: &str = "free";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A waiting node joins.
-    Join {
-        node: usize,
-    },
+    Join { node: usize },
     /// Two nodes join at once.
-    JoinBoth {
-        node: usize,
-        other: usize,
-    },
+    JoinBoth { node: usize, other: usize },
     /// A node leaves.
-    Leave {
-        node: usize,
-    },
+    Leave { node: usize },
     /// One node takes another's place.
     Replace {
         /// The node that leaves.
@@ -34,10 +27,7 @@ pub enum Action {
         new: usize,
     },
     /// A node gets another weight.
-    Weigh {
-        node: usize,
-        thousandths: u32,
-    },
+    Weigh { node: usize, thousandths: u32 },
     /// A bucket gets another n.
     Resize {
         bucket: &'static str,

@@ -14,14 +14,10 @@ pub enum KeyKind {
     /// As [`Self::Free`], in a bucket where the newest of concurrent writes wins.
     Lww,
     /// One client writes at quorum, others read at quorum: an atomic register.
-    Register {
-        writer: usize,
-    },
+    Register { writer: usize },
     /// Each of these clients writes with the context of its own last write and never reads: each
     /// chain ends in one value.
-    Chains {
-        writers: Vec<usize>,
-    },
+    Chains { writers: Vec<usize> },
 }
 
 impl KeyKind {

@@ -135,7 +135,9 @@ impl AuditOutput {
         let Some((path, file)) = &mut self.file else { return };
         match open_file(path) {
             Ok(reopened) => *file = reopened,
-            Err(error) => tracing::error!(%error, "could not reopen the audit log; still writing to the old file"),
+            Err(error) => {
+                tracing::error!(%error, "could not reopen the audit log; still writing to the old file")
+            }
         }
     }
 

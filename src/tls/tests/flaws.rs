@@ -200,11 +200,7 @@ fn the_error_for_a_wrong_format_says_what_the_file_holds() {
         Held::new(certificate, key, &root.pem).assert_told(expected);
     }
     let marked = format!("\u{feff}{node}");
-    assert_eq!(
-        Held::new(marked, &key, &root.pem).open().err(),
-        None,
-        "with a byte order mark"
-    );
+    assert_eq!(Held::new(marked, &key, &root.pem).open().err(), None, "with a byte order mark");
 }
 
 #[test]

@@ -170,7 +170,8 @@ impl Restoring<'_> {
                 all.failed.insert(bucket, "it was not tried, because no node responds".into());
                 continue;
             }
-            if let Err(error) = self.restore_unless_dropped(job, &mut counts, workspace, &bar).await {
+            if let Err(error) = self.restore_unless_dropped(job, &mut counts, workspace, &bar).await
+            {
                 is_away = error.is::<Unanswered>();
                 bar.suspend(|| tell!("starling: can't restore {bucket}: {}", in_one_line(&error)));
                 all.failed.insert(bucket.clone(), in_one_line(&error));
@@ -198,7 +199,9 @@ impl Restoring<'_> {
         let is_away = outcome.as_ref().is_err_and(|error| error.is::<Unanswered>());
         if !is_away && last_drop(&self.client, &job.destination).await? > drop_before {
             *counts = RestoredKeys::default();
-            bail!("it was dropped during the restore, and may hold some keys now. Drop it again, and restore again");
+            bail!(
+                "it was dropped during the restore, and may hold some keys now. Drop it again, and restore again"
+            );
         }
         outcome
     }

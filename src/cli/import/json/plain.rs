@@ -20,7 +20,8 @@ const ATTRIBUTE_TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "S
 
 /// An object as plain JSON without spaces. Numbers and texts stay as they are written, fields keep their order.
 pub(super) fn json(object: &RawValue) -> anyhow::Result<String> {
-    let fields: Fields<'_> = serde_json::from_str(object.get()).context("it is not a JSON object")?;
+    let fields: Fields<'_> =
+        serde_json::from_str(object.get()).context("it is not a JSON object")?;
     let item = match fields.only() {
         Some(("Item", item)) => serde_json::from_str(item.get()).ok().filter(is_item),
         _ => None,

@@ -29,12 +29,12 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     let id = change.waits_for.first()?;
     let act = format!("The transition waits for {names}.");
     let finding = Finding::new(Severity::Warn, "change-stuck", facts.data(), act);
-    let why = format!(
-        "{names} {} down. Requests are still served.",
-        are(change.waits_for.len())
+    let why = format!("{names} {} down. Requests are still served.", are(change.waits_for.len()));
+    let finding = finding.because(why).advise(
+        "It will come back",
+        "Start it, and the transition continues.",
+        None,
     );
-    let finding =
-        finding.because(why).advise("It will come back", "Start it, and the transition continues.", None);
     Some(match change.is_ending {
         true => finding.advise(
             "It never will",

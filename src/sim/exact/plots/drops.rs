@@ -106,8 +106,10 @@ pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let stage = &if is_exact { stage.clone() } else { stage.ordinary() };
     let own = BucketPatch { n: Some(random.random::<bool>().then_some(4)), ..<_>::default() };
     stage.operate("sets n", async move |node, it| node.patch_bucket(it, own).await.is_ok()).await?;
-    until("the resize ends", || stage.state().transition.is_none() && stage.state().former.is_empty())
-        .await?;
+    until("the resize ends", || {
+        stage.state().transition.is_none() && stage.state().former.is_empty()
+    })
+    .await?;
     let first = stage.put(0, "first", "old").await?;
     let written = Arc::new(Mutex::new(Written::default()));
     let writers: Vec<_> = (1..=4)
