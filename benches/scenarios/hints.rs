@@ -18,7 +18,7 @@ use super::{number_or, show};
 const ALONE: Duration = Duration::from_secs(15);
 /// Long enough for the peers to declare a node dead, and for the writes to settle.
 const SETTLE: Duration = Duration::from_secs(6);
-/// Clients write keys that no hint is kept for.
+/// The clients write keys that have no hints.
 const CLIENTS: Pacing =
     Pacing { mix: Mix::Put, first_key: 50_000_000, keys: 10_000, per_second: None };
 
@@ -41,15 +41,15 @@ async fn bring() -> anyhow::Result<()> {
 
     keep(&mut cluster, live, hints).await?;
     cluster.start_node(2).await?;
-    show("brought on an idle cluster", drained(live).await?);
+    show("delivered on an idle cluster", drained(live).await?);
 
     keep(&mut cluster, live, hints).await?;
     cluster.start_node(2).await?;
     let mut brought = None;
     let during = clients(live, pacing, async { brought = Some(drained(live).await) }).await?;
-    show("brought beside those clients", brought.context("it has ended")??);
+    show("delivered under that load", brought.context("it has ended")??);
     show("the clients meanwhile", during.to_string());
-    show("their p99 to that of before", during.compared(&alone));
+    show("p99 relative to the baseline", during.compared(&alone));
     cluster.stop().await
 }
 

@@ -46,9 +46,9 @@ async fn measure() -> anyhow::Result<()> {
     let during = clients(&founders, pacing, joining).await?;
     let changed = changed.context("it has ended")??;
     show("beside them", &changed);
-    show("the remaining time, as told / as it was", changed.forecasts());
+    show("remaining time, estimated / actual", changed.forecasts());
     show("their requests meanwhile", &during);
-    show("their p99 to that of before", during.compared(&alone));
+    show("p99 relative to the baseline", during.compared(&alone));
     change(founders[0], leave(&[&fourth])).await?;
     cluster.kill_node(4).await?;
 
@@ -61,6 +61,6 @@ async fn measure() -> anyhow::Result<()> {
     let during = clients(&founders, pacing, async { changed = joining.await.ok() }).await?;
     changed.transpose()?.inspect(|changed| show("beside them", changed));
     show("their requests in the first 15 s of the join", &during);
-    show("their p99 to that of before", during.compared(&alone));
+    show("p99 relative to the baseline", during.compared(&alone));
     Ok(())
 }

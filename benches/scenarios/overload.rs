@@ -53,7 +53,7 @@ async fn overload(cluster: Cluster) -> anyhow::Result<()> {
     let mut plan = running(Mix::Half, &cluster.addresses, (0, KEYS));
     plan.warm_up = Duration::from_secs(3);
     plan.length = Length::For(LASTS);
-    let able = run("what it can take, over 64 connections", plan.clone()).await?;
+    let able = run("capacity, over 64 connections", plan.clone()).await?;
     let capacity = able.per_second;
 
     plan.connections = CONNECTIONS;
@@ -83,7 +83,7 @@ async fn overload(cluster: Cluster) -> anyhow::Result<()> {
     let p99 = |measured: &Measured| measured.latency.value_at_quantile(0.99);
     let quick = over.per_second * over.latency.quantile_below(2 * p99(&all));
     println!(
-        "\nat twice what it can take: {:.2} of that is answered, {:.2} within twice the p99 of an open loop of \
+        "\nat twice the capacity: {:.2} of that is answered, {:.2} within twice the p99 of an open loop of \
          just that rate; the p99 is {:.2} times that one",
         over.per_second / capacity,
         quick / capacity,
@@ -96,7 +96,7 @@ async fn run(what: &str, plan: Plan) -> anyhow::Result<Measured> {
     let measured: Measured = finish(plan, CancellationToken::new()).await?.into();
     let ms = |quantile| measured.latency.value_at_quantile(quantile) as f64 / 1e6;
     println!(
-        "{what:<40} {:>7.0}/s answered, p50 {:.2} ms, p99 {:.2} ms; not: {:?}",
+        "{what:<40} {:>7.0}/s answered, p50 {:.2} ms, p99 {:.2} ms; errors: {:?}",
         measured.per_second,
         ms(0.5),
         ms(0.99),

@@ -58,7 +58,7 @@ fn processor_time() -> anyhow::Result<Duration> {
     Ok(Duration::from_millis(ticks * 10))
 }
 
-/// How much one node has moved for repairs, and how old its oldest proof is.
+/// Returns a node's repaired records, moved bytes, and the age in seconds of its oldest replica comparison.
 async fn repair(address: SocketAddr) -> anyhow::Result<(u64, u64, f64)> {
     let view: serde_json::Value = serde_json::from_str(&get(address, "/v1/repair").await?)?;
     let pair = &view["pairs"][0];
@@ -149,8 +149,7 @@ async fn merge_limit() -> anyhow::Result<f64> {
     Ok(rate)
 }
 
-/// Measures the repair of keys that the second node lacks, from both being ready until all are
-/// there.
+/// Measures the repair of keys that the second node lacks. The clock starts when both nodes are ready.
 async fn differing(cluster: &Cluster, lost: u32) -> anyhow::Result<()> {
     let running = cluster.start_all().await?;
     let (begun, worked) = (Instant::now(), processor_time()?);
@@ -180,7 +179,7 @@ async fn differing(cluster: &Cluster, lost: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A node is killed and started again.
+/// Measures the startup time of a node after a kill.
 async fn killed(cluster: &Cluster) -> anyhow::Result<()> {
     let other = cluster.start(1)?;
     let mut took = Duration::ZERO;

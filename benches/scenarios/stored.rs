@@ -1,5 +1,4 @@
-//! Records put straight into data directories, so that the number of keys does not depend on how
-//! fast a cluster takes them.
+//! Writes records directly into data directories, which is much faster than loading them through a cluster.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Ring transitions with many keys: duration, streaming rate and client latency. Clients run at a fifth of the
-//! capacity. It is measured just before the transition, because it falls as more nodes share the same processors.
+//! capacity. The capacity is measured just before each transition, because it falls as more nodes share the same
+//! processors.
 //!
 //! Nodes are processes of their own, on loopback, with RocksDB. `STARLING_BENCH_KEYS` replaces
 //! 1,000,000 keys of 1 KiB.
@@ -108,7 +109,7 @@ impl Scene {
         show(&format!("{what}, beside them"), changed.context("it has ended")??.to_string());
         show("their requests meanwhile", felt.to_string());
         let before = self.before.as_ref().context("no baseline was measured")?;
-        show("their p99 to that of before", felt.compared(before));
+        show("p99 relative to the baseline", felt.compared(before));
         Ok(())
     }
 }

@@ -87,7 +87,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // Waiting is not allowed on the generator's thread, and there is nothing to wait for.
+            // The generator's thread must not block, and no work is pending.
             runtime.shutdown_background();
         }
     }
