@@ -95,8 +95,8 @@ impl<F: Format> Bucket<F> {
         self.put(key, value).if_absent()
     }
 
-    /// Sets how long the value of a key lives from now on, and keeps the value. Returns whether the key holds one. With
-    /// `.replaces(&entry)` it fails with [`Error::Conflict`] if the key has changed since.
+    /// Sets a new `ttl` without changing the value. Returns whether the key has a value. With `.replaces(&entry)` it
+    /// fails with [`Error::Conflict`] if the key has changed since that entry.
     pub fn touch(&self, key: impl Into<Key>, ttl: impl Into<Ttl>) -> Touch<F> {
         Touch::new(self.scope.clone(), self.values.clone(), key.into(), ttl.into())
     }
@@ -136,7 +136,7 @@ impl<F: Format> Bucket<F> {
         Changes::new(self.scope.clone(), self.values.clone(), prefix.into())
     }
 
-    /// Returns the new entry as soon as the key differs from `entry`, or `None` after this time.
+    /// Returns the new entry as soon as the key differs from `entry`, or `None` once `time` has passed.
     pub fn wait<V>(&self, entry: &Entry<V>, time: Duration) -> Wait<F> {
         Wait::new(self.scope.clone(), self.values.clone(), entry, time)
     }
@@ -166,7 +166,8 @@ impl<F: Format> Bucket<F> {
         Keys::new(self.page(prefix))
     }
 
-    /// Reads some keys that begin with `prefix`. [`Page::next`](crate::Page::next) is the cursor of the next ones.
+    /// Reads one page of keys that begin with `prefix`. [`Page::next`](crate::Page::next) is the cursor of the next
+    /// page.
     pub fn page(&self, prefix: impl Into<Key>) -> PageOf<F> {
         PageOf::new(self.scope.clone(), self.values.clone(), prefix.into())
     }
@@ -182,7 +183,7 @@ impl<F: Format> Bucket<F> {
         FindKeys::new(self.find_page(index))
     }
 
-    /// Reads some entries of [`Bucket::find`]. [`Page::next`](crate::Page::next) is the cursor of the next ones.
+    /// Reads one page of [`Bucket::find`]. [`Page::next`](crate::Page::next) is the cursor of the next page.
     pub fn find_page(&self, index: &str) -> FindPage<F> {
         FindPage::new(self.page(""), index)
     }
@@ -196,7 +197,7 @@ impl<F: Format> Bucket<F> {
         Ok(session.tokens().of_key(&name))
     }
 
-    /// Continues from a [`token`](Self::token) of the key. `new` begins again.
+    /// Resumes another session from its [`token`](Self::token) for the key. The token `new` starts afresh.
     ///
     /// # Errors
     /// As for `token`, and [`Error::Invalid`] if the token is malformed.

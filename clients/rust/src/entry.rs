@@ -30,7 +30,7 @@ pub struct Entry<V = ()> {
     pub expires: Option<SystemTime>,
     /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
     pub revision: Option<u64>,
-    /// After a read with `max_staleness`, its proven age. Zero after a quorum read.
+    /// After a read with `max_staleness`: an upper bound on how stale the value is. Zero after a quorum read.
     pub staleness: Option<Duration>,
     /// After an edit in an atomic batch: the incremented numbers.
     pub counters: Counters,
@@ -184,7 +184,7 @@ impl Listed {
     pub(crate) fn key(&self) -> Result<Key, Error> {
         let text = || self.key.as_ref().map(Key::from);
         let key = self.key64.clone().map(Key::from).or_else(text);
-        key.ok_or_else(|| Error::Invalid("the answer has a key without a name".into()))
+        key.ok_or_else(|| Error::Invalid("the response has a key without a name".into()))
     }
 
     /// The result of a PUT, with the value that the PUT has stored.

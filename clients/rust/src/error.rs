@@ -92,7 +92,7 @@ impl Error {
         }
     }
 
-    /// This rejection is certain even after a lost response, because nodes remember the result of an earlier attempt.
+    /// Clears `maybe_applied` even after a lost response, because nodes remember the result of an earlier attempt.
     pub(crate) fn not_unique(index: Option<String>, failure: Failure) -> Self {
         let failure = Failure { maybe_applied: false, ..failure };
         Self::NotUnique(Box::new(NotUnique { index: index.unwrap_or_default(), failure }))

@@ -33,7 +33,8 @@ pub(crate) fn refuse_rounded<T: Serialize>(data: &[u8], value: &T) -> Result<(),
     }
 }
 
-/// Returns the number that `serde_json` rounds an integer to, or `None` unless the integer is too precise for an `f64`.
+/// Returns the number that `serde_json` rounds an integer to. `None` if the text is not an integer, or fits an `f64`
+/// exactly.
 fn rounding_of(text: &str) -> Option<String> {
     let digits = text.trim_start_matches('-');
     let is_long = digits.len() >= FEWEST_ROUNDED_DIGITS;

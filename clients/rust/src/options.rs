@@ -166,8 +166,8 @@ macro_rules! ttl_option {
 /// The option of `get`, `get_many` and lists.
 macro_rules! staleness_option {
     () => {
-        /// Replaces the consistency level: the read may miss the writes of this last period, from 1 ms to 1 h. Lists take it
-        /// only in an exact bucket.
+        /// Allows the read to be stale by up to `bound` (1 ms to 1 h), and overrides the consistency level. Lists
+        /// support this only in an exact bucket.
         pub fn max_staleness(mut self, bound: std::time::Duration) -> Self {
             self.scope.options.max_staleness = Some(bound);
             self

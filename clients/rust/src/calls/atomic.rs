@@ -53,7 +53,7 @@ impl<F: Format> Atomic<F> {
         })
     }
 
-    /// Stores a value. The batch fails if the key has one.
+    /// Stores a value. The batch fails if the key already exists.
     pub fn create(self, key: impl Into<Key>, value: &F::Given) -> Self {
         self.put(key, value).amend(|put| put.require(Condition::IfAbsent))
     }
@@ -112,7 +112,7 @@ impl<F: Format> Atomic<F> {
         self.amend(|last| last.content_mut()?.set_type(content_type.into()))
     }
 
-    /// Stores a text with the last operation's value, under a name.
+    /// Adds a metadata entry to the last operation's value.
     pub fn meta(self, name: &str, text: impl Into<String>) -> Self {
         self.amend(|last| last.content_mut()?.set_meta(name, text.into()))
     }

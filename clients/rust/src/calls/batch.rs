@@ -216,7 +216,7 @@ pub(super) fn take_results(
     let detail = first.and_then(|result| result.detail.clone()).unwrap_or_default();
     Some(Refusal {
         reason: format!("{}, {detail}", first.map_or(0, |result| result.status)),
-        // Each operation tracks its own doubt.
+        // Each operation tracks whether it may have been applied.
         maybe_applied: false,
         retry_after: waits.min().map(|seconds| Duration::from_secs(seconds.into())),
         answer: None,

@@ -49,7 +49,8 @@ pub struct Changes<F: Format> {
     values: Values<F>,
     prefix: Key,
     since: String,
-    /// Zero for the first request. If its node died while it waits, the changes since "now" would be missed.
+    /// Zero for the first request, so that "now" becomes a position at once. Otherwise a node failure during the wait
+    /// would lose changes.
     wait: Duration,
 }
 
@@ -85,7 +86,7 @@ impl<F: Format> Changes<F> {
         Ok(ChangePage { entries: entries.into_iter().map(read).collect(), next, reset, caught_up })
     }
 
-    /// For tools: the next page with each change as the HTTP API has it, with or without its value.
+    /// Returns the next page with each change in the HTTP API's format, with or without its value. Meant for tools.
     ///
     /// # Errors
     /// As for [`Self::next`].

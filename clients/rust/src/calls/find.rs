@@ -55,7 +55,8 @@ impl IndexQuery {
     }
 }
 
-/// Writes a scalar as it is written in a stored value. A `serde_json::Value` would give an `f32` other digits.
+/// Encodes a scalar exactly as in a stored value. Going through `serde_json::Value` would change the digits of an
+/// `f32`.
 fn scalar_json(value: &impl Serialize) -> Result<String, String> {
     refuse_non_finite(value).map_err(|error| error.to_string())?;
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;

@@ -127,7 +127,7 @@ impl<F: Format> PageOf<F> {
         answer.json()
     }
 
-    /// The session, for a list of an exact bucket. Queries and other lists refuse one.
+    /// Returns the session only for a list of an exact bucket. Nodes reject session tokens on queries and other lists.
     async fn session(&self, deadline: Deadline) -> Result<Option<&ClientSession>, Error> {
         let (Some(session), None) = (self.scope.session.as_deref(), &self.index) else {
             return Ok(None);
@@ -267,7 +267,7 @@ of_pages! {
     timeout(timeout: std::time::Duration);
     /// How many replicas have to answer.
     consistency(level: crate::Level);
-    /// Replaces the consistency level in an exact bucket: a page may miss the writes of this last period.
+    /// Allows a page to be stale by up to `bound`, and overrides the consistency level. Only for exact buckets.
     max_staleness(bound: std::time::Duration);
     /// The inclusive lower bound of the keys.
     start(key: impl Into<Key>);

@@ -123,7 +123,7 @@ impl Request {
 
 /// Reads the properties of a bucket, and returns them if the refused PATCH would have changed nothing.
 ///
-/// The read comes second because a node may not know the latest change yet. An administrator's change is never skipped.
+/// The PATCH is tried first because the read may be stale. Reading first could skip an administrator's update.
 async fn unchanged_properties(
     scope: &Scope,
     patch: &Map<String, Value>,

@@ -111,7 +111,7 @@ impl Scope {
         Ok(written(key, change.content, &answer))
     }
 
-    /// Gives the value of a key a new `ttl`. Returns whether it has one.
+    /// Sets a new `ttl`. Returns whether the key has a value.
     pub(crate) async fn touch(
         &self,
         key: &Key,

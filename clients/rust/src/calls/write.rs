@@ -68,12 +68,12 @@ impl Put {
         self
     }
 
-    /// Stores this content type instead of that of the bucket's format.
+    /// Overrides the content type of the bucket's format.
     pub fn content_type(self, content_type: impl Into<String>) -> Self {
         self.amend(|content| content.set_type(content_type.into()))
     }
 
-    /// Stores a text with the value, under a name. Call it once for each name.
+    /// Adds a metadata entry to the value. Call it once for each name.
     pub fn meta(self, name: &str, text: impl Into<String>) -> Self {
         self.amend(|content| content.set_meta(name, text.into()))
     }

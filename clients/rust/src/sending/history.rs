@@ -39,7 +39,7 @@ pub(crate) struct History {
     last: Option<Answer>,
     /// The latest response to any attempt.
     answered: Option<Answer>,
-    /// The last response that said that the index is being built. A node that is down must not hide it.
+    /// The last `index-building` response. It is kept so that a later failure of another node does not hide the cause.
     building: Option<Answer>,
     retry_after: Option<Duration>,
     rounds: u32,

@@ -104,7 +104,7 @@ impl Outgoing {
         };
         let target = format!("{}{}{query}", to.path, self.path);
         let target = PathAndQuery::try_from(target).map_err(|error| {
-            Error::Invalid(format!("{:?} is no path, encode it: {error}", self.path))
+            Error::Invalid(format!("{:?} is not a valid path, encode it: {error}", self.path))
         })?;
         let mut request = http::Request::new(Full::new(self.body.clone()));
         *request.method_mut() = self.method.clone();

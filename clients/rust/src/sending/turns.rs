@@ -61,7 +61,7 @@ impl Line {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the turn, or returns when the current holder's turn expires.
+    /// Takes the turn. If the turn is held, fails with the time at which it expires.
     fn take(&self) -> Result<Turn<'_>, Instant> {
         let (mut taken, now) = (self.taken(), Instant::now());
         match *taken {
@@ -126,7 +126,7 @@ mod tests {
         let late = again.come(began + 2 * LONGEST).await.expect("the first one takes long");
         assert_eq!(began.elapsed(), LONGEST);
         drop(turn);
-        assert!(one.come(Instant::now()).await.is_none(), "it has not freed what another one has");
+        assert!(one.come(Instant::now()).await.is_none(), "an expired turn freed its successor");
         drop(late);
         assert!(one.come(Instant::now()).await.is_some());
         drop((one, again, other));

@@ -14,7 +14,7 @@ const MOST_KEYS: usize = 10_000;
 /// Begins a token that covers a whole exact bucket. Later tokens sort after earlier ones.
 const EXACT_MARK: char = 'x';
 
-/// A token for each exact bucket, and for the keys of other buckets that were used last.
+/// Holds one token per exact bucket, and one per recently used key of the other buckets.
 pub(crate) struct SessionTokens {
     of_keys: LruCache<KeyName, String>,
     of_buckets: HashMap<Arc<str>, String>,
@@ -22,7 +22,7 @@ pub(crate) struct SessionTokens {
 
 impl Default for SessionTokens {
     fn default() -> Self {
-        // A bounded cache allocates all its places at once, and most sessions use few keys.
+        // A bounded cache allocates its full capacity at once, and most sessions use few keys.
         Self { of_keys: LruCache::unbounded(), of_buckets: HashMap::new() }
     }
 }

@@ -21,7 +21,7 @@ fn all_examples_of_the_readme_are_compiled() {
     for block in blocks {
         let code = block.split("```").next().unwrap();
         let is_compiled = sources.iter().any(|source| source.contains(flat(code).trim()));
-        assert!(is_compiled, "this stands in no source:\n{code}");
+        assert!(is_compiled, "no source has this example:\n{code}");
     }
 }
 

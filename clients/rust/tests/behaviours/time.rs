@@ -17,7 +17,7 @@ const ANSWER_TIME: Duration = Duration::from_millis(1);
 /// A request that a node has got.
 #[derive(Clone, Debug)]
 struct Request {
-    /// The time since the first request.
+    /// The time since the client was created.
     at: Duration,
     method: String,
     head: String,
