@@ -81,7 +81,7 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
         if differing.is_empty() {
             continue;
         }
-        // After an interrupted set-up, properties only need to be switched on. Any other difference was set by a user.
+        // An interrupted set-up only leaves properties switched off. Any other difference was set by a user.
         let only_adds = differing.iter().all(|(name, value)| {
             **value == true || (*name == "indexes" && present[name].is_null())
         });

@@ -21,10 +21,10 @@ use crate::workloads::Workload;
 /// How long a node has for a request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The share of attempts to write that get only a few milliseconds.
+/// The share of write attempts whose timeout is only a few milliseconds.
 const HURRIED: f64 = 0.02;
 
-/// How often a write is sent while the workloads run.
+/// The maximum number of attempts per write while the workloads run.
 const MOST_ATTEMPTS: u32 = 6;
 
 /// A query is abandoned after this many failed pages.
@@ -165,7 +165,7 @@ impl<'a> Client<'a> {
         format!("k{}", self.period() * keys + self.random.random_range(0..keys))
     }
 
-    /// Mostly a present key, and sometimes one that was used before.
+    /// Usually picks a key of the current period, and sometimes one of the last five periods.
     pub fn recent_key(&mut self, keys: u64) -> String {
         if self.random.random_bool(0.9) {
             return self.present_key(keys);

@@ -19,7 +19,7 @@ use crate::workloads::Workload;
 /// How many requests of one workload run at once.
 const AT_ONCE: usize = 8;
 
-/// The time for the last lists and the followers, if the steps before have used up `settle`.
+/// The minimum time for the final lists and the followers, even if earlier steps have used up `settle`.
 pub(crate) const LAST_CHANCE: Duration = Duration::from_secs(10);
 
 /// How often replicas are compared after a read at `all`. The read does not wait for the repair of all replicas.
@@ -55,7 +55,7 @@ enum Comparison {
     Partial(Vec<String>),
     /// One item for each replica.
     Different(Vec<Item>),
-    /// No node reaches most of the replicas.
+    /// No node reaches a majority of the replicas.
     Unknown,
 }
 
@@ -130,7 +130,7 @@ async fn judge_difference(run: &Run, workload: &'static Workload, key: &str) {
     }
 }
 
-/// Whether two replicas have different writes under the name of one version. No delay explains that.
+/// Whether two replicas have different writes with the same version id. Replication lag can't explain that.
 fn have_diverged(replicas: &[Item]) -> bool {
     let versions: BTreeSet<&String> = replicas.iter().flat_map(|item| &item.values).collect();
     let names: BTreeSet<_> = versions.iter().map(|version| version.split(' ').next()).collect();

@@ -1,4 +1,4 @@
-//! The figures of a history. Attempts that were hurried on purpose count neither as requests nor as failures.
+//! Statistics of a history. Attempts with a deliberately short timeout are left out.
 
 use std::collections::BTreeMap;
 
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(outage(&[(0, 1, true), (10, 11, false), (20, 21, false), (30, 32, true)]), 22);
         assert_eq!(outage(&[(0, 1, true), (60, 61, false)]), 40, "until the end");
         assert_eq!(outage(&[(0, 9, true)]), 9, "a request that waits");
-        assert_eq!(outage(&[(0, 1, true), (90, 91, true)]), 1, "a pause of the clients is none");
+        assert_eq!(outage(&[(0, 1, true), (90, 91, true)]), 1, "idle time is not an outage");
     }
 }

@@ -44,7 +44,7 @@ pub struct RunFacts {
     pub not_compared: BTreeSet<String>,
     /// Keys whose replicas agreed only after a read at `all`.
     pub repaired_by_reads: u64,
-    /// Keys whose replicas still differed, although a fault that lasts could explain it.
+    /// Keys whose replicas still differed or were unreachable at the end. An ongoing fault could explain either.
     pub unsettled_keys: u64,
     /// How often a follower got a reset, besides its first one.
     pub resets: u64,
@@ -96,14 +96,14 @@ pub struct Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Guarantee {
-    /// It belongs to a session.
+    /// The operation belongs to a session.
     Session {
         /// A number that no other session of the run has.
         id: u64,
         /// Whether its consistency level was `one`. Such a write may be lost.
         at_one: bool,
     },
-    /// It is a read with this `max_staleness`.
+    /// A read with this `max_staleness`.
     MaxStalenessMs(u64),
 }
 
@@ -230,7 +230,7 @@ struct Head {
 }
 
 impl Operation {
-    /// Whether a workload sent it, and not its follower or the end of the run.
+    /// Whether a workload's client sent the operation, as opposed to a follower or the final checks.
     pub fn is_load(&self) -> bool {
         matches!(self.kind, Kind::Write | Kind::Read | Kind::ReadAtOne | Kind::List)
     }

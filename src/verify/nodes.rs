@@ -68,7 +68,7 @@ impl Nodes {
         Ok(Self { urls, token, http })
     }
 
-    /// The nodes of another cluster, with the same certificates. Without a token of their own, they get the same one.
+    /// Returns the nodes of another site, with the same TLS settings. `token` defaults to this site's token.
     ///
     /// # Errors
     /// If there is no URL, or a wrong one.

@@ -226,8 +226,8 @@ impl Run {
         format!("{}{suffix}", self.plan.bucket)
     }
 
-    /// The buckets that the workloads use, in the order of their set-up. Those with indexes take longest, and come first:
-    /// `scripts/chaos.sh` begins once the ordinary bucket has its properties.
+    /// The buckets that the workloads use, in the order of their set-up. Indexed buckets take longest. They come first
+    /// because `scripts/chaos.sh` starts its faults once the ordinary bucket has its properties.
     pub fn kinds(&self) -> impl Iterator<Item = BucketKind> {
         let all = [
             BucketKind::Unique,
@@ -264,8 +264,8 @@ impl Run {
         self.history().operations.push(Operation { site: self.site, ..operation });
     }
 
-    /// Sends a request to one node after the other, until one succeeds, or until the deadline has passed and each node
-    /// was asked. Returns the last response. For requests that may be repeated.
+    /// Tries the nodes in turn until one succeeds or fails permanently, or until the deadline has passed and each node
+    /// was tried. Returns the last response. Only for idempotent requests.
     pub async fn insist(&self, request: &Request, deadline: Instant) -> Response {
         self.insist_on(request, deadline, |response| response.error().is_none()).await
     }

@@ -68,7 +68,7 @@ fn out_of_order<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
 
 /// Finds a value that a read shows as a sibling, although an acknowledged write had replaced it.
 fn came_back<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
-    // For each value, the operation after whose end every write must see that value.
+    // For each value, the earliest-ending operation that wrote or read it. Every later write must see the value.
     let mut established: BTreeMap<&String, KeyUse> = BTreeMap::new();
     for it in uses.iter().filter(|it| it.operation.outcome == Outcome::Ok) {
         for value in it.values {

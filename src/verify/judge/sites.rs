@@ -1,6 +1,7 @@
 //! Judges each site as a cluster of its own, and compares the sites.
 //!
-//! For one site, a write at another site is a slow write: it ends when this site has caught up. So the checks of one cluster apply.
+//! Each site treats a remote write as a slow local write, which ends when the site has caught up. So the single-cluster
+//! checks apply.
 
 use super::Evidence;
 use crate::figures;

@@ -22,8 +22,8 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 const KEYS: u64 = 2;
 
-/// Each repeated write uses up one of a key's 128 receipts, and the senders need the others. With more repeated writes, an
-/// increment may count twice.
+/// Each retried write uses up one of a key's 128 receipts, and the active senders need the rest. Beyond this many
+/// retried writes, an increment may count twice.
 const MOST_REPEATED: usize = 64;
 
 #[derive(Default, Deserialize)]

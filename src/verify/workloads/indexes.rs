@@ -76,8 +76,8 @@ fn key(period: u64, number: i64) -> String {
     format!("k{period}-{}", number % KEYS)
 }
 
-/// A present key, and a value without a claim. Most values of a key share one tag, so a query has to find the key even
-/// while it is replaced.
+/// Picks a key of the current period, and a value without a claim. Most values of a key share one tag, so a query has
+/// to find the key even while it is overwritten.
 fn new_value(client: &mut Client<'_>) -> (String, IndexedValue) {
     let (period, number) = (client.period(), client.random.random_range(0..KEYS));
     let mut tags = Vec::from_iter(client.random.random_bool(0.7).then_some(number));

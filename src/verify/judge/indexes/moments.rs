@@ -111,8 +111,9 @@ impl<'a> BucketStates<'a> {
         })
     }
 
-    /// Finds a page, or a refusal by the unique index, that no state explains. That state must not be earlier than the state
-    /// of an operation that had ended before. The earliest such state leaves the most choice to later operations.
+    /// Finds a page, or a refusal by the unique index, that no state explains. An operation can't see an older state
+    /// than one that ended before it began. The search picks the earliest state that fits, which leaves the most choice
+    /// to later operations.
     fn unexplained(
         &self,
         operations: impl Iterator<Item = &'a Operation>,

@@ -45,7 +45,7 @@ fn mismatch<'a>(results: &[QueryResult<'a>]) -> Option<Violation<'a>> {
     Some(Violation { anomaly: Anomaly::WrongResult, detail, operations: vec![wrong.page] })
 }
 
-/// Between two pages, a term may pass to another key.
+/// Finds two keys with the same claim on one page. Pages are checked separately, because a claim may move between them.
 fn shared_claim<'a>(query: &QueryPages<'a>, results: &[QueryResult<'a>]) -> Option<Violation<'a>> {
     let mut holders = BTreeMap::new();
     results.iter().filter(|_| query.query.index == BY_CLAIM).find_map(|result| {
@@ -98,7 +98,7 @@ fn missing_term<'a>(
     Some(Violation { anomaly: Anomaly::MissingResult, detail, operations })
 }
 
-/// If the first page is the last, it also has the keys that have moved within the query's range.
+/// Checks that a single-page query has every key that matched throughout, even if the key's terms changed.
 fn missing_key<'a>(
     query: &QueryPages<'a>,
     results: &[QueryResult<'a>],
