@@ -232,7 +232,7 @@ impl Cluster {
 
     /// Waits until node i sees node `other` as `up` or `down`.
     pub async fn wait_state(&self, i: usize, other: usize, state: &str) {
-        let what = format!("node {i} takes node {other} to be {state}");
+        let what = format!("node {i} sees node {other} as {state}");
         eventually(&what, READY_WITHIN, || async {
             self.state(i, other).await.as_deref() == Some(state)
         })

@@ -79,7 +79,7 @@ impl Crowd {
 
     fn disperse(mut self) {
         drop(self.child.stdin.take());
-        assert!(self.child.wait().expect("an own child").success(), "the crowd is content");
+        assert!(self.child.wait().expect("an own child").success(), "the crowd has failed");
     }
 }
 

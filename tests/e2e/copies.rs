@@ -137,8 +137,8 @@ async fn folders_that_were_saved_one_after_the_other_start_as_a_new_cluster() {
     }
     cluster.kill9_all();
     (0..3).for_each(|i| put_back(&cluster, i));
-    // Only the last folder knows that the second is older. A node that learns this only after starting assumes that it
-    // was replaced.
+    // Start the last node first, because only its folder knows that the second folder is outdated. If the second node
+    // learned that after starting, it would assume that it was replaced.
     cluster.launch(2);
     eventually("the last folder answers greetings", Duration::from_secs(60), || async {
         cluster.nodes[2].log().contains("actors were retired")

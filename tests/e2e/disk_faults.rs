@@ -61,8 +61,8 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     (0..3).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     write(&cluster, 0..KEYS, 0, "all").await;
-    // Only a compaction reads the damaged block. One that is running may have read it already, and then deletes the
-    // file. Otherwise the next one starts only after more writes.
+    // Only a compaction finds the damage. A running compaction may have passed the block already, and then deletes the
+    // file. So keep damaging files, and keep writing to trigger compactions.
     let mut damaged: Option<PathBuf> = None;
     let deadline = Instant::now() + Duration::from_secs(180);
     while !cluster.nodes[2].log().contains("salvaging its readable parts") {

@@ -1,5 +1,5 @@
-//! A disk that fills up: writes are refused in good time, reads go on, and so do writes once there
-//! is room. The disk is a small tmpfs, which takes root to mount.
+//! A disk that fills up: writes are rejected early, reads continue, and writes resume once space is free. The disk is a
+//! small tmpfs, which only root can mount.
 
 use std::fs;
 use std::io::Write as _;

@@ -42,8 +42,7 @@ async fn a_paused_node_fails_only_its_own_in_flight_requests() {
     load.progress(300).await;
     cluster.wait_state(0, 2, "down").await;
     load.progress(100).await;
-    // A fixed wait: the test is about how long the node is away, not about how long something
-    // takes.
+    // A fixed wait, because the length of the pause is under test.
     tokio::time::sleep_until(paused_until).await;
     cluster.resume(2);
     cluster.wait_ready().await;

@@ -36,7 +36,7 @@ fn nonsense() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Sends bytes. Then, depending on `turn`, half-closes, disconnects, or waits for the node to close.
+/// Sends bytes. Every third `turn` then half-closes and checks the response. Other turns disconnect at once.
 async fn throw(address: SocketAddr, bytes: &[u8], turn: usize) {
     let mut connection = Connection::open(address).await.expect("the node accepts");
     // The node may close the connection midway.

@@ -26,7 +26,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     cluster.wait_settled(fourth).await;
     cluster.wait_ready().await;
     load.progress(300).await;
-    // Clients ask the founders only: the others leave again.
+    // Clients use only the founding nodes, so the added nodes can leave.
     for leaving in [sixth, fifth, fourth] {
         cluster.apply(0, json!({"leave": [cluster.nodes[leaving].id]})).await;
         cluster.wait_settled(0).await;
@@ -50,7 +50,7 @@ async fn a_join_goes_on_though_the_new_node_and_a_source_are_killed_in_it() {
         load.tolerate(victim);
         cluster.kill9(victim);
         cluster.launch(victim);
-        // Otherwise a coordinator could take two replicas to be down at once.
+        // Otherwise a coordinator could see two replicas as down at once.
         cluster.wait_ready().await;
     }
     cluster.wait_settled(0).await;

@@ -96,7 +96,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && said.contains("data directory of node-9"), "{said}");
     assert!(!other.folder.join("data/invited.toml").exists());
-    // Neither does a start that can't store the certificates.
+    // A start that can't store the certificates does not use up the invitation either.
     let in_the_way = place.folder.join("data/authority.new");
     fs::create_dir_all(&in_the_way).expect("a folder");
     let flags = place.flags(&["--invitation", invitation]);

@@ -28,7 +28,7 @@ pub struct Written {
     pub acknowledged: u64,
     /// The last value that was sent.
     pub sent: u64,
-    /// The values whose writes were given up.
+    /// The values whose writes have an unknown outcome.
     given_up: Vec<u64>,
 }
 
@@ -173,7 +173,7 @@ impl Worker {
         }
     }
 
-    /// Asks the next node; `None` if it failed and is allowed to.
+    /// Sends a request to the next node. Returns `None` on failure, and records the failure unless it is tolerated.
     async fn ask(&mut self, request: &Request, allowed: &[u16]) -> Option<Answer> {
         let node = self.next_node();
         let answer = self.clients[node].send(request).await;

@@ -157,7 +157,7 @@ async fn each_item_is_sold_once_with_its_order_while_nodes_are_killed_and_paused
 
     let told: BTreeSet<&str> =
         buyers.iter().flat_map(|it| &it.orders).map(String::as_str).collect();
-    assert_eq!(told.len(), STOCK, "so many buyers were told that they have an item");
+    assert_eq!(told.len(), STOCK, "the number of acknowledged sales");
     let list = Request::get("/v1/keys/shop?prefix=orders/&limit=1000&timeout=30s");
     let list = cluster.ask(1, list).await.expect(200).json();
     let keys = list["keys"].as_array().expect("a list");

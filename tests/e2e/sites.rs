@@ -55,7 +55,7 @@ async fn ask_site(site: &Cluster, request: Request) -> Answer {
     retried(&site.http_all(), request).await
 }
 
-/// Shares a bucket between two sites. Pass the site that has the keys first.
+/// Shares a bucket between two sites. If a site already has keys, it must come first.
 async fn share(sites: [&Cluster; 2], bucket: &str) {
     for site in sites {
         ask_site(site, patch_bucket(bucket, &json!({"sites": ["other"]}))).await.expect(200);

@@ -135,7 +135,7 @@ async fn each_key_counts_as_a_request_and_a_stream_waits_instead_of_failing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_or_a_stream_holds_a_place_until_its_client_has_gone() {
+async fn a_wait_or_a_stream_holds_a_slot_until_its_client_disconnects() {
     let node = SharedNode::start().await;
     let (token, _) = node.token(json!({"limits": {"requests_at_once": 2}})).await;
     node.rule("PATCH", "/v1/buckets/own", json!({"changes": true})).await.expect(200);

@@ -137,7 +137,7 @@ struct Told {
     is_over: AtomicBool,
 }
 
-/// Writes and reads through nodes that are not just being restarted, until it is told to stop.
+/// Writes and reads until the test ends, and avoids the node that is restarting.
 async fn load(client: reqwest::Client, nodes: Vec<SocketAddr>, told: Arc<Told>) -> usize {
     let mut done = 0;
     while !told.is_over.load(Ordering::SeqCst) {

@@ -12,7 +12,7 @@ fn touch(target: &str, ttl: &str) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_touched_value_stays_and_no_write_beside_it_is_lost() {
+async fn a_touch_keeps_the_value_and_loses_no_concurrent_write() {
     let cluster = Cluster::start(3).await;
     let target = "/v1/kv/sessions/ada";
     cluster.ask(0, touch(target, "30m")).await.expect_problem(404, "not-found");

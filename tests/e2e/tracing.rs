@@ -21,14 +21,14 @@ fn nodes(spans: &[&Received]) -> BTreeSet<String> {
     spans.iter().map(|received| received.attributes["service.instance.id"].clone()).collect()
 }
 
-/// Checks that the spans are one tree, whose root is a part of the client's own span.
+/// Checks that the spans form one tree, whose root is a child of the client's span.
 fn assert_one_tree(trace: &[Received]) {
     let ids: BTreeSet<&[u8]> = trace.iter().map(|received| &*received.span.span_id).collect();
     assert_eq!(ids.len(), trace.len(), "each span has an id of its own");
     for Received { span, .. } in trace {
         let is_root = hex(&span.parent_span_id) == CLIENT;
         assert_eq!(is_root, span.name.starts_with("PUT "), "{}", span.name);
-        assert!(is_root || ids.contains(&*span.parent_span_id), "{} hangs in the air", span.name);
+        assert!(is_root || ids.contains(&*span.parent_span_id), "{} has no parent span", span.name);
         assert!(span.end_time_unix_nano >= span.start_time_unix_nano, "{}", span.name);
     }
 }
@@ -98,7 +98,7 @@ async fn a_forwarded_write_is_in_the_trace_of_its_request() {
         assert_one_tree(&trace);
         let (writes, commits) = (named(&trace, "write"), named(&trace, "commit"));
         forwards += writes.len();
-        assert!(nodes(&writes).is_subset(&nodes(&commits)), "who is asked to write does");
+        assert!(nodes(&writes).is_subset(&nodes(&commits)), "the forwarding target commits");
     }
     assert_eq!(forwards, 1);
 }

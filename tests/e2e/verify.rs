@@ -47,7 +47,8 @@ impl<'a> Verification<'a> {
         Self { cluster, process, history }
     }
 
-    /// Waits until the workloads have made enough operations for a verdict, and have written the bank.
+    /// Waits until the `deletes` workload has 15 keys. By then all workloads should have enough operations for a
+    /// verdict.
     async fn wait_for_progress(&self) {
         eventually("the workloads run", PATIENCE, || async {
             let keys = keys(self.cluster, BUCKETS[0]).await;
@@ -197,7 +198,7 @@ async fn later_runs_need_only_the_rights_read_and_write() {
         String::from_utf8(with_token(&admin, &arguments).await.stdout).expect("a token")
     };
     let (reader, writer) = (create("reader", "read").await, create("writer", "read,write").await);
-    // So short a run ends as not proved, unless it is refused.
+    // Such a short run ends as "not proved" (exit code 4), unless the token lacks a right.
     let verify = async |token| with_token(token, &["verify", "--duration=1s", "--rate=1"]).await;
 
     assert!(stderr(&verify(&writer).await).contains("the right admin"));

@@ -158,7 +158,7 @@ async fn a_refusal_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_list_ends_where_its_reader_loses_the_right_to_it() {
+async fn a_streamed_list_ends_when_its_token_is_revoked() {
     let server = Server::start().await;
     *server.script.auth.lock().expect("no panic") = AuthMode::Enforce;
     let mut client = server.client().await;

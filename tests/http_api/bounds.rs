@@ -170,7 +170,7 @@ async fn a_client_that_has_finished_sending_is_still_answered() {
 }
 
 #[tokio::test]
-async fn too_large_values_are_413_by_their_announcement_and_by_their_size() {
+async fn oversized_values_are_413_with_or_without_a_content_length() {
     let server = Server::start().await;
     // An excessive `Content-Length` is rejected before the body arrives. Any body bytes are discarded.
     let mut client = server.client().await;

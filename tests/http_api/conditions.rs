@@ -84,7 +84,7 @@ async fn a_tag_that_can_match_nothing_is_pointed_out() {
 const WRITTEN: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
 #[tokio::test]
-async fn reads_ignore_dates_and_writes_if_modified_since() {
+async fn reads_ignore_date_conditions_and_writes_ignore_if_modified_since() {
     let server = Server::start().await;
     let mut client = server.client().await;
     for name in ["If-Unmodified-Since", "If-Modified-Since"] {

@@ -156,7 +156,7 @@ async fn the_observer_hears_of_every_request() {
 
 /// The batch itself succeeds, but monitoring must still see its failed operations.
 #[tokio::test]
-async fn operations_of_a_batch_that_the_nodes_fail_to_do_are_counted() {
+async fn server_failures_within_a_batch_are_counted() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let batch = r#"{"operations": [{"method": "GET", "bucket": "b", "key": "k"}]}"#;

@@ -1,4 +1,4 @@
-//! The memory that requests hold, with clients that are slow or want too much.
+//! The memory budget for requests, with slow clients and large values.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -71,7 +71,7 @@ pub struct Script {
     pub auth: Mutex<AuthMode>,
     /// The number of authentications that still succeed. After that, all tokens count as revoked.
     pub proofs: AtomicU64,
-    /// How many requests were served whose callers lacked the right to them.
+    /// The number of unauthorized requests that were served anyway.
     pub served_strangers: AtomicU64,
 }
 
@@ -219,7 +219,7 @@ fn found(shown: Shown, siblings: usize) -> GetAnswer {
     }
 }
 
-/// The date of the latest version, a second after it was written.
+/// The `Last-Modified` date of the latest version, as seen one second after its write.
 fn modified(shown: &Shown) -> Option<Modified> {
     let newest = versions_of(shown).iter().max_by_key(|version| version.stamp())?;
     Some(newest.head().modified(newest.stamp().wall_ms() + 1_000))

@@ -52,7 +52,7 @@ async fn a_client_without_chunked_encoding_reads_until_the_close() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_taking_its_answer_is_dropped_and_holds_no_memory() {
+async fn a_client_that_stops_reading_is_dropped_and_holds_no_memory() {
     let limits = HttpLimits { body_timeout: SHORT, ..limits() };
     let server = server_with(500_000, limits).await;
     let mut client = server.client().await;

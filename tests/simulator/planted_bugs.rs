@@ -11,14 +11,15 @@ use starling_sim::scenario::{
 };
 use starling_sim::{Options, exact, run};
 
-/// The seed that found each bug last. It is tried first, and the test rewrites the file if another seed was needed.
+/// The file with the seed that last found each bug. That seed is tried first, and the test rewrites the file if another
+/// seed was needed.
 const LAST_SEEDS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator/planted_bugs.txt");
 
 const HEADING: &str = "# The seed that found each planted bug last. planted_bugs.rs writes this file: commit it when it changes.\n";
 
-/// The property that fails when a node raises an alarm. Such a failure does not prove that the other properties can
-/// fail.
+/// The property that fails when a node raises an alarm. It does not count as finding a bug, because the test has to
+/// show that the other properties can fail.
 const ALARM: &str = "no false alarm";
 
 /// The bug whose only harm is false alarms.

@@ -19,7 +19,7 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
     for bug in PlantedBug::OF_SITES {
         let first = sites::plot_against(bug).expect("each bug has a plot");
         let options = Options { bug: Some(bug), ..Options::default() };
-        // Background repair can defuse a plot, so each gets several seeds.
+        // Background repair can hide the bug, so each plot gets several seeds.
         let seeds = (0..4).map(|round| first + round * sites::PLOT_COUNT);
         let mut violations = seeds.flat_map(|seed| sites::run(seed, &options).violations);
         assert!(violations.any(|it| it.property.starts_with('P')), "{bug:?} was not found");

@@ -24,7 +24,7 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     let ahead: u64 = 1 << 52;
     shell.at(&cluster, 0).ends(0, &format!("bucket set stock --min-revision {ahead}")).await;
     fill(&cluster, "stock", 120, "quorum").await;
-    // The last node misses these writes. It is in the backup, and the second node is not.
+    // The third node misses these writes. The backup later covers the first and the third node.
     cluster.kill9(2);
     cluster.wait_state(0, 2, "down").await;
     let late = Request::put("/v1/kv/stock/1?ttl=none&timeout=30s", "late")

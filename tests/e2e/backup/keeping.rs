@@ -76,7 +76,7 @@ async fn a_file_that_was_damaged_before_the_backup_is_not_in_it() {
     fs::write(cluster.nodes[2].log_file(), "").expect("written");
 }
 
-/// A bucket of S3 in memory, with the ways in which real servers differ.
+/// An in-memory S3 bucket that can imitate the quirks of real servers.
 #[derive(Default)]
 struct FakeS3 {
     objects: BTreeMap<String, Bytes>,

@@ -22,7 +22,7 @@ use crate::cluster::Cluster;
 use crate::http::{Client, Request};
 use crate::process::{command, eventually};
 
-/// Runs commands with some variables, and with none of this machine's settings for S3 or proxies.
+/// Runs commands with extra environment variables, and without this machine's S3 and proxy settings.
 #[derive(Clone, Debug, Default)]
 struct Shell {
     variables: Vec<(&'static str, String)>,

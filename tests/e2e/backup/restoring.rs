@@ -197,7 +197,7 @@ async fn a_repeated_restore_does_not_switch_to_a_backup_of_the_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_small_default_n_stays_behind_and_a_stuck_transition_fails_only_its_bucket() {
+async fn a_small_default_n_is_not_restored_and_a_stuck_transition_fails_only_its_bucket() {
     let mut old = Cluster::with(2, "replication_factor = 1\n").await;
     let (at_old, target) = (Shell::new(old.folder()).at(&old, 0), old.folder().join("b"));
     let target = target.display();
