@@ -1,7 +1,8 @@
 //! The interface between a node and the network.
 //!
 //! After a failed call, the caller must know whether the peer may have started the request. A write is minted once, so
-//! it is forwarded to a second replica only if the first provably did not start it (`correctness.md`, "Who mints").
+//! it is forwarded to a second replica only if the first provably did not start it
+//! (`docs/internals/correctness.md`, "Who mints").
 //! [`CallError`] separates the two cases. When in doubt, a transport reports that the request may have been applied.
 
 use std::collections::BTreeSet;
