@@ -3,7 +3,7 @@
 export function parseNodes(nodes) {
     const texts = typeof nodes === "string" ? nodes.split(",") : [nodes].flat();
     const urls = texts.map((text) => {
-        // Such as a variable of the environment that is not set.
+        // For example, an unset environment variable.
         if (typeof text !== "string")
             throw wrong(text);
         return parseNode(text.trim());
@@ -27,5 +27,5 @@ function parseNode(text) {
     return url.origin + url.pathname.replace(/\/+$/, "");
 }
 function wrong(text) {
-    return new TypeError(`${JSON.stringify(text)} is no address of a node: write it as "http://localhost:7070"`);
+    return new TypeError(`${JSON.stringify(text)} is not a node's address: write it as "http://localhost:7070"`);
 }

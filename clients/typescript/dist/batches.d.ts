@@ -1,10 +1,10 @@
 import type { Answer } from "./core/answer.js";
 import { type Key } from "./keys.js";
 import { type Listed } from "./seen.js";
-/** What is to be done with one key. */
+/** An operation on one key. */
 export interface Operation {
     readonly key: string;
-    /** As the request has it. */
+    /** The encoded operation. */
     readonly json: string;
 }
 /** The operations of one request. */
@@ -13,7 +13,7 @@ export interface Batch {
     readonly operations: readonly Operation[];
     readonly isAtomic?: boolean;
 }
-/** What a node says of one operation. */
+/** The result of one operation. */
 export interface Result {
     readonly status: number;
     readonly code?: string;
@@ -23,11 +23,11 @@ export interface Result {
     readonly retry_after?: number;
     readonly session?: string;
 }
-/** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
+/** Encodes an operation as JSON. `fields` are additional members, already encoded. */
 export declare function operation(method: "GET" | "PUT" | "POST" | "DELETE", bucket: string, key: Key, fields?: readonly string[]): Operation;
 /**
- * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
- * earlier one is repeated.
+ * Divides operations into requests. A repeated key starts a new request, so that the later write wins even if the
+ * earlier one is retried.
  */
 export declare function inRequests(operations: AsyncIterable<Operation>, isInSession: boolean): AsyncGenerator<readonly Operation[], void, undefined>;
 /** Adds a session token to an operation. */

@@ -8,7 +8,7 @@ const MOST_BYTES = 16 * 1024 * 1024;
 const FRAME_BYTES = 17;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
-/** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
+/** Encodes an operation as JSON. `fields` are additional members, already encoded. */
 export function operation(method, bucket, key, fields = []) {
     const bytes = keyBytes(key);
     const text = keyText(key);
@@ -19,8 +19,8 @@ export function operation(method, bucket, key, fields = []) {
     return { key: text, json: `{${all.join(",")}}` };
 }
 /**
- * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
- * earlier one is repeated.
+ * Divides operations into requests. A repeated key starts a new request, so that the later write wins even if the
+ * earlier one is retried.
  */
 export async function* inRequests(operations, isInSession) {
     // Tokens are added later, and grow with the siblings of their keys.

@@ -8,29 +8,28 @@ import { type Each } from "./operations.js";
 import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type ReadOptions, type Scalar, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
-/** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
+/** Keys with values of one type. Reads return `V`, which includes `undefined` if the bucket has no default. */
 export declare class Bucket<T extends V, V = T> {
     private readonly scope;
     /** Reads a key's value; `undefined`, or the bucket's default, if there is none. */
     value(key: Key, options?: ReadOptions): Promise<V>;
     /** Reads a key. A missing one is no error: `exists` is false, and `value` the bucket's default. */
     get(key: Key, options?: ReadOptions): Promise<Entry<V, T>>;
-    /** Stores a value, and replaces whatever is there; with `replaces` only what was read or written before. */
+    /** Overwrites a key. With `replaces`, throws a `Conflict` if the key has changed since that entry. */
     put(key: Key, value: T, options?: PutOptions): Promise<Entry<V, T>>;
     /** Stores a value if there is none. Throws a `Conflict` if there is one. */
     create(key: Key, value: T, options?: CreateOptions): Promise<Entry<V, T>>;
-    /** Deletes a key, if it is there; with `replaces` only if it is as it was read or written before. */
+    /** Deletes a key, if it exists. With `replaces`, throws a `Conflict` if the key has changed since that entry. */
     delete(key: Key, options?: DeleteOptions): Promise<void>;
     /**
-     * Sets how long a value lives from now on, and keeps the value. Returns whether the key has one. With `replaces` only
-     * if it is as it was read or written before.
+     * Sets how long a value lives from now on, and keeps the value. Returns whether the key exists. With `replaces`,
+     * throws a `Conflict` if the key has changed since that entry.
      */
     touch(key: Key, ttl: Duration | "none", options?: DeleteOptions): Promise<boolean>;
     /**
-     * Reads a key, has the function change `value`, and stores it. If another writer was faster, it begins again: so the
-     * function may run several times, and must do nothing else. What it returns is not stored: if it changes
-     * nothing, and returns something that is not in the value, such as a sum or a new object, that is a `TypeError`.
-     * The value keeps its content type and its metadata.
+     * Reads a key, lets the function modify `value`, and stores it. Retries on a conflict, so the function may run
+     * several times and must have no side effects. Its return value is not stored: returning a new value instead of
+     * changing `value` throws a `TypeError`. The value keeps its content type and its metadata.
      */
     update(key: Key, change: (entry: Draft<V, T>) => unknown, options?: WriteOptions): Promise<Entry<V, T>>;
     /**
@@ -42,13 +41,13 @@ export declare class Bucket<T extends V, V = T> {
     /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
     increment(key: Key, path: string, by?: number, options?: WriteOptions): Promise<number>;
     /**
-     * All keys that begin so, with their values. `start` and `end` are whole keys, also beside a prefix:
+     * Lists all keys with a prefix, and their values. `start` and `end` are whole keys, including the prefix:
      * `list("ada/", { start: "ada/2026-12-08" })`.
      */
     list(prefix?: Key, options?: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
     /** The same keys as `list`, without reading their values. */
     keys(prefix?: Key, options?: ListOptions): AsyncGenerator<string, void, undefined>;
-    /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
+    /** Reads one page of the keys with a prefix. `start` and `end` are whole keys, as in `list`. */
     page(prefix?: Key, options?: PageOptions): Promise<Page<T>>;
     /**
      * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
@@ -66,8 +65,8 @@ export declare class Bucket<T extends V, V = T> {
     /** Deletes many keys. Throws `SomeFailed` if some could not be deleted. */
     deleteMany(keys: Each<Key>, options?: CallOptions): Promise<void>;
     /**
-     * Follows the keys that begin so, page after page, until the caller stops. Pages may be empty. If nodes fail, it tries
-     * others without end. The bucket needs the property `changes`.
+     * Follows the keys with a prefix, page after page, until the caller stops. Pages may be empty. If nodes fail, it
+     * retries on others indefinitely. The bucket needs the property `changes`.
      */
     changes(prefix?: Key, options?: ChangesOptions): AsyncGenerator<ChangePage<V, T>, void, undefined>;
     /** Waits until a key differs from an entry, and returns its new entry. After `time`, returns `entry` itself. */

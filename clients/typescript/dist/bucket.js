@@ -17,7 +17,7 @@ import { begin, encode } from "./scope.js";
 import { touch } from "./touch.js";
 import { update } from "./update.js";
 import { conditionOf, write, written } from "./writing.js";
-/** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
+/** Keys with values of one type. Reads return `V`, which includes `undefined` if the bucket has no default. */
 export class Bucket {
     scope;
     /** @internal */
@@ -36,7 +36,7 @@ export class Bucket {
         void entry.value;
         return entry;
     }
-    /** Stores a value, and replaces whatever is there; with `replaces` only what was read or written before. */
+    /** Overwrites a key. With `replaces`, throws a `Conflict` if the key has changed since that entry. */
     async put(key, value, options = {}) {
         const task = this.begin("put", key, options);
         return this.store(task, { key, value, condition: conditionOf(key, options), options });
@@ -46,15 +46,15 @@ export class Bucket {
         const task = this.begin("create", key, options);
         return this.store(task, { key, value, condition: { "If-None-Match": "*" }, options });
     }
-    /** Deletes a key, if it is there; with `replaces` only if it is as it was read or written before. */
+    /** Deletes a key, if it exists. With `replaces`, throws a `Conflict` if the key has changed since that entry. */
     async delete(key, options = {}) {
         const task = this.begin("delete", key, options);
         const condition = conditionOf(key, options);
         await write(this.scope, task, { method: "DELETE", key, condition, options });
     }
     /**
-     * Sets how long a value lives from now on, and keeps the value. Returns whether the key has one. With `replaces` only
-     * if it is as it was read or written before.
+     * Sets how long a value lives from now on, and keeps the value. Returns whether the key exists. With `replaces`,
+     * throws a `Conflict` if the key has changed since that entry.
      */
     async touch(key, ttl, options = {}) {
         const task = this.begin("touch", key, options);
@@ -63,10 +63,9 @@ export class Bucket {
         return touch(this.scope, task, { key, condition, options: { ...options, ttl } });
     }
     /**
-     * Reads a key, has the function change `value`, and stores it. If another writer was faster, it begins again: so the
-     * function may run several times, and must do nothing else. What it returns is not stored: if it changes
-     * nothing, and returns something that is not in the value, such as a sum or a new object, that is a `TypeError`.
-     * The value keeps its content type and its metadata.
+     * Reads a key, lets the function modify `value`, and stores it. Retries on a conflict, so the function may run
+     * several times and must have no side effects. Its return value is not stored: returning a new value instead of
+     * changing `value` throws a `TypeError`. The value keeps its content type and its metadata.
      */
     async update(key, change, options = {}) {
         return update(this.scope, this.begin("update", key, options), { key, change, options });
@@ -86,7 +85,7 @@ export class Bucket {
         return (await sendEdit(this.scope, task, { key, edit, options }))[path];
     }
     /**
-     * All keys that begin so, with their values. `start` and `end` are whole keys, also beside a prefix:
+     * Lists all keys with a prefix, and their values. `start` and `end` are whole keys, including the prefix:
      * `list("ada/", { start: "ada/2026-12-08" })`.
      */
     list(prefix = "", options = {}) {
@@ -96,7 +95,7 @@ export class Bucket {
     keys(prefix = "", options = {}) {
         return keys(this.scope, prefix, options);
     }
-    /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
+    /** Reads one page of the keys with a prefix. `start` and `end` are whole keys, as in `list`. */
     page(prefix = "", options = {}) {
         return page(this.scope, prefix, options);
     }
@@ -137,8 +136,8 @@ export class Bucket {
         check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
     }
     /**
-     * Follows the keys that begin so, page after page, until the caller stops. Pages may be empty. If nodes fail, it tries
-     * others without end. The bucket needs the property `changes`.
+     * Follows the keys with a prefix, page after page, until the caller stops. Pages may be empty. If nodes fail, it
+     * retries on others indefinitely. The bucket needs the property `changes`.
      */
     changes(prefix = "", options = {}) {
         return changes(this.scope, prefix, options);

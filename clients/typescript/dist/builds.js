@@ -52,7 +52,7 @@ export async function untilBuilt(scope, patch, first, task) {
         }
     }
 }
-/** Only a query names the two keys. It needs the right `read`, so it may fail for another reason. */
+/** Queries the index to learn the two duplicate keys. That fails without the right `read`. */
 async function failure(scope, index, task) {
     const path = `/v1/index/${scope.kind.bucket}/${index}`;
     try {

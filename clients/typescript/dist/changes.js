@@ -39,7 +39,7 @@ export async function* changes(scope, prefix, options) {
         catch (error) {
             if (!(error instanceof Unavailable))
                 throw error;
-            transport.log.warn?.(`starling: the changes are asked for again: ${error.message}`);
+            transport.log.warn?.(`starling: the changes are requested again: ${error.message}`);
             await transport.pause(PAUSE_MS, task);
             continue;
         }
@@ -62,7 +62,7 @@ export async function wait(scope, entry, time, options) {
     const { world } = transport;
     const end = world.now() + milliseconds("the time to wait", time);
     const { key, exists, etag } = entry;
-    // Another value stood beside the one that was written.
+    // A missing ETag means that the write created a sibling.
     const hasChanged = exists && etag === undefined;
     for (;;) {
         const task = begin(scope, "wait", `wait for ${nameOf(kind.bucket, key)}`, options);

@@ -3,28 +3,28 @@ import type { Log } from "./core/nodes.js";
 import { type Defaults, type Ttl } from "./options.js";
 import { type RequestOptions } from "./raw.js";
 import { type Fetch } from "./world.js";
-/** What a client is told once. */
+/** The options of a client. */
 export interface ClientOptions extends Defaults {
-    /** Proves to the cluster who asks. */
+    /** The access token. */
     readonly token?: string | undefined;
     /** In place of the global `fetch`: for proxies, and for certificates of your own. */
     readonly fetch?: Fetch | undefined;
-    /** Hears of nodes that are left alone or are back, and of repeated requests. Else `console` hears the warnings. */
+    /** Logs paused nodes, recovered nodes and retries. By default, warnings go to `console`. */
     readonly log?: Log | undefined;
 }
-/** What a bucket is told once. */
+/** The options of a bucket. */
 export interface BucketOptions<T> extends Defaults {
-    /** Makes one value of two that were written at the same time. It has to give the same in any order. */
+    /** Merges two concurrently written values. The result must not depend on their order. */
     readonly merge?: ((a: T, b: T) => T) | undefined;
     /** How long values live. */
     readonly ttl?: Ttl | undefined;
 }
 /** For buckets whose missing keys read as a value. */
 export interface WithDefault<T> {
-    /** What a missing key reads as: a new copy each time. */
+    /** The value of a missing key. Each read gets a new copy. */
     readonly default: T;
 }
-/** Knows the nodes of a cluster. One for the whole program is best; it needs no closing. */
+/** The client of a cluster. Use one for the whole program. It needs no closing. */
 export declare class Client {
     private readonly origin;
     /** Takes the URLs of nodes, in a list or with commas between them. Connects with the first call. */

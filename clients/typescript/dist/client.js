@@ -1,4 +1,4 @@
-// A client knows the nodes of a cluster.
+// The client, and its options.
 import { parseNodes } from "./addresses.js";
 import { Bucket } from "./bucket.js";
 import { checkBucket } from "./keys.js";
@@ -10,7 +10,7 @@ import * as codecs from "./values/codec.js";
 import { realWorld } from "./world.js";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
-/** Knows the nodes of a cluster. One for the whole program is best; it needs no closing. */
+/** The client of a cluster. Use one for the whole program. It needs no closing. */
 export class Client {
     origin;
     constructor(nodes, options = {}, world = realWorld(options.fetch)) {
@@ -21,7 +21,7 @@ export class Client {
         // Files end with a line break, and without an encoding `readFileSync` returns a Buffer.
         const token = options.token?.toString().trim();
         if (token !== undefined && !/^[!-~]+$/.test(token)) {
-            throw new TypeError("the token is empty, or has a space or another character that no token has");
+            throw new TypeError("the token is empty, or has a space or another character that is not valid");
         }
         const headers = token ? { Authorization: `Bearer ${token}` } : {};
         const log = options.log ?? { warn: (message) => console.warn(message) };
@@ -54,13 +54,13 @@ export class Client {
         checkBucket(name);
         checkOptions(`the bucket ${name}`, options, BUCKET_OPTIONS);
         const { merge, ttl, default: missing } = options;
-        // An unfit default is told now, and not at the first missing key.
+        // Reject an invalid default now, not at the first missing key.
         const encoded = missing === undefined ? undefined : codec.encode(missing);
         const kind = {
             bucket: name,
             codec,
             merge,
-            // A copy, as whoever gets it may change it.
+            // Return a copy, because the caller may modify it.
             missing: () => encoded === undefined ? undefined : codec.decode(codecs.bytesOf(encoded).slice()),
         };
         const defaults = {

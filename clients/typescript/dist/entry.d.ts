@@ -1,17 +1,17 @@
 import type { Attributes } from "./attributes.js";
 import type { Seen } from "./seen.js";
 import type { Codec } from "./values/codec.js";
-/** What is known of a key beside its value. */
+/** The fields of an entry other than its value. */
 export interface EntryDetails<T> extends Attributes {
-    /** Where a key is no UTF-8, each such byte is a lone surrogate; it can be passed back. */
+    /** Invalid UTF-8 bytes appear as lone surrogates, so every key can be passed back. */
     readonly key: string;
-    /** All values that stand side by side. */
+    /** All concurrent values. */
     readonly siblings: readonly T[];
-    /** The version's name; `undefined` where several stand side by side. */
+    /** The version's id. `undefined` if there are siblings. */
     readonly version: string | undefined;
     /** When the key expires, if it does. */
     readonly expires: Date | undefined;
-    /** Names all that was there: what `replaces` compares. */
+    /** The ETag, which `replaces` compares. */
     readonly etag: string | undefined;
     /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */
     readonly revision?: number | undefined;
@@ -34,16 +34,16 @@ export interface MissingEntry<V, T = V> extends EntryDetails<T> {
 export type Entry<V, T = V> = ExistingEntry<T> | MissingEntry<V, T>;
 /** No stored value is `undefined`, even if the type allows it, as in `Entry<Cart | undefined>`. */
 export type Defined<T> = T & (NonNullable<unknown> | null);
-/** What the values of a bucket are. */
+/** A bucket's value format, default and merge function. */
 export interface Kind<T, V> {
     readonly bucket: string;
     readonly codec: Codec<T>;
-    /** What missing keys read as: made anew each time, so that a change of one does not show in the next. */
+    /** Returns the value of a missing key. Each call makes a new copy, because the caller may modify it. */
     missing(): V;
-    /** Makes one value of two that stand side by side. */
+    /** Merges two siblings. */
     readonly merge: ((a: T, b: T) => T) | undefined;
 }
-/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
+/** Builds an entry. Any decoding error is thrown later, when `value` is read. */
 export declare function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T>;
 /** The entry of a key that has this value. */
 export declare function existing<T>(details: EntryDetails<T>, value: T): ExistingEntry<T>;

@@ -1,4 +1,4 @@
-// A value with what was seen beside it.
+// Entries: values with their version information.
 import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
 function detailsOf(seen) {
@@ -13,7 +13,7 @@ function detailsOf(seen) {
         ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
     };
 }
-/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
+/** Builds an entry. Any decoding error is thrown later, when `value` is read. */
 export function read(kind, seen) {
     const details = detailsOf(seen);
     if (seen.values.length === 0)

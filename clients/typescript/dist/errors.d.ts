@@ -1,7 +1,7 @@
 import type { Entry } from "./entry.js";
-/** What is known of a failure. */
+/** The details of a failure. */
 export interface Failure {
-    /** Whether the write may have been done all the same. */
+    /** Whether the write may have been applied despite the error. */
     readonly maybeApplied?: boolean;
     /** The server's name of the error, such as `value-too-large`. */
     readonly code?: string | undefined;
@@ -11,7 +11,7 @@ export interface Failure {
     readonly requestId?: string | undefined;
     readonly cause?: unknown;
 }
-/** All errors of this package but wrong arguments, which are `TypeError`s. */
+/** The base class of this package's errors. Invalid arguments throw `TypeError` instead. */
 export declare class StarlingError extends Error {
     name: string;
     /** Whether the write may have been done, or may still be. */
@@ -57,11 +57,11 @@ export declare class MaybeWritten extends StarlingError {
 }
 /** The key has several values that were written at the same time, and its bucket has no merge function. */
 export declare class Siblings<T = unknown> extends StarlingError {
-    /** What was read: choose one of `entry.siblings`, and put it with `replaces: entry`. */
+    /** The entry that was read. Choose one of `entry.siblings`, and put it with `replaces: entry`. */
     readonly entry: Entry<unknown, T>;
     name: string;
     constructor(message: string, 
-    /** What was read: choose one of `entry.siblings`, and put it with `replaces: entry`. */
+    /** The entry that was read. Choose one of `entry.siblings`, and put it with `replaces: entry`. */
     entry: Entry<unknown, T>);
 }
 /** The key has a value that the bucket can't read, such as plain text in a bucket of JSON. */
@@ -76,13 +76,13 @@ export declare class InvalidValue extends StarlingError {
 }
 /** Some of many keys have failed; all others were done. */
 export declare class SomeFailed<T = unknown> extends StarlingError {
-    /** What went wrong with each key that has failed. */
+    /** The error of each failed key. */
     readonly errors: ReadonlyMap<string, Error>;
     /** The entries that `getMany` could read. */
     readonly done: readonly Entry<T>[];
     name: string;
     constructor(message: string, 
-    /** What went wrong with each key that has failed. */
+    /** The error of each failed key. */
     errors: ReadonlyMap<string, Error>, 
     /** The entries that `getMany` could read. */
     done?: readonly Entry<T>[]);

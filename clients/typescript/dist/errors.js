@@ -1,5 +1,5 @@
-// What can go wrong with a call. Each class says what has become of a write.
-/** All errors of this package but wrong arguments, which are `TypeError`s. */
+// The errors of a call. The class tells the outcome of a write.
+/** The base class of this package's errors. Invalid arguments throw `TypeError` instead. */
 export class StarlingError extends Error {
     name = "StarlingError";
     /** Whether the write may have been done, or may still be. */
@@ -59,7 +59,7 @@ export class Siblings extends StarlingError {
     entry;
     name = "Siblings";
     constructor(message, 
-    /** What was read: choose one of `entry.siblings`, and put it with `replaces: entry`. */
+    /** The entry that was read. Choose one of `entry.siblings`, and put it with `replaces: entry`. */
     entry) {
         super(message);
         this.entry = entry;
@@ -84,7 +84,7 @@ export class SomeFailed extends StarlingError {
     done;
     name = "SomeFailed";
     constructor(message, 
-    /** What went wrong with each key that has failed. */
+    /** The error of each failed key. */
     errors, 
     /** The entries that `getMany` could read. */
     done = []) {

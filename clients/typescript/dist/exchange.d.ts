@@ -1,6 +1,6 @@
 import type { Answer } from "./core/answer.js";
 import { type FetchInit, type World } from "./world.js";
-/** What became of a request. */
+/** The outcome of one attempt. */
 export type Outcome = Answered | Silence;
 /** A node has answered. */
 export interface Answered {

@@ -3,7 +3,7 @@ import { Cancelled, TimeUp, within } from "./world.js";
 /** Sends a request, and reads the answer to its end. Throws `Cancelled`. */
 export async function exchange(world, url, init, limit) {
     const run = async (signal) => {
-        // Some frameworks keep answers unless they are told not to.
+        // Some frameworks cache responses by default.
         const response = await world.fetch(url, {
             ...init,
             signal,
@@ -28,12 +28,12 @@ export async function exchange(world, url, init, limit) {
         return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
     }
 }
-/** Errors of connections that never were: no request went over them. */
+/** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
 /** The node's certificate is rejected. Codes with `ERR_SSL` are about the client's certificate. */
 const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
-/** Node names the cause of a failure within the error. Browsers tell nothing, so there it may have arrived. */
+/** Node.js reports the cause of a failure. Browsers don't, so there the request may always have arrived. */
 function mayHaveArrived(error) {
     return !causes(error).some(({ code }) => UNCONNECTED.test(code) || NO_HANDSHAKE.test(code));
 }
@@ -43,7 +43,7 @@ function reasonOf(error) {
         .at(-1);
     return last?.message || last?.code || String(error);
 }
-/** Browsers tell a page only that a request has failed, also where they have kept the answer from it. */
+/** Browsers report only a generic failure, even if CORS has blocked the response. */
 function hint({ browser }, url) {
     const origin = browser?.origin;
     if (origin === undefined || new URL(url).origin === origin)

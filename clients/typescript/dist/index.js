@@ -1,3 +1,3 @@
-// What users import.
+// The public exports.
 export { Client } from "./client.js";
 export { Conflict, InvalidValue, MaybeWritten, NotUnique, Refused, Siblings, SomeFailed, StarlingError, Unavailable, } from "./errors.js";

@@ -4,15 +4,15 @@ export type Key = string | Uint8Array;
 export declare function checkBucket(name: string): void;
 /** Throws unless this can be the name of a bucket or an index. */
 export declare function checkName(kind: string, name: string): void;
-/** The bytes of a key. Throws a `TypeError` for what can't be one. */
+/** The bytes of a key. Throws a `TypeError` for an invalid key. */
 export declare function keyBytes(key: Key): Uint8Array;
 /** The bytes of a key, or of the beginning of one. */
 export declare function toBytes(key: Key): Uint8Array;
 /** The text that stands for a key. */
 export declare function keyText(key: Key): string;
-/** The path of a key. Where a URL would be shortened on its way, the key goes in base64url. */
+/** The path of a key. Uses base64url if URL normalization would change the key. */
 export declare function keyPath(bucket: string, key: Key): string;
-/** Any bytes, as a path or a query parameter has them. */
+/** Encodes bytes for a path or a query parameter. */
 export declare function percentEncode(bytes: Uint8Array): string;
 /** How a message names a key. */
 export declare function nameOf(bucket: string, key: Key): string;

@@ -17,7 +17,7 @@ export function checkName(kind, name) {
         throw new TypeError(`${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`);
     }
 }
-/** The bytes of a key. Throws a `TypeError` for what can't be one. */
+/** The bytes of a key. Throws a `TypeError` for an invalid key. */
 export function keyBytes(key) {
     const bytes = toBytes(key);
     if (bytes.length >= 1 && bytes.length <= MOST_BYTES)
@@ -79,14 +79,14 @@ function decode(bytes) {
         return undefined;
     }
 }
-/** The path of a key. Where a URL would be shortened on its way, the key goes in base64url. */
+/** The path of a key. Uses base64url if URL normalization would change the key. */
 export function keyPath(bucket, key) {
     const bytes = keyBytes(key);
     const path = percentEncode(bytes);
     const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");
     return isShortened ? `/v1/kv64/${bucket}/${toBase64Url(bytes)}` : `/v1/kv/${bucket}/${path}`;
 }
-/** Any bytes, as a path or a query parameter has them. */
+/** Encodes bytes for a path or a query parameter. */
 export function percentEncode(bytes) {
     let text = "";
     for (const byte of bytes) {

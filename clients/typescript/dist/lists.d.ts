@@ -6,7 +6,7 @@ import { type Listed } from "./seen.js";
 export declare const MOST_KEYS = 1000;
 /** Some keys of a list, to go through with `for`. */
 export interface Page<T> extends Iterable<Entry<T>> {
-    /** There may be few or none though more follow. */
+    /** A page may be short or empty even if more follow. */
     readonly entries: readonly Entry<T>[];
     /** The `cursor` of the next page; `null` after the last one. */
     readonly next: string | null;
@@ -20,7 +20,7 @@ export interface SentPage {
 export declare function page<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: PageOptions): Promise<Page<T>>;
 /** Reads the values of a page. */
 export declare function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Page<T>;
-/** All keys of a list. Each page has a time of its own. */
+/** All keys of a list. Each page has its own timeout. */
 export declare function list<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
 /** All keys of a list, without their values. */
 export declare function keys<T, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<string, void, undefined>;

@@ -43,9 +43,9 @@ async function ask(scope, prefix, options, { values }) {
     }
     return parseJson(await transport.send(request, task));
 }
-/** All keys of a list. Each page has a time of its own. */
+/** All keys of a list. Each page has its own timeout. */
 export async function* list(scope, prefix, options) {
-    // A page takes more.
+    // Check here, because `page` accepts more options than `list`.
     checkOptions("list", options, TAKEN.list);
     let cursor = null;
     do {

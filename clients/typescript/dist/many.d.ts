@@ -3,14 +3,14 @@ import type { Entry } from "./entry.js";
 import { type ReadOptions } from "./options.js";
 import { type Origin } from "./scope.js";
 import { type Listed } from "./seen.js";
-/** An operation, and what has come of it so far. */
+/** An operation and its latest result. */
 export interface Progress {
     readonly operation: Operation;
     result?: Result & Listed;
     isInDoubt: boolean;
     error?: Error;
 }
-/** What is done with the keys. */
+/** A multi-key call. */
 export interface Many {
     readonly call: "putMany" | "getMany" | "deleteMany";
     readonly bucket: string;

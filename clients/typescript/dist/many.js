@@ -8,7 +8,7 @@ import { parseJson } from "./seen.js";
 const FIRST_PAUSE_MS = 50;
 const LONGEST_PAUSE_MS = 1_000;
 const NAMED_KEYS = 10;
-/** It can't be read, or is too large. */
+/** Statuses that concern only one request: it is malformed, or too large. */
 const OF_ONE_REQUEST = new Set([400, 413]);
 /** Does all operations. Those that can't be done have an `error`. */
 export async function run(origin, many) {
@@ -21,14 +21,14 @@ export async function run(origin, many) {
                 progress.error = givenUp;
         else
             givenUp = await runChunk(origin, many, chunk);
-        // What has been written is not needed any more, and may be large.
+        // Drop completed writes, which may be large.
         all.push(...(many.call === "getMany" ? chunk : chunk.filter(({ error }) => error)));
     }
     return all;
 }
 /**
- * Sends operations until each has ended. Returns an error if no node did any of them: then those that follow are not
- * tried, as each request would take all of its time, too.
+ * Sends operations until each has ended. Returns an error if none succeeded. Later batches are then not sent, because
+ * each would also use up its whole timeout.
  */
 async function runChunk(origin, many, chunk) {
     let left = chunk;
@@ -48,10 +48,10 @@ async function runChunk(origin, many, chunk) {
     }
     return undefined;
 }
-/** The error of operations that follow; `undefined` where something was wrong with that request alone. */
+/** The error for the remaining operations. `undefined` if the failure was specific to one request. */
 function notTried(error) {
     if (!(error instanceof Refused))
-        return new Unavailable(`not tried after this: ${error.message}`);
+        return new Unavailable(`not tried, because: ${error.message}`);
     return OF_ONE_REQUEST.has(error.status ?? 0) ? undefined : error;
 }
 /** Sends operations until some of them have ended. Returns the others. */
@@ -72,7 +72,7 @@ async function advance(origin, many, sent, task) {
             ({ results } = parseJson(answer));
         }
         catch (error) {
-            // Nobody knows what a server has done that answers with a page.
+            // An unreadable response, such as an HTML page, leaves writes in doubt.
             task.isInDoubt ||= many.call !== "getMany";
             throw error;
         }
@@ -83,7 +83,7 @@ async function advance(origin, many, sent, task) {
         const left = sent.filter((progress, index) => !settle(progress, results[index], task));
         if (left.length < sent.length)
             return left;
-        // Rates hold for each node, so the others are tried first.
+        // Rate limits apply per node, so try the other nodes first.
         const isLimited = left.every(({ result }) => result?.code === "rate-limited");
         if (isLimited && (round + 1) % transport.urls.length !== 0)
             continue;
@@ -96,7 +96,7 @@ async function advance(origin, many, sent, task) {
         await transport.pause(pauseMs, task);
     }
 }
-/** Takes a result. Returns whether it is the last one. */
+/** Records a result. Returns whether it is final. */
 function settle(progress, result, task) {
     if (!result)
         return false;
@@ -115,7 +115,7 @@ function settle(progress, result, task) {
     }
     return true;
 }
-/** The error of a key that was left when time was up. Its own last result says more than the request's end. */
+/** The error of a key that was still open at the timeout. Prefers the details of its own last result. */
 function errorOf(progress, end, task) {
     const { result, operation } = progress;
     const detail = result?.detail ?? end.message;

@@ -1,4 +1,4 @@
-// What calls with many keys do with each.
+// The per-key operations of multi-key calls.
 import { operation } from "./batches.js";
 import { read } from "./entry.js";
 import { StarlingError } from "./errors.js";
@@ -6,7 +6,7 @@ import { nameOf } from "./keys.js";
 import { get } from "./reading.js";
 import { begin, encode } from "./scope.js";
 import { fromListed, nothing } from "./seen.js";
-/** Stores each of these. */
+/** Yields a PUT for each item. */
 export async function* puts({ kind, defaults, transport }, items, options) {
     const ttl = options.ttl ?? defaults.ttl;
     for await (const [key, value] of items) {
@@ -16,19 +16,19 @@ export async function* puts({ kind, defaults, transport }, items, options) {
         yield operation("PUT", kind.bucket, key, fields);
     }
 }
-/** A text or bytes would be taken apart. */
+/** Rejects a single key, because each of its characters or bytes would be treated as a key. */
 function checkKeys(keys) {
     if (typeof keys === "string" || keys instanceof Uint8Array) {
         throw new TypeError("many keys come in a list, and not as one key");
     }
 }
-/** Reads each of these. */
+/** Yields a GET for each key. */
 export async function* gets({ kind }, keys) {
     checkKeys(keys);
     for await (const key of keys)
         yield operation("GET", kind.bucket, key);
 }
-/** Deletes each of these. */
+/** Yields a DELETE for each key. */
 export async function* deletes({ kind, transport }, keys) {
     checkKeys(keys);
     for await (const key of keys) {

@@ -6,16 +6,16 @@ export type Level = "one" | "two" | "three" | "quorum" | "all" | "any";
 export type Duration = `${number}${"ms" | "s" | "m" | "h" | "d"}`;
 /** How long a value lives; `"none"`: for ever; `"keep"`: as long as the one that it replaces. */
 export type Ttl = Duration | "none" | "keep";
-/** What holds for all calls of a client or bucket, unless they say otherwise. */
+/** The defaults of a client or a bucket, which calls can override. */
 export interface Defaults {
-    /** The time for the whole call, with all that is tried again: `"5s"`. */
+    /** The timeout of the whole call, including retries: `"5s"` by default. */
     readonly timeout?: Duration | undefined;
-    /** How many replicas have to agree; else what the bucket has on the server, or `quorum`. */
+    /** The consistency level. Defaults to the bucket's level on the server, or `quorum`. */
     readonly consistency?: Level | undefined;
 }
-/** What each call takes. */
+/** The options of every call. */
 export interface CallOptions extends Defaults {
-    /** Ends the call. */
+    /** Aborts the call. */
     readonly signal?: AbortSignal | undefined;
 }
 /** The options of `get`, `value`, `getMany` and lists. */
@@ -23,39 +23,39 @@ export interface ReadOptions extends CallOptions {
     /** Replaces the consistency level: the read may miss the writes of this last period, from `"1ms"` to `"1h"`. */
     readonly maxStaleness?: Duration | undefined;
 }
-/** What calls take that have no consistency level. */
+/** The options of calls without a consistency level. */
 export type Patience = Pick<CallOptions, "timeout" | "signal">;
-/** What writes of a value take. */
+/** The options of calls that write a value. */
 export interface WriteOptions extends CallOptions {
     /** How long the value lives. */
     readonly ttl?: Ttl | undefined;
 }
-/** What deletes and `touch` take. */
+/** The options of deletes and `touch`. */
 export interface DeleteOptions extends CallOptions {
-    /** Only if nothing has changed since this was read. Left out: whatever is there. `undefined` is refused. */
+    /** Requires that the key has not changed since this entry. Omit it for no condition: `undefined` is rejected. */
     readonly replaces?: Entry<unknown>;
 }
 /** The options of `create`. */
 export interface CreateOptions extends WriteOptions, Attributes {
 }
-/** What `put` takes. */
+/** The options of `put`. */
 export interface PutOptions extends CreateOptions, DeleteOptions {
 }
 /** The options of `edit`. */
 export interface EditOptions extends WriteOptions, DeleteOptions {
 }
-/** What lists take. */
+/** The options of lists. */
 export interface ListOptions extends ReadOptions {
-    /** The least key: a whole one, with the prefix. */
+    /** The inclusive lower bound: a whole key, including the prefix. */
     readonly start?: string | Uint8Array | undefined;
-    /** The first key that is left out: a whole one, with the prefix. */
+    /** The exclusive upper bound: a whole key, including the prefix. */
     readonly end?: string | Uint8Array | undefined;
     /** The greatest key first; only within a group of keys. */
     readonly reverse?: boolean | undefined;
 }
-/** What a page of a list takes. */
+/** The options of one page of a list. */
 export interface PageOptions extends ListOptions {
-    /** The most keys of the page, up to 1,000. */
+    /** The maximum number of keys, up to 1,000. */
     readonly limit?: number | undefined;
     /** `next` of the page before. */
     readonly cursor?: string | null | undefined;
@@ -64,9 +64,9 @@ export interface PageOptions extends ListOptions {
 export type Scalar = string | number | bigint | boolean | null;
 /** The options of a query. Its conditions are for the field after the equal ones. */
 export interface FindOptions extends Patience {
-    /** The least value. Only values of its type match. `null` is a bound, and `undefined` is none. */
+    /** The inclusive lower bound. Only values of its type match. `null` is a bound, and `undefined` is not. */
     readonly start?: Scalar | undefined;
-    /** The first value that is left out. Only values of its type match, as with `start`. */
+    /** The exclusive upper bound. Only values of its type match, as with `start`. */
     readonly end?: Scalar | undefined;
     /** Instead of bounds: the field is a string that begins with this text. */
     readonly prefix?: string | undefined;
@@ -76,12 +76,12 @@ export interface FindOptions extends Patience {
 /** The options of one page of a query. */
 export interface FindPageOptions extends FindOptions, Pick<PageOptions, "limit" | "cursor"> {
 }
-/** What `changes` takes. */
+/** The options of `changes`. */
 export interface ChangesOptions extends Patience {
     /** Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page. */
     readonly since?: string | null | undefined;
 }
-/** The options of each call: a misspelt one would be left out in silence. */
+/** The valid options of each call, so that a misspelt one is not silently ignored. */
 export declare const TAKEN: {
     readonly get: string[];
     readonly put: readonly [...string[], "replaces"];
@@ -119,7 +119,7 @@ export declare const UNITS_MS: {
 };
 /** The milliseconds of a time. */
 export declare function milliseconds(name: string, duration: Duration): number;
-/** The level that a read asks for. No read can ask for `any`. */
+/** The consistency level of a read. `any` becomes `one`. */
 export declare function readLevel(level: Level | undefined): Level | undefined;
 /** A consistency level or a bound of staleness, as a parameter. Nodes refuse both together. */
 export type Freshness = {

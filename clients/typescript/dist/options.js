@@ -1,11 +1,11 @@
-// What calls can be told, and how it becomes parameters of a request.
+// The options of calls, and their conversion to request parameters.
 const CALL = ["timeout", "consistency", "signal"];
 const READ = [...CALL, "maxStaleness"];
 const WRITE = [...CALL, "ttl"];
 const CREATE = [...WRITE, "contentType", "meta"];
 const LIST = [...READ, "start", "end", "reverse"];
 const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
-/** The options of each call: a misspelt one would be left out in silence. */
+/** The valid options of each call, so that a misspelt one is not silently ignored. */
 export const TAKEN = {
     get: READ,
     put: [...CREATE, "replaces"],
@@ -30,7 +30,7 @@ export const TAKEN = {
     request: ["timeout", "signal", "json", "body", "headers"],
 };
 const isText = (value) => typeof value === "string";
-/** What options have to be that nobody looks at before they are used. */
+/** Type checks for the options that are not validated elsewhere. */
 const KINDS = {
     ttl: [isText, 'a time such as "30m", or "none"'],
     consistency: [isText, 'a level such as "quorum"'],
@@ -53,7 +53,7 @@ export function checkOptions(call, options, taken) {
         throw new TypeError(`${call} takes options as { timeout: "5s" }, not ${JSON.stringify(options)}`);
     }
     for (const [name, value] of Object.entries(options)) {
-        // It counts as left out.
+        // `undefined` counts as omitted.
         if (value === undefined)
             continue;
         if (!taken.includes(name)) {
@@ -80,7 +80,7 @@ export function milliseconds(name, duration) {
     }
     return ms;
 }
-/** The level that a read asks for. No read can ask for `any`. */
+/** The consistency level of a read. `any` becomes `one`. */
 export function readLevel(level) {
     return level === "any" ? "one" : level;
 }

@@ -4,11 +4,11 @@ import { Refused } from "./errors.js";
 import { milliseconds, UNITS_MS } from "./options.js";
 import { begin } from "./scope.js";
 import { parseJson } from "./seen.js";
-/** All nodes have to agree on a change, so it has at least this much time by default. */
+/** The minimum default timeout of `configure`, which needs the agreement of all nodes. */
 const LEAST_TIMEOUT = "30s";
 const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
-/** Nodes may leave these out while they have this value. The defaults of the others are settings of the nodes. */
+/** Nodes may omit these properties at these values. Other properties default to node settings. */
 const DEFAULTS = {
     ttl: null,
     group_by: null,
@@ -41,7 +41,7 @@ export async function configure(scope, properties, options) {
     catch (error) {
         if (!(error instanceof Refused && error.code === "forbidden"))
             throw error;
-        // The read comes second: its node may not know the latest change, and a needed one would be skipped.
+        // Read only after trying the PATCH: a stale read could otherwise skip a needed update.
         current = await readProperties(scope, task);
         const failed = indexInState(patch, current, "failed");
         if (failed !== undefined) {

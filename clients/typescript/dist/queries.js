@@ -70,7 +70,7 @@ function scalarJson(name, value) {
     if (typeof value === "number") {
         if (!Number.isFinite(value))
             throw new TypeError(`${name} is ${value}, which JSON can't hold`);
-        // With an exponent it is a fraction to all readers, as in a stored value.
+        // All parsers read a number with an exponent as a float, as in a stored value.
         if (Number.isSafeInteger(value) || /[.e]/.test(String(value)))
             return String(value);
         throw new TypeError(`${name} is an integer beyond 2^53, which has lost digits: use a bigint`);

@@ -1,6 +1,6 @@
 import type { CallOptions } from "./options.js";
 import { type Origin } from "./scope.js";
-/** What a request has beside method and path. */
+/** The optional parts of a request. */
 export interface RequestOptions extends Omit<CallOptions, "consistency"> {
     /** The body, as JSON. */
     readonly json?: unknown;
@@ -8,5 +8,5 @@ export interface RequestOptions extends Omit<CallOptions, "consistency"> {
     readonly body?: string | Uint8Array<ArrayBuffer> | undefined;
     readonly headers?: Readonly<Record<string, string>> | undefined;
 }
-/** Sends any request, and returns the answer as `fetch` has it. */
+/** Sends any request, and returns a `fetch` response. */
 export declare function request(origin: Origin, method: string, path: string, options: RequestOptions): Promise<Response>;

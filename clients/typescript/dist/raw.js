@@ -5,13 +5,13 @@ const READING = new Set(["GET", "HEAD"]);
 const KEYS = /^\/v1\/kv(64)?\//;
 /** Other paths refuse the parameter. */
 const TAKES_TIMEOUT = /^\/v1\/(kv(64)?\/|keys\/|batch(\?|$))/;
-/** Adds the headers that are not named yet, in whatever case. */
+/** Adds each default header that is not set yet, ignoring case. */
 function withDefaults(named, defaults) {
     const known = new Set(Object.keys(named).map((name) => name.toLowerCase()));
     const missing = Object.entries(defaults).filter(([name]) => !known.has(name.toLowerCase()));
     return { ...Object.fromEntries(missing), ...named };
 }
-/** Sends any request, and returns the answer as `fetch` has it. */
+/** Sends any request, and returns a `fetch` response. */
 export async function request(origin, method, path, options) {
     if (!path.startsWith("/")) {
         throw new TypeError(`a path begins with a slash, such as /v1/cluster, not ${JSON.stringify(path)}`);
@@ -41,7 +41,7 @@ export async function request(origin, method, path, options) {
     answer.headers.forEach((value, name) => {
         headers.append(name, value);
     });
-    // A body is refused where the status has none.
+    // `Response` rejects even an empty body for a status such as 204.
     const hasBody = answer.body.length > 0;
     return new Response(hasBody ? answer.body : null, { status: answer.status, headers });
 }

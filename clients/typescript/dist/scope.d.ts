@@ -7,11 +7,11 @@ import { type CallOptions, type Defaults, TAKEN, type Ttl } from "./options.js";
 import type { Session } from "./session.js";
 import type { Request, Transport } from "./transport.js";
 import type { Encoded } from "./values/codec.js";
-/** Where calls go, and what holds for them unless they say otherwise. */
+/** The transport, session and default options of calls. */
 export interface Origin {
     readonly transport: Transport;
     readonly session?: Session | undefined;
-    /** The client's options, and the bucket's over them. */
+    /** The client's options, overridden by the bucket's. */
     readonly defaults: Defaults & {
         readonly ttl?: Ttl | undefined;
     };
@@ -20,7 +20,7 @@ export interface Origin {
 export interface Scope<T, V> extends Origin {
     readonly kind: Kind<T, V>;
 }
-/** What a value is stored as. Throws a `TypeError` that names the key if it would come back changed. */
+/** Encodes a value. Throws a `TypeError` that names the key if the value would not round-trip. */
 export declare function encode<T, V>(kind: Kind<T, V>, key: Key, value: T): Encoded;
 /** Checks the options of a call, and begins its time. `what` completes the label, such as `GET carts/ada`. */
 export declare function begin(origin: Origin, call: keyof typeof TAKEN, label: string, options: CallOptions): Task;

@@ -1,10 +1,10 @@
-// What all calls of a bucket share, and how one begins and is sent.
+// The shared state of a bucket's calls, and helpers that start and send them.
 import { bodyOf } from "./batches.js";
 import { Task } from "./core/task.js";
 import { nameOf } from "./keys.js";
 import { checkOptions, milliseconds, TAKEN, } from "./options.js";
 const DEFAULT_TIMEOUT = "5s";
-/** What a value is stored as. Throws a `TypeError` that names the key if it would come back changed. */
+/** Encodes a value. Throws a `TypeError` that names the key if the value would not round-trip. */
 export function encode(kind, key, value) {
     try {
         return kind.codec.encode(value);

@@ -3,7 +3,7 @@ import { type Answer } from "./core/answer.js";
 /** A key as a node shows it. */
 export interface Seen {
     readonly key: string;
-    /** Names what was there: for writes that replace just that. */
+    /** The ETag, for conditional writes. */
     readonly etag: string | undefined;
     readonly version: string | undefined;
     readonly expires: string | undefined;
@@ -48,12 +48,12 @@ export interface Listed {
 }
 /** A key that has no value. */
 export declare function nothing(key: string): Seen;
-/** What the answer to a GET of one key shows. */
+/** Parses the response to a GET of one key. */
 export declare function fromAnswer(key: string, answer: Answer): Seen;
-/** What a list or a batch shows of a key. */
+/** Parses an item of a list or a batch. */
 export declare function fromListed(listed: Listed): Seen;
 /** The key that a list names. */
 export declare function keyOf(listed: Listed): string;
-/** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
+/** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export declare function parseJson<T>(answer: Answer): T;
 export {};

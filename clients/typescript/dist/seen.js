@@ -1,4 +1,4 @@
-// What an answer shows of a key, before anybody asks what its values mean.
+// Parses a key's state from a response, without decoding its values.
 import { attributesIn } from "./attributes.js";
 import { describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
@@ -8,7 +8,7 @@ import { fromBase64 } from "./values/base64.js";
 export function nothing(key) {
     return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
 }
-/** What the answer to a GET of one key shows. */
+/** Parses the response to a GET of one key. */
 export function fromAnswer(key, answer) {
     const header = (name) => answer.headers.get(name) ?? undefined;
     const revision = header("Starling-Revision");
@@ -30,7 +30,7 @@ export function fromAnswer(key, answer) {
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
-/** What a list or a batch shows of a key. */
+/** Parses an item of a list or a batch. */
 export function fromListed(listed) {
     const only = {
         deleted: false,
@@ -55,13 +55,13 @@ export function fromListed(listed) {
 export function keyOf(listed) {
     return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
 }
-/** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
+/** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export function parseJson(answer) {
     try {
         return JSON.parse(new TextDecoder().decode(answer.body));
     }
     catch (cause) {
-        const message = `the answer is no JSON: ${describeForeign(answer)}`;
+        const message = `the answer is not JSON: ${describeForeign(answer)}`;
         throw new Refused(message, { status: answer.status, cause });
     }
 }

@@ -1,5 +1,5 @@
-// Sends the requests of a session with their tokens. Requests for one key go one after the other: of two at once, neither
-// token would cover the other request.
+// Sends the requests of a session with their tokens. Requests for one key are serialized: if two ran concurrently,
+// neither token would cover the other request.
 import { bodyOf, resultsOf, withToken } from "./batches.js";
 import { NEW, Tokens } from "./core/tokens.js";
 import { Turns } from "./core/turns.js";

@@ -7,13 +7,13 @@ export declare class SharedConnections {
     private readonly unused;
     constructor(world: World, locks: Locks);
     /**
-     * Waits until the tabs leave a connection to this node's host free. Returns what gives it back; `undefined` if time is
-     * up. Throws `Cancelled`.
+     * Waits for a free connection to this node's host. Returns a function that releases it, or `undefined` on timeout.
+     * Throws `Cancelled`.
      */
     take(url: string, isWait: boolean, ms: number, signal?: AbortSignal): Promise<(() => void) | undefined>;
     private lockOne;
     /** Waits for these locks of a host, and keeps the first that is free. */
     private lockAny;
-    /** Takes one lock, and returns what gives it back; `undefined` if it has to be available, and is not. */
+    /** Takes one lock, and returns its release function. With `ifAvailable`, returns `undefined` if the lock is held. */
     private lock;
 }

@@ -1,5 +1,5 @@
-// A browser shares its connections to a host among all of its tabs. So each request holds one of as many locks, which
-// all pages of an origin see.
+// A browser shares its connections to a host among all tabs. So there is one Web Lock per connection, shared by all
+// pages of an origin, and each request holds one.
 import { MOST_IN_BROWSERS, MOST_WAITS_IN_BROWSERS } from "./core/connections.js";
 import { Cancelled, TimeUp, within } from "./world.js";
 const NUMBERS = Array.from({ length: MOST_IN_BROWSERS }, (_, index) => index + 1);
@@ -15,15 +15,15 @@ export class SharedConnections {
         this.locks = locks;
     }
     /**
-     * Waits until the tabs leave a connection to this node's host free. Returns what gives it back; `undefined` if time is
-     * up. Throws `Cancelled`.
+     * Waits for a free connection to this node's host. Returns a function that releases it, or `undefined` on timeout.
+     * Throws `Cancelled`.
      */
     async take(url, isWait, ms, signal) {
         const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
         let giveBack;
         const take = async (ended) => {
             const taken = await this.lockOne(new URL(url).host, numbers, ended);
-            // Nobody waits for it any more.
+            // The caller has stopped waiting, so release the lock.
             if (ended.aborted)
                 taken();
             else
@@ -48,7 +48,7 @@ export class SharedConnections {
         this.unused.set(host, unused);
         const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
         unused.delete(first);
-        // To ask for one lock takes a fraction of the time.
+        // Try a single lock first, which is much faster than requesting all.
         return ((await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, numbers, signal));
     }
     /** Waits for these locks of a host, and keeps the first that is free. */
@@ -67,7 +67,7 @@ export class SharedConnections {
         };
         return Promise.any(numbers.map(take));
     }
-    /** Takes one lock, and returns what gives it back; `undefined` if it has to be available, and is not. */
+    /** Takes one lock, and returns its release function. With `ifAvailable`, returns `undefined` if the lock is held. */
     lock(host, number, options) {
         return new Promise((resolve, reject) => {
             const hold = (lock) => {

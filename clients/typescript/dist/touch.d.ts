@@ -3,7 +3,7 @@ import type { Key } from "./keys.js";
 import type { CallOptions, Ttl } from "./options.js";
 import { type Scope } from "./scope.js";
 import { type Condition } from "./writing.js";
-/** What `touch` is asked for. */
+/** The arguments of `touch`. */
 export interface Touch {
     readonly key: Key;
     readonly condition: Condition | undefined;

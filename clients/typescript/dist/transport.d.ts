@@ -3,7 +3,7 @@ import { type Log } from "./core/nodes.js";
 import type { Task } from "./core/task.js";
 import type { Encoded } from "./values/codec.js";
 import { type World } from "./world.js";
-/** A text, or any bytes, to be encoded; `true` stands for the time of each try. */
+/** Text or bytes to encode. `true` is a placeholder for each attempt's timeout. */
 export type Parameter = string | Uint8Array | true;
 /** A request, to whichever node. */
 export interface Request {
@@ -12,11 +12,11 @@ export interface Request {
     readonly parameters: Readonly<Record<string, Parameter | undefined>>;
     readonly headers?: Readonly<Record<string, string>>;
     readonly body?: Encoded | undefined;
-    /** Names a write, for all its tries. Reads have none: a header of ours would cost browsers a preflight. */
+    /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
     readonly id?: string;
     /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
     readonly sender?: () => string;
-    /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
+    /** Set if the request is not idempotent. It is not retried once a node may have received it. */
     readonly isOnce?: boolean;
     /** Until when a node may wait for a change before it responds. The task's time has to include that. */
     readonly waitsUntil?: number;
@@ -26,7 +26,7 @@ export interface Request {
 /** The nodes of a client, and its connections to them. */
 export declare class Transport {
     readonly urls: readonly string[];
-    /** Those of every request. */
+    /** Sent with every request. */
     private readonly headers;
     readonly log: Log;
     readonly world: World;
@@ -38,30 +38,30 @@ export declare class Transport {
     /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
     readonly freeSenders: string[];
     constructor(urls: readonly string[], 
-    /** Those of every request. */
+    /** Sent with every request. */
     headers: Readonly<Record<string, string>>, log: Log, world: World);
     /** Sends a request until it is answered, or the task's time is up. */
     send(request: Request, task: Task): Promise<Answer>;
     /**
-     * Waits for the turn of an update of this key, but not for long: it only saves work, as conditions protect the writes.
-     * Returns what ends it.
+     * Waits briefly for the turn to update this key. Turns only save work, because conditions protect the writes. Returns
+     * a function that ends the turn.
      */
     turn(key: string, task: Task): Promise<() => void>;
     /** Lets time pass between two requests of a task. */
     pause(ms: number, task: Task): Promise<void>;
-    /** Returns nothing where another try has to follow. */
+    /** Returns `undefined` if a retry is needed. */
     private askOneOf;
     private release;
-    /** Waits until other tabs leave a connection free. Returns what gives it back; `undefined` if other nodes go first. */
+    /** Waits for a connection that no tab uses. Returns its release function, or `undefined` to try other nodes first. */
     private shareWithTabs;
     /** Waits for a connection to one of the nodes; `undefined` if time is up before that. */
     private connect;
     private ask;
-    /** The general headers and the write's name, without those that a request has by itself, in whatever case. */
+    /** The client's headers and the write's id, except headers that the request sets itself, ignoring case. */
     private headersBeside;
-    /** Says what an answer means: it is returned, thrown, or followed by another try. */
+    /** Returns the response, throws its error, or returns `undefined` for a retry. */
     private conclude;
-    /** Leaves a node to the next round. Throws if there must be no other try. */
+    /** Skips a node until the next round. Throws if the request must not be retried. */
     private passOver;
     /** Asks a node that has failed whether it is ready. */
     private isReady;

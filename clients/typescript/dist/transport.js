@@ -10,16 +10,16 @@ import { percentEncode } from "./keys.js";
 import { SharedConnections } from "./tabs.js";
 import { Cancelled, sleep, TimeUp, within } from "./world.js";
 const PROBE_MS = 250;
-/** How much of its time a try tells the node: the rest is for the way. */
+/** The share of an attempt's time that the node gets as its timeout. The rest is for the network. */
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
-/** Node can use a connection again a moment after the answer; before that, it would open another one. */
+/** Node.js can reuse a connection only a moment after the response. Before that, it would open another one. */
 const REUSE_MS = 1;
-/** How long a node is left alone that is busy, or not ready, and does not say until when. */
+/** The pause for a busy or unready node that sends no `Retry-After`. */
 const BUSY_MS = 1_000;
 /** How long a request waits for other tabs before it goes to another node. */
 const TABS_MS = 250;
-/** An update that takes longer no longer holds up the next one. */
+/** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
 /** The nodes of a client, and its connections to them. */
 export class Transport {
@@ -35,7 +35,7 @@ export class Transport {
     /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
     freeSenders = [];
     constructor(urls, 
-    /** Those of every request. */
+    /** Sent with every request. */
     headers, log, world) {
         this.urls = urls;
         this.headers = headers;
@@ -74,8 +74,8 @@ export class Transport {
         }
     }
     /**
-     * Waits for the turn of an update of this key, but not for long: it only saves work, as conditions protect the writes.
-     * Returns what ends it.
+     * Waits briefly for the turn to update this key. Turns only save work, because conditions protect the writes. Returns
+     * a function that ends the turn.
      */
     async turn(key, task) {
         let leave = () => { };
@@ -107,7 +107,7 @@ export class Transport {
             throw task.cancelled(undefined);
         }
     }
-    /** Returns nothing where another try has to follow. */
+    /** Returns `undefined` if a retry is needed. */
     async askOneOf(nodes, call) {
         const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
         if (!node)
@@ -117,7 +117,7 @@ export class Transport {
             giveBack = await this.shareWithTabs(node, nodes.length - 1, call);
             if (!giveBack)
                 return undefined;
-            // It may have failed while this call waited for a connection.
+            // The node may have failed while this call waited for a connection.
             if (!call.tries.isNext(node, this.world.now()))
                 return undefined;
             if (node.isToBeProbed(this.world.now()) && !(await this.isReady(node, call)))
@@ -130,13 +130,13 @@ export class Transport {
         }
     }
     release(node, { connections }) {
-        // Browsers hold up the timers of hidden pages, and open no connection too many.
+        // Release at once in browsers: they throttle timers in hidden pages, and limit connections themselves.
         if (this.world.browser)
             connections.release(node);
         else
             this.world.schedule(() => connections.release(node), REUSE_MS);
     }
-    /** Waits until other tabs leave a connection free. Returns what gives it back; `undefined` if other nodes go first. */
+    /** Waits for a connection that no tab uses. Returns its release function, or `undefined` to try other nodes first. */
     async shareWithTabs(node, others, { task, tries, connections }) {
         if (!this.shared)
             return () => { };
@@ -146,7 +146,7 @@ export class Transport {
         const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
         if (giveBack)
             return giveBack;
-        // The last node is asked all the same: a tab that is stopped in a debugger gives nothing back.
+        // Try the last node even without a lock, because a tab paused in a debugger never releases its locks.
         if (others === 0)
             return () => { };
         tries.passOver(node, "other tabs use all connections to it");
@@ -211,12 +211,12 @@ export class Transport {
         this.passOver(node, outcome.reason, call, outcome.isUntrusted);
         return undefined;
     }
-    /** The general headers and the write's name, without those that a request has by itself, in whatever case. */
+    /** The client's headers and the write's id, except headers that the request sets itself, ignoring case. */
     headersBeside(own = {}, id) {
         const named = new Set(Object.keys(own).map((name) => name.toLowerCase()));
         return Object.fromEntries(Object.entries({ ...this.headers, ...idHeader(id) }).filter(([name]) => !named.has(name.toLowerCase())));
     }
-    /** Says what an answer means: it is returned, thrown, or followed by another try. */
+    /** Returns the response, throws its error, or returns `undefined` for a retry. */
     conclude(node, answer, call) {
         const { request, task, tries } = call;
         node.answered();
@@ -225,7 +225,7 @@ export class Transport {
             return answer;
         const { text, failure } = verdict;
         if (verdict.kind !== "refusal") {
-            // Nodes look for what an earlier try has written before they look at conditions.
+            // Nodes check for an earlier attempt's write before they check conditions.
             if (verdict.kind !== "refused")
                 task.isInDoubt = false;
             const isWrite = request.id !== undefined;
@@ -244,7 +244,7 @@ export class Transport {
         this.passOver(node, text, call);
         return undefined;
     }
-    /** Leaves a node to the next round. Throws if there must be no other try. */
+    /** Skips a node until the next round. Throws if the request must not be retried. */
     passOver(node, reason, { request, task, tries }, isUntrusted = false) {
         if (request.isOnce && task.isInDoubt) {
             throw task.outOfTime(`${node.url}: ${reason}`, { requestId: request.id });
@@ -284,7 +284,7 @@ export class Transport {
 function idHeader(id) {
     return id === undefined ? {} : { "Starling-Request-Id": id };
 }
-/** Path and query, for a try that waits for a change and then takes so long. */
+/** Path and query of an attempt that waits `waitMs` for a change, and has the timeout `tryMs`. */
 function targetOf({ path, parameters }, tryMs, waitMs) {
     const toldMs = Math.max(1, Math.floor(Math.min(tryMs * TOLD_SHARE, MOST_TOLD_MS)));
     const pairs = Object.entries(parameters).flatMap(([name, value]) => {

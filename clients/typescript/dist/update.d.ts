@@ -5,14 +5,14 @@ import { type Key } from "./keys.js";
 import type { WriteOptions } from "./options.js";
 import { type Scope } from "./scope.js";
 import type { Transport } from "./transport.js";
-/** What the function of `update` gets: it changes `value`, or puts another one there. */
+/** The argument of an `update` function, which modifies or replaces `value`. */
 export type Draft<V, T = V> = Editable<ExistingEntry<T>> | Editable<MissingEntry<V, T>>;
 type Editable<E extends Entry<unknown>> = Omit<E, "value"> & {
     value: E["value"];
     /** Deletes the key, whatever `value` is. */
     delete(): void;
 };
-/** What `update` is asked for. */
+/** The arguments of `update`. */
 export interface Update<T, V> {
     readonly key: Key;
     /** Runs again if another writer was faster. */

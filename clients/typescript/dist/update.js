@@ -32,7 +32,7 @@ async function attempt(scope, task, { key, change: run, options }) {
         }
         const began = world.now();
         const change = await changeOf(scope, { seen, entry }, run);
-        // The function's own time is not the store's.
+        // Time spent in the caller's function does not count towards the timeout.
         task.extend(world.now() - began);
         if (change === undefined)
             return entry;
@@ -70,7 +70,7 @@ async function store(scope, task, what) {
     const put = { method: "PUT", key, value, attributes, condition, options };
     return written(key, change.value, attributes, await write(scope, task, put));
 }
-/** Runs the function, and looks what it has done. */
+/** Runs the function, and detects its effect. */
 async function changeOf({ kind }, { seen, entry }, run) {
     const encoded = (value) => value === undefined ? undefined : encode(kind, entry.key, value);
     const before = encoded(entry.value);
@@ -93,16 +93,16 @@ async function changeOf({ kind }, { seen, entry }, run) {
         throw new TypeError(`update left ${name} without a value; entry.delete() deletes it`);
     }
     const isChanged = before === undefined || !isSame(before, after);
-    // An assignment returns what it has assigned, also where that was there already.
+    // An assignment expression returns the assigned value, even if it changes nothing.
     if (!isChanged && returned !== undefined && !isWithin(draft.value, returned)) {
         throw misunderstood();
     }
-    // What was merged is stored as one value, changed or not.
+    // Merged siblings are written back even if the function changes nothing.
     if (!isChanged && seen.versions < 2)
         return undefined;
     return { value: draft.value, encoded: after };
 }
-/** Whether something is the value, or lies anywhere in it: the same object, or an equal text, number or the like. */
+/** Whether `sought` is `value` or is nested in it: as the same object, or as an equal primitive. */
 function isWithin(value, sought) {
     if (value === sought)
         return true;

@@ -1,6 +1,6 @@
 /** The part of `fetch` that is used. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchAnswer>;
-/** What a request is sent with. */
+/** The options that the client passes to `fetch`. */
 export interface FetchInit {
     readonly method: string;
     readonly headers: Record<string, string>;
@@ -27,23 +27,23 @@ export interface Locks {
         readonly signal?: AbortSignal;
     }, hold: (lock: unknown) => unknown): Promise<unknown>;
 }
-/** What a page or its worker has. */
+/** The environment of a page or its worker. */
 export interface Browser {
     readonly origin: string | undefined;
-    /** Missing on pages that came over plain HTTP, but for those of this machine. */
+    /** Missing on pages loaded over plain HTTP, except from localhost. */
     readonly locks: Locks | undefined;
 }
-/** Network, time and chance. */
+/** Network, time and randomness. */
 export interface World {
     readonly fetch: Fetch;
     readonly browser?: Browser | undefined;
     /** Milliseconds of a clock that never jumps. */
     now(): number;
-    /** Runs something later. Returns what prevents that. */
+    /** Starts a timer. Returns a function that cancels it. */
     schedule(run: () => void, ms: number): () => void;
     /** From 0 to 1. */
     random(): number;
-    /** A name that nothing else has. */
+    /** Returns a unique id. */
     id(): string;
 }
 /** The world of a browser or of Node. */
@@ -54,7 +54,7 @@ export declare class TimeUp extends Error {
 /** The user has ended the call. */
 export declare class Cancelled extends Error {
 }
-/** Runs something that takes no longer than this. Throws `TimeUp`, or `Cancelled` once the signal says so. */
+/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
 export declare function within<T>(world: World, ms: number, signal: AbortSignal | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T>;
 /** Waits. */
 export declare function sleep(world: World, ms: number, signal?: AbortSignal): Promise<void>;

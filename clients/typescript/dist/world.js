@@ -1,9 +1,9 @@
-// What the client needs from outside. Tests bring a clock that they set themselves.
+// The client's environment. Tests substitute a fake clock.
 const ID_BYTES = 16;
 /** The world of a browser or of Node. */
 export function realWorld(fetch) {
     return {
-        // The global one is looked up at each call, as frameworks replace it; and browsers refuse it as a method of ours.
+        // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
         fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
         browser: isNode()
             ? undefined
@@ -21,7 +21,7 @@ export function realWorld(fetch) {
         },
     };
 }
-/** Whether this is Node, or one of those that name its version too: Bun and Deno. Electron's pages do as well. */
+/** Whether the runtime reports a Node.js version, as Bun, Deno and Electron's pages also do. */
 function isNode() {
     const { process, document } = globalThis;
     return process?.versions?.node !== undefined && document === undefined;
@@ -34,7 +34,7 @@ export class Cancelled extends Error {
 }
 /** One signal may be for many calls, and Node warns of a leak where it has more than ten listeners. */
 const listeners = new WeakMap();
-/** Calls `end` once the signal says so. Returns what prevents that. */
+/** Calls `end` when the signal aborts. Returns a function that unsubscribes. */
 function onAbort(signal, end) {
     const { ends, hear } = listeners.get(signal) ?? listen(signal);
     ends.add(end);
@@ -57,7 +57,7 @@ function listen(signal) {
     listeners.set(signal, listener);
     return listener;
 }
-/** Runs something that takes no longer than this. Throws `TimeUp`, or `Cancelled` once the signal says so. */
+/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
 export async function within(world, ms, signal, run) {
     if (signal?.aborted)
         throw new Cancelled();
@@ -76,7 +76,7 @@ export async function within(world, ms, signal, run) {
         };
     });
     try {
-        // Not left to `fetch` alone: one that was handed in may not know of signals.
+        // A custom `fetch` may ignore signals, so race against the abort.
         return await Promise.race([run(inner.signal), ended]);
     }
     finally {

@@ -6,7 +6,7 @@ import { type Key } from "./keys.js";
 import type { DeleteOptions, WriteOptions } from "./options.js";
 import { type Scope } from "./scope.js";
 import type { Encoded } from "./values/codec.js";
-/** What has to be there for a write to be done: nothing, or just what an entity tag names. */
+/** The precondition of a write: the key is missing, or has this ETag. */
 export type Condition = {
     readonly "If-None-Match": "*";
 } | {
@@ -22,11 +22,11 @@ export interface Write {
     readonly condition?: Condition | undefined;
     readonly options: WriteOptions;
 }
-/** Writes a key, and tries it again under the same name: so it has no second effect. */
+/** Writes a key. Retries use the same `Idempotency-Key`, so the write is applied once. */
 export declare function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): Promise<Answer>;
 /** The entry of a value that was just written. */
 export declare function written<T>(key: Key, value: T, attributes: StoredAttributes, answer: Answer): ExistingEntry<T>;
 /** The condition that nothing has changed since an entry was read or written. */
 export declare function unchanged(entry: Entry<unknown>): Condition;
-/** What `replaces` asks for. */
+/** Converts `replaces` to a condition. */
 export declare function conditionOf(key: Key, options: DeleteOptions): Condition | undefined;

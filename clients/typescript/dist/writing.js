@@ -6,7 +6,7 @@ import { Conflict, Refused } from "./errors.js";
 import { keyPath, keyText } from "./keys.js";
 import { send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
-/** Writes a key, and tries it again under the same name: so it has no second effect. */
+/** Writes a key. Retries use the same `Idempotency-Key`, so the write is applied once. */
 export async function write(scope, task, what) {
     const { method, key, value, attributes, condition, options } = what;
     const id = scope.transport.world.id();
@@ -51,9 +51,9 @@ export function unchanged(entry) {
         return { "If-None-Match": "*" };
     if (entry.etag !== undefined)
         return { "If-Match": entry.etag };
-    throw new Conflict(`${entry.key} has changed: another value stood beside the one that is to be replaced when that was written`);
+    throw new Conflict(`${entry.key} has changed: the write of this entry created a sibling`);
 }
-/** What `replaces` asks for. */
+/** Converts `replaces` to a condition. */
 export function conditionOf(key, options) {
     if (!("replaces" in options))
         return undefined;

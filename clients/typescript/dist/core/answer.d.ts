@@ -1,12 +1,12 @@
 import type { Failure } from "../errors.js";
 import type { AnswerHeaders } from "../world.js";
-/** An answer, read to its end. */
+/** A response with its whole body. */
 export interface Answer {
     readonly status: number;
     readonly headers: AnswerHeaders;
     readonly body: Uint8Array<ArrayBuffer>;
 }
-/** What a node says of a failure. */
+/** A node's problem document. */
 export interface Problem {
     readonly code?: string;
     readonly detail?: string;
@@ -14,19 +14,19 @@ export interface Problem {
     readonly maybe_applied?: boolean;
     readonly request_id?: string;
 }
-/** An answer to be tried again after. */
+/** A response that calls for a retry. */
 export interface Refusal {
     readonly kind: "refusal";
-    /** Whether the write may have been done all the same. */
+    /** Whether the write may have been applied despite the error. */
     readonly isInDoubt: boolean;
     /** The `Retry-After`, in milliseconds. */
     readonly retryAfterMs: number | undefined;
-    /** Whether the node wants to be left alone for that long. */
+    /** Whether the client should pause the node for that long. */
     readonly isBusy: boolean;
     readonly text: string;
     readonly failure: Failure;
 }
-/** What becomes of the call. */
+/** The effect of a response on its call. */
 export type Verdict = {
     readonly kind: "done";
 } | Refusal | {
@@ -43,11 +43,11 @@ export declare const NOT_UNIQUE = "not-unique";
 export declare const INDEX_BUILDING = "index-building";
 /** Whether the same request may succeed later, or at another node. */
 export declare function isForNow(status: number): boolean;
-/** Says what an answer means. */
+/** Classifies a response. */
 export declare function judge(answer: Answer): Verdict;
-/** Whether the key has no value. Any other 404 comes from something between, or is a wrong address. */
+/** Whether the key has no value. Any other 404 comes from a proxy or a wrong address. */
 export declare function isMissing({ status, headers }: Answer): boolean;
-/** What `Retry-After` asks for, if it is a number of seconds. */
+/** Parses `Retry-After`, if it is a number of seconds. */
 export declare function retryAfterMs({ headers }: Answer): number | undefined;
-/** Says of an answer that is none of Starling's API what is known of it. */
+/** Describes a response that does not come from Starling's API. */
 export declare function describeForeign(answer: Answer): string;

@@ -1,4 +1,4 @@
-// What an answer means for the call that it belongs to.
+// Classifies responses.
 export const NOT_UNIQUE = "not-unique";
 export const INDEX_BUILDING = "index-building";
 const TRIED_AGAIN = new Set([408, 429, 500, 502, 503, 504, 507]);
@@ -10,14 +10,14 @@ const MOST_BYTES = 1_000;
 export function isForNow(status) {
     return TRIED_AGAIN.has(status);
 }
-/** Says what an answer means. */
+/** Classifies a response. */
 export function judge(answer) {
     const { status } = answer;
     if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
         return { kind: "done" };
     }
     const problem = problemOf(answer);
-    // What is no answer of a node's may have come from a proxy, after a node has done the write.
+    // An error without a problem document may come from a proxy, after a node has applied the write.
     const isInDoubt = problem ? problem.maybe_applied === true : status >= 500;
     const failure = {
         status,
@@ -42,17 +42,17 @@ export function judge(answer) {
         failure,
     };
 }
-/** Whether the key has no value. Any other 404 comes from something between, or is a wrong address. */
+/** Whether the key has no value. Any other 404 comes from a proxy or a wrong address. */
 export function isMissing({ status, headers }) {
     return status === 404 && headers.get("Starling-Error") === "not-found";
 }
-/** What `Retry-After` asks for, if it is a number of seconds. */
+/** Parses `Retry-After`, if it is a number of seconds. */
 export function retryAfterMs({ headers }) {
     const text = headers.get("Retry-After")?.trim() ?? "";
     return /^\d+$/.test(text) ? Number(text) * 1_000 : undefined;
 }
 function problemOf({ headers, body }) {
-    // Proxies have problem documents of their own, and know nothing of writes.
+    // Ignore a proxy's problem document, because a proxy does not know the outcome of a write.
     const code = headers.get("Starling-Error");
     if (code === null)
         return undefined;
@@ -78,15 +78,15 @@ function describe(answer, problem) {
     }
     return describeForeign(answer);
 }
-/** Says of an answer that is none of Starling's API what is known of it. */
+/** Describes a response that does not come from Starling's API. */
 export function describeForeign(answer) {
     const said = plainText(answer);
     if (said === "") {
-        return `${answer.status}, which comes from no node of Starling; is there a proxy, or another server?`;
+        return `${answer.status}, which is not from a node of Starling; is there a proxy, or another server?`;
     }
-    return `${answer.status} "${said}", which is no answer of Starling's API; is the address right, or is there a proxy?`;
+    return `${answer.status} "${said}", which is not from Starling's API; is the address right, or is there a proxy?`;
 }
-/** What an answer says to people, in a line. Nodes that speak TLS answer so where the address begins with http://. */
+/** Returns a plain-text error as one line. A TLS-only node sends such an error to an http:// client. */
 function plainText({ headers, body }) {
     // Some servers leave the type out when they are sent plain HTTP.
     if (!/^text\/plain\b/i.test(headers.get("Content-Type") ?? "text/plain"))

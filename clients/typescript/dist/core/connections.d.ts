@@ -1,5 +1,5 @@
 import type { Node } from "./nodes.js";
-/** Browsers open so many to a host over HTTP/1.1. Further requests wait in `fetch`, and lose their time. */
+/** A browser's limit per host over HTTP/1.1. Further requests queue in `fetch` while their timeout runs. */
 export declare const MOST_IN_BROWSERS = 6;
 /** Requests that wait for changes hold their connections for long. In a browser they leave one for other calls. */
 export declare const MOST_WAITS_IN_BROWSERS: number;
@@ -17,9 +17,9 @@ export declare class Connections {
     static forWaits(nodes: readonly Node[], isInBrowser: boolean): Connections;
     /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */
     take(nodes: readonly Node[]): Node | undefined;
-    /** Calls `take` with the first of the nodes that has a connection again. Returns what ends the waiting. */
+    /** Calls `take` with the first node that has a free connection. Returns a function that cancels the wait. */
     wait(nodes: readonly Node[], take: (node: Node) => void): () => void;
-    /** Gives a connection back, or on to whoever has waited longest for one to that host. */
+    /** Releases a connection, or passes it to the oldest waiter for that host. */
     release(node: Node): void;
     private busyAt;
     private hostOf;

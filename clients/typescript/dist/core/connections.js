@@ -1,7 +1,7 @@
-// How many requests run at a time. `fetch` opens a connection for each that finds none idle, and keeps it: so each host
-// has its part of the limit, and idle connections to others count too.
+// Limits concurrent requests. `fetch` opens a connection whenever none is idle, and keeps it open. Idle connections
+// count too, so each host gets a fixed share of the limit.
 const MOST_CONNECTIONS = 32;
-/** Browsers open so many to a host over HTTP/1.1. Further requests wait in `fetch`, and lose their time. */
+/** A browser's limit per host over HTTP/1.1. Further requests queue in `fetch` while their timeout runs. */
 export const MOST_IN_BROWSERS = 6;
 /** Requests that wait for changes hold their connections for long. In a browser they leave one for other calls. */
 export const MOST_WAITS_IN_BROWSERS = MOST_IN_BROWSERS - 1;
@@ -34,13 +34,13 @@ export class Connections {
             this.busy.set(this.hostOf(node), this.busyAt(node) + 1);
         return node;
     }
-    /** Calls `take` with the first of the nodes that has a connection again. Returns what ends the waiting. */
+    /** Calls `take` with the first node that has a free connection. Returns a function that cancels the wait. */
     wait(nodes, take) {
         const waiter = { nodes, take };
         this.waiters.add(waiter);
         return () => this.waiters.delete(waiter);
     }
-    /** Gives a connection back, or on to whoever has waited longest for one to that host. */
+    /** Releases a connection, or passes it to the oldest waiter for that host. */
     release(node) {
         const host = this.hostOf(node);
         for (const waiter of this.waiters) {

@@ -1,34 +1,34 @@
-/** Where a client says what it does. `console` is one. */
+/** A logger, such as `console`. */
 export interface Log {
-    /** A node is left alone for a while. */
+    /** A node is paused. */
     warn?(message: string): void;
     /** A node is back. */
     info?(message: string): void;
     /** A request is sent again. */
     debug?(message: string): void;
 }
-/** What a client knows of one node. */
+/** The health of one node. */
 export declare class Node {
     readonly url: string;
     private readonly log;
-    /** Failures since it last answered, without those at the same time. */
+    /** Failures since the last response. Simultaneous failures count once. */
     private failures;
     private pausedUntil;
     private isBeingProbed;
     constructor(url: string, log: Log);
     /** Whether other nodes go first. */
     isPaused(now: number): boolean;
-    /** Whether it has failed, and its pause is over: one call has to ask whether it is ready. */
+    /** Whether the pause after a failure is over, so that one call has to probe the node. */
     isToBeProbed(now: number): boolean;
-    /** A call begins to ask whether it is ready; others treat it as paused until that has ended. */
+    /** Other calls treat the node as paused until the probe ends. */
     beginProbe(): void;
-    /** The question has ended, in whatever way. */
+    /** Ends the probe, whatever its outcome. */
     endProbe(): void;
-    /** It can't be reached, or a request that began at that time has no answer. */
+    /** Records that a request sent at `began` got no connection or no response. */
     failed(began: number, now: number, reason: string): void;
-    /** It answers. */
+    /** Records a response. */
     answered(): void;
-    /** It answers, and wants to be left alone. */
+    /** Pauses a node that reports that it is busy. */
     refused(now: number, pauseMs: number, reason: string): void;
     private pause;
 }
@@ -37,8 +37,8 @@ export declare class Nodes {
     private readonly all;
     private turn;
     constructor(all: readonly Node[]);
-    /** The order in which a call asks them: those that are paused leave their turns to all others alike. */
+    /** Orders the nodes for a call. The turns of paused nodes are spread evenly over the others. */
     inTurn(now: number): readonly Node[];
 }
-/** Those to ask next: paused ones only where there is no other. */
+/** Returns the nodes to try next. Includes paused nodes only if there are no others. */
 export declare function best(nodes: readonly Node[], now: number): readonly Node[];

@@ -1,12 +1,12 @@
-// Which nodes are asked first. A node that fails is left alone for a while, and then asked whether it is ready before a
-// call goes there. Nothing here does I/O or reads a clock.
+// Chooses the order of the nodes. A failed node is paused, and then probed before it gets another call. Nothing here
+// does I/O or reads a clock.
 const FIRST_PAUSE_MS = 1_000;
 const LONGEST_PAUSE_MS = 30_000;
-/** What a client knows of one node. */
+/** The health of one node. */
 export class Node {
     url;
     log;
-    /** Failures since it last answered, without those at the same time. */
+    /** Failures since the last response. Simultaneous failures count once. */
     failures = 0;
     pausedUntil = 0;
     isBeingProbed = false;
@@ -18,37 +18,37 @@ export class Node {
     isPaused(now) {
         return now < this.pausedUntil || this.isBeingProbed;
     }
-    /** Whether it has failed, and its pause is over: one call has to ask whether it is ready. */
+    /** Whether the pause after a failure is over, so that one call has to probe the node. */
     isToBeProbed(now) {
         return this.failures > 0 && !this.isPaused(now);
     }
-    /** A call begins to ask whether it is ready; others treat it as paused until that has ended. */
+    /** Other calls treat the node as paused until the probe ends. */
     beginProbe() {
         this.isBeingProbed = true;
     }
-    /** The question has ended, in whatever way. */
+    /** Ends the probe, whatever its outcome. */
     endProbe() {
         this.isBeingProbed = false;
     }
-    /** It can't be reached, or a request that began at that time has no answer. */
+    /** Records that a request sent at `began` got no connection or no response. */
     failed(began, now, reason) {
-        // What began before the pause was over tells nothing new: many calls fail at the same time.
+        // Ignore requests sent before the end of the pause, so that simultaneous failures count once.
         if (began < this.pausedUntil)
             return;
         this.failures += 1;
         const pauseMs = Math.min(FIRST_PAUSE_MS * 2 ** (this.failures - 1), LONGEST_PAUSE_MS);
         this.pause(now, pauseMs, reason);
     }
-    /** It answers. */
+    /** Records a response. */
     answered() {
-        // Another call's answer does not end the pause that the node has asked for itself.
+        // A response to another call does not end a pause that the node has requested.
         if (this.failures === 0)
             return;
         this.log.info?.(`starling: ${this.url} is back`);
         this.failures = 0;
         this.pausedUntil = 0;
     }
-    /** It answers, and wants to be left alone. */
+    /** Pauses a node that reports that it is busy. */
     refused(now, pauseMs, reason) {
         if (now + pauseMs > this.pausedUntil)
             this.pause(now, pauseMs, reason);
@@ -56,10 +56,10 @@ export class Node {
     pause(now, pauseMs, reason) {
         const wasPaused = this.isPaused(now);
         this.pausedUntil = now + pauseMs;
-        // Many calls hear of it at the same time.
+        // Log only once when many calls fail together.
         if (wasPaused)
             return;
-        this.log.warn?.(`starling: ${this.url} is left alone for ${pauseMs / 1_000} s: ${reason}`);
+        this.log.warn?.(`starling: ${this.url} is paused for ${pauseMs / 1_000} s: ${reason}`);
     }
 }
 /** All nodes of a client. Calls begin with each in turn. */
@@ -69,7 +69,7 @@ export class Nodes {
     constructor(all) {
         this.all = all;
     }
-    /** The order in which a call asks them: those that are paused leave their turns to all others alike. */
+    /** Orders the nodes for a call. The turns of paused nodes are spread evenly over the others. */
     inTurn(now) {
         const paused = this.all.filter((node) => node.isPaused(now));
         const ready = this.all.filter((node) => !node.isPaused(now));
@@ -78,7 +78,7 @@ export class Nodes {
         return [...ready.slice(first), ...ready.slice(0, first), ...paused];
     }
 }
-/** Those to ask next: paused ones only where there is no other. */
+/** Returns the nodes to try next. Includes paused nodes only if there are no others. */
 export function best(nodes, now) {
     const ready = nodes.filter((node) => !node.isPaused(now));
     return ready.length > 0 ? ready : nodes;

@@ -1,7 +1,7 @@
 import { type Failure, type StarlingError } from "../errors.js";
 /** One call of a user: one request, or several such as those of `update`. */
 export declare class Task {
-    /** What it does, for messages: `PUT carts/ada`. */
+    /** Describes the call in messages: `PUT carts/ada`. */
     readonly label: string;
     private readonly totalMs;
     readonly signal?: AbortSignal | undefined;
@@ -11,12 +11,12 @@ export declare class Task {
     tries: number;
     private endsAt;
     constructor(
-    /** What it does, for messages: `PUT carts/ada`. */
+    /** Describes the call in messages: `PUT carts/ada`. */
     label: string, totalMs: number, now: number, signal?: AbortSignal | undefined);
-    /** Leaves out time that is not the store's. */
+    /** Adds time that should not count towards the timeout. */
     extend(ms: number): void;
     remainingMs(now: number): number;
-    /** Whether there is time for a try after so long. */
+    /** Whether an attempt still fits after waiting `ms`. */
     hasTimeAfter(ms: number, now: number): boolean;
     /** The time of the next try, without the time for which it waits for a change. */
     shareMs(now: number): number;
@@ -24,6 +24,6 @@ export declare class Task {
     isFairShare(shareMs: number): boolean;
     /** The error for a call whose time is up. */
     outOfTime(reason: string, failure: Failure): StarlingError;
-    /** What a call throws that its user has ended. */
+    /** Returns the error for a call that its user has aborted. */
     cancelled(requestId: string | undefined): unknown;
 }

@@ -1,7 +1,7 @@
-// What a user's call may take in all: its time, with everything that is tried again, and whether a write is in doubt.
+// The state of one call across its retries: the deadline, and whether a write is in doubt.
 import { MaybeWritten, Unavailable } from "../errors.js";
 const TRIES = 3;
-/** With less than this part of its time left, a try would hardly be answered, and leave a write in doubt. */
+/** No attempt starts with less than this share left. It would probably time out, and leave a write in doubt. */
 const LEAST_SHARE = 0.02;
 /** One call of a user: one request, or several such as those of `update`. */
 export class Task {
@@ -14,21 +14,21 @@ export class Task {
     tries = 0;
     endsAt;
     constructor(
-    /** What it does, for messages: `PUT carts/ada`. */
+    /** Describes the call in messages: `PUT carts/ada`. */
     label, totalMs, now, signal) {
         this.label = label;
         this.totalMs = totalMs;
         this.signal = signal;
         this.endsAt = now + totalMs;
     }
-    /** Leaves out time that is not the store's. */
+    /** Adds time that should not count towards the timeout. */
     extend(ms) {
         this.endsAt += ms;
     }
     remainingMs(now) {
         return this.endsAt - now;
     }
-    /** Whether there is time for a try after so long. */
+    /** Whether an attempt still fits after waiting `ms`. */
     hasTimeAfter(ms, now) {
         return this.remainingMs(now) - ms >= this.totalMs * LEAST_SHARE;
     }
@@ -49,7 +49,7 @@ export class Task {
         const message = `${this.label} was not possible within ${this.totalMs / 1_000} s. ${reason}`;
         return new Unavailable(message, { ...failure, maybeApplied: false });
     }
-    /** What a call throws that its user has ended. */
+    /** Returns the error for a call that its user has aborted. */
     cancelled(requestId) {
         const reason = this.signal?.reason;
         if (!this.isInDoubt)

@@ -2,7 +2,7 @@
 import { keyPath } from "../keys.js";
 export const NEW = "new";
 const MOST_KEYS = 10_000;
-/** Such a token holds for a whole exact bucket, and a later one sorts after it. */
+/** Begins a token that covers a whole exact bucket. Later tokens sort after earlier ones. */
 const EXACT_MARK = "x";
 /** A token for each exact bucket, and for the keys of other buckets that were used last. */
 export class Tokens {

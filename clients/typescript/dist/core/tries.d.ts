@@ -2,7 +2,7 @@ import { type StarlingError } from "../errors.js";
 import { type Refusal } from "./answer.js";
 import { type Node } from "./nodes.js";
 import type { Task } from "./task.js";
-/** What to do next. */
+/** The next action of a request. */
 export type Step = {
     readonly kind: "ask";
     readonly nodes: readonly Node[];
@@ -20,16 +20,16 @@ export declare class Tries {
     private unasked;
     private rounds;
     private retryAfterMs;
-    /** What each node has said last, or why it said nothing. */
+    /** The latest failure reason of each node. */
     private readonly reasons;
     private readonly untrusted;
     private failure;
     constructor(nodes: readonly Node[], task: Task, requestId: string | undefined);
-    /** Decides. `random` is from 0 to 1. */
+    /** Chooses the next step. `random` is from 0 to 1. */
     next(now: number, random: number): Step;
     /** Whether this node is still among those to ask next. */
     isNext(node: Node, now: number): boolean;
-    /** A node can't do it now, and says why. */
+    /** Records a retryable error response. */
     refused({ retryAfterMs, failure }: Refusal): void;
     /** Leaves a node out until all others were asked. */
     passOver(node: Node, reason: string, isUntrusted?: boolean): void;

@@ -12,7 +12,7 @@ export class Tries {
     unasked;
     rounds = 0;
     retryAfterMs;
-    /** What each node has said last, or why it said nothing. */
+    /** The latest failure reason of each node. */
     reasons = new Map();
     untrusted = new Set();
     failure;
@@ -22,7 +22,7 @@ export class Tries {
         this.unasked = nodes;
         this.failure = { requestId };
     }
-    /** Decides. `random` is from 0 to 1. */
+    /** Chooses the next step. `random` is from 0 to 1. */
     next(now, random) {
         if (this.untrusted.size === this.nodes.length && !this.task.isInDoubt)
             return this.distrust();
@@ -43,7 +43,7 @@ export class Tries {
     isNext(node, now) {
         return best(this.unasked, now).includes(node);
     }
-    /** A node can't do it now, and says why. */
+    /** Records a retryable error response. */
     refused({ retryAfterMs, failure }) {
         if (retryAfterMs !== undefined) {
             this.retryAfterMs = Math.min(retryAfterMs, this.retryAfterMs ?? retryAfterMs);

@@ -1,7 +1,7 @@
-/** The lines of all keys that are being updated. Whoever is first in a line has its turn. */
+/** A queue for each key that is being updated. The first update in a queue has the turn. */
 export declare class Turns {
     private readonly lines;
     isTaken(key: string): boolean;
-    /** Takes the last place in a key's line, and calls `come` when its turn has come. Returns what gives the place up. */
+    /** Joins a key's queue, and calls `come` on reaching the front. Returns a function that leaves the queue. */
     enter(key: string, come: () => void): () => void;
 }

@@ -1,13 +1,12 @@
-// Has the updates of one key go one after another. Each one reads, changes and writes: of many at once only one would get
-// through, and the tries of all others would hold it up. After a short stall, a key that is updated often would not
-// recover. A session has its own lines for its requests.
-/** The lines of all keys that are being updated. Whoever is first in a line has its turn. */
+// Serializes a client's updates of one key. Of several concurrent read-modify-writes only one succeeds, and the retries
+// of the others slow it down. After a short stall, a hot key would never recover. A session has its own queues.
+/** A queue for each key that is being updated. The first update in a queue has the turn. */
 export class Turns {
     lines = new Map();
     isTaken(key) {
         return this.lines.has(key);
     }
-    /** Takes the last place in a key's line, and calls `come` when its turn has come. Returns what gives the place up. */
+    /** Joins a key's queue, and calls `come` on reaching the front. Returns a function that leaves the queue. */
     enter(key, come) {
         const line = this.lines.get(key) ?? [];
         this.lines.set(key, line);

@@ -6,7 +6,7 @@ const CODES = utf8.encode(ALPHABET);
 const BITS = new Uint8Array(256);
 for (const [bits, code] of CODES.entries())
     BITS[code] = bits;
-// Base64url has others for the last two.
+// Base64url uses `-` and `_` for the last two values.
 BITS[0x2d] = 62;
 BITS[0x5f] = 63;
 /** Bytes in standard base64. */

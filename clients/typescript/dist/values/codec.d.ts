@@ -5,7 +5,7 @@ export interface Codec<T> {
     readonly contentType: string;
     /** Throws a `TypeError` for a value that would come back changed. */
     encode(value: T): Encoded;
-    /** Throws a `TypeError` for bytes that are no such value. */
+    /** Throws a `TypeError` if the bytes are not in this format. */
     decode(bytes: Uint8Array): T;
     /** The field that holds a value in an operation of a batch, as JSON. */
     field(encoded: Encoded): string;

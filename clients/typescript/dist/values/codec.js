@@ -1,4 +1,4 @@
-// What the values of a bucket are, and how each is stored.
+// The value formats of buckets.
 import { toBase64 } from "./base64.js";
 import { readJson, writeJson } from "./json.js";
 const LONE_SURROGATE = /\p{Surrogate}/u;
@@ -8,7 +8,7 @@ function decodeText(bytes) {
         return utf8.decode(bytes);
     }
     catch {
-        throw new TypeError("it is no UTF-8; db.bytes reads any value");
+        throw new TypeError("it is not UTF-8; db.bytes reads any value");
     }
 }
 /** A codec for JSON. */
@@ -24,7 +24,7 @@ export function json() {
             catch (error) {
                 if (error instanceof TypeError)
                     throw error;
-                throw new TypeError(`it is no JSON (${messageOf(error)}); db.text and db.bytes read others`);
+                throw new TypeError(`it is not JSON (${messageOf(error)}); db.text and db.bytes read others`);
             }
         },
         field: (encoded) => `"json":${String(encoded)}`,
@@ -51,7 +51,7 @@ export const bytes = {
         if (!(value instanceof Uint8Array)) {
             throw new TypeError(`a value of a bytes bucket is a Uint8Array, not ${describe(value)}`);
         }
-        // A copy: who changes the array later does not change what is sent.
+        // Copy the array, so that later changes don't affect the request.
         return new Uint8Array(value);
     },
     decode: (stored) => stored,

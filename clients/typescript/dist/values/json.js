@@ -40,13 +40,13 @@ function writeNumber(value, path) {
         throw new TypeError(`${path} is ${value}, which JSON can't hold`);
     }
     const text = Object.is(value, -0) ? "-0" : String(value);
-    // With an exponent it is a fraction to all readers, and keeps its digits.
+    // All parsers read a number with an exponent as a float, so it round-trips.
     if (Number.isInteger(value) && !Number.isSafeInteger(value) && !text.includes("e")) {
         throw new TypeError(`${path} is an integer beyond 2^53, of which JavaScript has lost digits: use a text`);
     }
     return text;
 }
-/** Anything but a plain object would come back as one. */
+/** Rejects class instances, which would come back as plain objects. */
 function checkPlain(value, path) {
     const prototype = Object.getPrototypeOf(value);
     // An object of another window or context has another `Object.prototype`.
@@ -78,12 +78,12 @@ function checkNumbers(text) {
         at += number?.length ?? 1;
     }
 }
-/** Others round fractions as JavaScript does; but they keep all digits of integers. */
+/** Other languages round fractions as JavaScript does, but keep all digits of integers. */
 function isChanged(number) {
     const value = Number(number);
     return !Number.isFinite(value) || (/^-?\d+$/.test(number) && !Number.isSafeInteger(value));
 }
-/** The place behind a string that begins here. */
+/** Returns the index after the string that begins at `start`. */
 function endOfString(text, start) {
     let at = start + 1;
     while (text.charAt(at) !== '"')
