@@ -228,7 +228,7 @@ class Check:
         self.large_value()
         browser = self.browser
         browser.click("starling")
-        browser.wait_for("#buckets", "films")
+        browser.wait_for("#buckets", "books")
         cluster.run("kill", "4")
         self.situation("node-down", "All data is safe. Start node-4 again.", is_dark=True)
         self.grid_by_keyboard()
