@@ -144,7 +144,8 @@ impl Node {
                 released += more;
             }
         }
-        // These steps come last, because they change the cluster state. Other sites may still have the lost records.
+        // Pull all keys from other sites again, since they may still have the lost records. This and the refounding
+        // come last, because they change the cluster state.
         self.cluster.topology.copy_again(None).await.map_err(|error| failed(error.to_string()))?;
         Ok(released + self.cluster.founder.accept_loss().await)
     }

@@ -110,7 +110,8 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
             | Answer::Batch(_))
     );
     let time_ms = is_read.then(|| runtime.shared_ms());
-    // The node that moves data sets the pace, and may have no clients of its own.
+    // Report the strain on this node's clients, so that the peer can throttle its bulk transfer. The peer may have no
+    // clients of its own by which to notice the load.
     let moves_data = matches!(
         reply,
         Ok(Answer::Page(_)
@@ -165,8 +166,8 @@ impl Node {
         aside: Aside,
     ) -> Reply {
         let deadline = deadline_of(&envelope);
-        // Check for duplicates before any other rejection. A rejected sender may have moved on to another replica, and
-        // a duplicate could arrive after the reason for the rejection is gone.
+        // Record a forwarded write's id before any other check can reject it. The sender may then use another replica,
+        // so a late duplicate must not be accepted here.
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }
@@ -188,7 +189,7 @@ impl Node {
             self.runtime.hear_time(time_ms, envelope.from.as_str());
         }
         let request_id = envelope.request_id;
-        // The request is part of one that a client sent to another node.
+        // A request id means that the peer is serving a client, so count this request as client load.
         let _serving = request_id.is_some().then(|| self.runtime.clients.serve());
         if request_id.is_some() {
             let request = envelope.request.kind().0;

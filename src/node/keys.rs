@@ -216,7 +216,7 @@ impl Node {
         Ok(Answer::Turn(Some(read.map(|(summary, _)| heads_of(&summary)))))
     }
 
-    /// Grants the turns that are free.
+    /// Grants a write turn for each key whose turn is free, without waiting for the other keys.
     async fn answer_turns(&self, mut places: Vec<Place>, terms: &CallTerms) -> Vec<Reply> {
         let Some(writer) = &terms.request_id else { return Vec::new() };
         let mut given = Vec::with_capacity(places.len());
@@ -267,8 +267,8 @@ impl Node {
         taken.into_iter().map(reply).collect()
     }
 
-    /// A forwarded write, unless its deadline has passed by this node's clock: its client may have written something
-    /// else since.
+    /// Converts a forwarded request to a `Write`. Rejects it if its deadline has passed by this node's clock, because
+    /// it could overwrite a value that the client has written since.
     fn forwarded_write(&self, request: Request, terms: &CallTerms) -> Result<Write, Refusal> {
         let (request, kind, sender, session) = match request {
             Request::MintExtended(extended) => {

@@ -122,7 +122,8 @@ impl Node {
         self.runtime.phase()
     }
 
-    /// Whether the store may forget which ranges are doubtful.
+    /// Whether the node has dealt with the key ranges that the store reported as possibly damaged, so that the store
+    /// may forget them.
     pub fn has_settled_doubts(&self) -> bool {
         self.doubts.are_settled()
     }

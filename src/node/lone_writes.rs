@@ -26,7 +26,8 @@ impl Edit for LoneWrite {
 }
 
 impl Node {
-    /// Writes to this node's replica alone, in place of its versions or beside them. Returns the record.
+    /// Writes to this node's replica only, and returns the record. The write overwrites the stored versions if
+    /// `replaces` is set, and otherwise becomes their sibling.
     pub async fn write_alone(&self, path: KeyPath, new: New, replaces: bool) -> Option<Carried> {
         let place = Place::new(self.layout.get()?.state.vnode_of(&path), path);
         let (edit, terms) = (LoneWrite { new, replaces }, ChangeTerms::default());

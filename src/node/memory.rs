@@ -8,10 +8,11 @@
 //! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
 //! - `peers`: responses on their way to other nodes.
 //!
-//! This can't deadlock: a request holds no share of a room while it waits for that room. Batches are the exception, and
-//! their reads give up after [`PATIENCE`]. Releasing a share of `writes` depends only on disks and peers. Releasing a
-//! share of `peers` depends only on sockets that other nodes always read. So slow clients delay only other clients with
-//! large values.
+//! This can't deadlock, because a request never waits for a budget in which it already has a reservation. Batches are
+//! the exception, so their reads time out after [`PATIENCE`].
+//!
+//! A slow client delays only other clients with large values. It can't tie up `writes` or `peers`, because that memory
+//! is released as soon as disks and other nodes respond.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -113,7 +114,7 @@ impl Room {
         self.share(units)
     }
 
-    /// Counts bytes that are in memory already, until their last holder drops them.
+    /// Charges an existing buffer to this budget until its last clone is dropped.
     pub(super) fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         match bytes.len() <= SMALL_BYTES {
             true => bytes,

@@ -10,7 +10,8 @@ use starling_types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
 pub fn another_cluster(settings: &Settings, state: &ClusterState) {
     let named = settings.named_peers();
     let members: Vec<&str> = state.nodes.iter().map(|node| &*node.peer).collect();
-    // With `expected_nodes`, one name stands for all members.
+    // Skip the check with `expected_nodes`: the configured address is then a shared host name, not a member's own
+    // address.
     if settings.expected_nodes.is_none()
         && !named.is_empty()
         && !named.iter().any(|peer| members.contains(&peer.as_str()))

@@ -79,7 +79,7 @@ pub struct RequestOptions {
     pub freshness: Freshness,
 }
 
-/// The guarantees between `one` and `quorum`. The default has none.
+/// The optional consistency guarantees: a session, and bounded staleness. The default has neither.
 #[derive(Clone, Debug, Default)]
 pub struct Freshness {
     /// Set if the client has a session, and so gets a token.
@@ -94,8 +94,9 @@ impl Freshness {
         self.session.is_none() && self.max_staleness_ms.is_none()
     }
 
-    /// Whether a list in an ordinary bucket accepts these options. Such a list offers neither guarantee, but tolerates
-    /// the token of a dropped exact bucket with the same name.
+    /// Whether these options are allowed when listing an ordinary bucket, which supports neither sessions nor
+    /// `max_staleness`. A session token of an exact bucket is ignored instead of rejected, because it may come from a
+    /// dropped bucket of the same name.
     pub(crate) fn fits_ordinary_list(&self) -> bool {
         self.max_staleness_ms.is_none()
             && matches!(self.session.as_deref(), None | Some(Session::OfBucket(..)))
@@ -115,12 +116,12 @@ impl Freshness {
 pub struct ReadFreshness {
     /// The session's next token.
     pub session: Option<Box<str>>,
-    /// The proven age; 0 after a quorum read.
+    /// An upper bound on how stale the result is; 0 after a quorum read.
     pub staleness_ms: Option<u32>,
 }
 
 impl RequestOptions {
-    /// The terms of the calls to replicas, in a cluster state.
+    /// The options for this request's calls to replicas, in the cluster state `at`.
     pub(super) fn of_calls(&self, at: StateStamp) -> CallTerms {
         CallTerms { at, deadline: self.deadline, request_id: Some(self.request_id.clone()) }
     }
@@ -304,8 +305,8 @@ pub trait Service: Send + Sync + 'static {
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
 
-    /// Finds keys by an index. The list has the bucket, the prefix of the keys, the order and the page. Its level and its bounds
-    /// are ignored.
+    /// Finds keys by an index. `list` supplies the bucket, key prefix, order and pagination. Its consistency level and
+    /// key bounds are ignored.
     fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
         Box::pin(std::future::ready(Err(FindError::NoSuchIndex(
             list.selection.bucket,
@@ -343,7 +344,7 @@ pub trait Service: Send + Sync + 'static {
     /// [`TokenFailure`].
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure>;
 
-    /// Opens a session token, or the word `new`. A list has no key.
+    /// Verifies and decodes a session token; the word `new` starts a session. The key is `None` for a list request.
     ///
     /// # Errors
     /// [`TokenFailure`].
@@ -581,7 +582,7 @@ pub trait Service: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Spends an invitation on the key with this hash.
+    /// Marks an invitation as used, and binds it to the joining node's key, whose hash is `key`.
     fn redeem(&self, id: InvitationId, key: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// The revoked certificates, each with the time when it is forgotten, in ms since 1970.
@@ -623,7 +624,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("tokens can be made".into()))))
     }
 
-    /// Changes the limits of a token, and of the other token with its name.
+    /// Changes the limits of a token. If a second token has the same name, as during a renewal, its limits change too.
     fn limit_token(
         &self,
         id: TokenId,

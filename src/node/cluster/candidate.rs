@@ -43,7 +43,7 @@ impl FirstState {
         let mut why = TO_BE_APPLIED.to_string();
         loop {
             if self.runtime.phase.borrow().is_over() {
-                // The process is ending. Returning would look as if the node had been applied.
+                // The process is shutting down. Never return: the caller would assume that the node has joined.
                 std::future::pending::<()>().await;
             }
             self.runtime.say(&why);
@@ -85,7 +85,7 @@ impl FirstState {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                 why = format!("none of {} answers", names.join(", "));
             }
-            // A state that arrives is used at once: writes wait for this node.
+            // Wake up as soon as a cluster state arrives: once that state lists this node, writes wait for it.
             drop(tokio::time::timeout(SHOW_EVERY, self.epochs.is_offered.notified()).await);
         }
     }

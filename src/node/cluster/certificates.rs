@@ -30,7 +30,7 @@ impl Access {
         Ok(expires_ms)
     }
 
-    /// Spends an invitation on one key.
+    /// Marks an invitation as used, and binds it to the joining node's `key`.
     pub async fn redeem(
         self: &Arc<Self>,
         id: InvitationId,

@@ -48,7 +48,7 @@ impl Topology {
         let next = holdings(&transition.tables, &transition.nodes);
         next.difference(&before).for_each(|(node, ..)| count(node, true));
         before.difference(&next).for_each(|(node, ..)| count(node, false));
-        // Lost nodes still have places in the present tables.
+        // Include lost nodes: the current partition tables still assign vnodes to them.
         let placed = state.nodes.iter().filter(|node| node.role != Role::Leaving);
         let members_before: Vec<Member> = placed.map(ClusterNode::member).collect();
         let members_after: Vec<Member> = members(&transition.nodes);
@@ -123,7 +123,7 @@ impl Topology {
                 nodes.insert((joiner.id.clone(), 2), candidate_view(&candidate));
             }
         }
-        // Some bucket may have more replicas than the others.
+        // Check every partition table, because buckets can have different replication factors.
         let is_short = |partition: &PartitionId| {
             let factor = |table: &Table| table.factor().get() as usize;
             state.tables.iter().any(|table| table.replica_count(*partition) < factor(table))

@@ -41,7 +41,7 @@ const ANSWER_WAITS: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// The first voter's head start in proposing the next state, so that proposals seldom collide.
+/// How long the other nodes leave it to the first voter to propose the next state, so that proposals seldom collide.
 const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
 /// An upper bound on the unapplied writes in the log of an exact bucket.
@@ -106,7 +106,8 @@ impl BucketDrops {
             }
         };
         if self.wait_for(number, until).await {
-            // A node without this state would refuse the client's next request.
+            // Wait until all nodes have the new cluster state. A node without it would reject the client's next
+            // request.
             drop(self.access.confirm(&self.parts.layout.serving()?.state).await);
         }
         Ok(())
@@ -123,7 +124,7 @@ impl BucketDrops {
         };
         match begun {
             Ok(state) => Ok(Some(state.features.drops().finished() + 1)),
-            // That drop may have begun, or ended, after the layout was taken.
+            // Read the layout again: the conflicting drop may have begun or ended since `layout` was read.
             Err(ProposeError::Change(ChangeError::Dropping(other))) => {
                 let present = self.parts.layout.serving()?;
                 let drops = present.state.features.drops();
@@ -280,8 +281,8 @@ impl BucketDrops {
         }
     }
 
-    /// Applies the finished drops that the directory has missed, and then calls `serve`. No state is adopted between
-    /// the last check and that call.
+    /// Removes the buckets whose drop this data directory has missed, and then calls `serve`. Blocks the adoption of
+    /// cluster states until then, so that no further drop is missed.
     ///
     /// # Errors
     /// [`StartError::ForgottenDrops`], or the disk fails.

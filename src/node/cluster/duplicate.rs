@@ -40,13 +40,13 @@ use starling_types::{DataIncarnation, NodeId};
 /// How long a node has to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long to wait before asking a later start again.
+/// The delay before probing a duplicate process again, if it started later and is expected to exit.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The sender's directory id in a probe. No real directory has this id.
 const NO_DIRECTORY: DataIncarnation = DataIncarnation::new(0);
 
-/// Whether this start of the directory is the only one.
+/// Tracks whether this process is the only one that runs on this data directory or a copy of it.
 #[derive(Debug)]
 pub(crate) struct Claim(Watched<Standing>);
 
@@ -54,9 +54,9 @@ pub(crate) struct Claim(Watched<Standing>);
 enum Standing {
     /// The search for a duplicate is running.
     Open,
-    /// No other start was found. This one is about to be stored.
+    /// No duplicate was found. This boot is about to be recorded on disk.
     Alone,
-    /// This start is stored, and may be announced to peers.
+    /// This boot is recorded on disk, and may be announced to peers.
     Kept,
     /// Another process runs, or this start could not be stored.
     Lost,
@@ -110,7 +110,7 @@ impl Claim {
         });
     }
 
-    /// Whether this start is still probing. Fails if it has lost its claim.
+    /// Whether the search for a duplicate is still running. Fails if this process may not use the directory.
     fn is_open(&self) -> Result<bool, Refusal> {
         match *self.0.borrow() {
             Standing::Open => Ok(true),
@@ -121,7 +121,7 @@ impl Claim {
 }
 
 impl Greetings {
-    /// Makes sure that no other process runs on a copy of this directory, and counts this start.
+    /// Makes sure that no other process runs on a copy of this directory, and then records this boot on disk.
     ///
     /// # Errors
     /// [`StartError::Duplicate`] if such a process runs; no node has changed anything in that case.
@@ -140,8 +140,8 @@ impl Greetings {
         Ok(counted?)
     }
 
-    /// Waits until this start is stored or rejected. If peers heard of it before that, they would treat this process as the
-    /// node.
+    /// Waits until this boot is recorded on disk or rejected. Peers must not learn of it earlier, or they could accept
+    /// a duplicate process as the real node.
     pub async fn wait_for_claim(&self, deadline: Instant) -> Result<(), Refusal> {
         let decided = self.claim.0.wait_for(|is| matches!(is, Standing::Kept | Standing::Lost));
         let is_decided = timeout_at(deadline, decided).await.is_ok();
@@ -184,7 +184,7 @@ impl Greetings {
         stored.chain(named).filter(|place| !is_here(place)).collect()
     }
 
-    /// Probes one address. Repeats while a later start responds that it is still probing.
+    /// Probes one address. Repeats while the responder is a process that started later and is itself still probing.
     async fn ask_for_duplicate(&self, place: &PeerAddress) -> Found {
         let hello = self.peers.hello();
         let question =
@@ -216,7 +216,8 @@ impl Greetings {
         if other == this {
             return Found::This;
         }
-        // This directory has replaced that process, and only starts again because it is behind.
+        // Ignore a process that this directory's previous boot has already replaced. This node is only restarting to
+        // catch up.
         let is_starting_again = matches!(self.past.behind(), Some(Behind::Found(_)));
         if is_starting_again
             && self.runtime.opened.previous.as_ref().is_some_and(|previous| other < previous.this)
@@ -269,7 +270,7 @@ impl Greetings {
         hello: &Hello,
         deadline: Instant,
     ) -> Option<Box<HelloAnswer>> {
-        // Leaves the asker time to hear that no process answers.
+        // Time out before the asker does, so that it still gets a response if the probes get none.
         let left = deadline.saturating_duration_since(Instant::now());
         let deadline = deadline - left / 4;
         let places = self.places_of(asker, directory);

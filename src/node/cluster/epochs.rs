@@ -58,7 +58,7 @@ pub struct Epochs {
     peers: Arc<Peers>,
     transfer: Arc<Transfer>,
     past: Arc<OwnPast>,
-    /// Lets one state be stored at a time. Holds the last one that is on disk.
+    /// Identifies the last cluster state written to disk. The lock serializes those writes.
     pub kept: tokio::sync::Mutex<Option<StateStamp>>,
     /// The newest state that this node has received while it has no layout.
     offered: Mutex<Option<ClusterState>>,
@@ -157,8 +157,7 @@ impl Epochs {
         if self.recoveries.lock().await.overrule(&stamp) {
             return Err(AdoptError::Overruled);
         }
-        // This comes first, so that a node that is no longer listed serves nothing after a restart
-        // either.
+        // Persist first, so that a node that the new state removes does not serve again after a restart.
         self.persist(&mut kept, &state).await?;
         let identity = &self.runtime.opened.identity;
         let layout = Layout::new(state, &identity.node, identity.incarnation, Some(&present));

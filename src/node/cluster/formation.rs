@@ -43,7 +43,8 @@ impl FirstState {
         }
     }
 
-    /// Offers these terms from now on. An earlier promise is kept.
+    /// Starts offering these founders and cluster settings (`terms`) to peers. If this node has already promised to
+    /// found a particular cluster, that promise still applies.
     pub(super) fn begin_formation(&self, terms: FoundingTerms, folders: Folders) {
         let opened = &self.runtime.opened;
         let promised = self.offer().and_then(|offer| offer.promised).or(opened.promised);
@@ -93,8 +94,8 @@ impl FirstState {
                 }
                 Next::Ask(nodes) => {
                     if nodes == asked {
-                        // These may never confirm: a node that lost its disk knows nothing of the
-                        // formation.
+                        // Stop waiting if another founder has already formed the cluster. The remaining nodes may never
+                        // confirm, because a node that lost its disk has forgotten the formation.
                         if let Some(node) = self.with_formation(|formed| formed.formed().cloned()) {
                             return Err(FormationError::FormedSince(node).into());
                         }
@@ -108,14 +109,14 @@ impl FirstState {
         }
     }
 
-    /// Answers another founding node with this node's offer. Once formed, a node answers with the
-    /// same promise for ever.
+    /// Responds to another founding node with this node's offer. Once the cluster has formed, the offer always names
+    /// that cluster.
     pub async fn answer_offer(&self, offer: &Offer) -> Reply {
         let Some(layout) = self.layout.get() else {
             let mut formation = self.formation.lock().unwrap_or_else(PoisonError::into_inner);
             let formation = formation.as_mut().ok_or(Refusal::NotServing)?;
             if let Err(error) = formation.take(offer) {
-                // Without a list, nodes agree on their founders only after a while.
+                // Without `initial_nodes`, mismatched offers are normal until the nodes have discovered each other.
                 if !self.runtime.settings.initial_nodes.is_empty() {
                     tracing::error!(from = %offer.from, %error, "rejected the offer of a founding node");
                 }

@@ -1,5 +1,7 @@
-//! Finds the nodes to form a cluster with, where no list names them: `expected_nodes` empty ones, or the copied
-//! folders of `--new-cluster`. A node that is alone first listens for a cluster that knows it.
+//! Discovers the founding nodes of a new cluster when `initial_nodes` is not set. The founders are either empty nodes,
+//! as many as `expected_nodes` says, or nodes started with `--new-cluster` on copied data directories.
+//!
+//! Before a single node forms its own cluster, it waits briefly in case an existing cluster contacts it as a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -187,15 +189,15 @@ impl FirstState {
                         return Ok(Some(state));
                     }
                 }
-                // The process stays: the other nodes have to find this folder, and come to the same result.
+                // Keep running, so that the other nodes can discover this folder and report the same error.
                 Err(refused) => self.runtime.say(&refused.to_string()),
             }
             sleep(ASK_EVERY).await;
         }
     }
 
-    /// One attempt to form a cluster. Nodes find one another at different times, so differing terms are not an error
-    /// yet.
+    /// One attempt to form a cluster. A peer that proposes other founders or settings is not an error yet, because
+    /// nodes discover each other at different times.
     async fn try_terms(
         self: &Arc<Self>,
         terms: FoundingTerms,
@@ -216,7 +218,8 @@ impl FirstState {
                 self.runtime.say(&error.to_string());
                 Ok(None)
             }
-            // The next survey finds the cluster, or the node that is at this address now.
+            // A cluster has formed meanwhile, or a different node now has a founder's address. The caller's next
+            // `survey` detects both cases.
             Err(StartError::Formation(_)) => Ok(None),
             formed => formed,
         }

@@ -98,7 +98,8 @@ impl GroupFounder {
         Ok(())
     }
 
-    /// Founds a bucket's group if it has no founders, or no majority. Returns whether it has ended a generation.
+    /// Founds a bucket's Raft group if it has no founders yet, or refounds it if it has lost its majority. Returns true
+    /// if this call retired the old group.
     pub(super) async fn found(&self, bucket: &Bucket, accepts_loss: bool) -> bool {
         let mut has_ended = false;
         while let Ok(layout) = self.layout.serving()
@@ -127,7 +128,7 @@ impl GroupFounder {
     }
 }
 
-/// The disk of a node whose copy an operator may choose now.
+/// Checks that an operator may refound the group from `node`'s copy of the bucket, and returns that node's disk.
 fn chosen_disk(
     layout: &Layout,
     survey: &GroupSurvey,

@@ -1,14 +1,16 @@
-//! One greeting: two nodes register each other's start (correctness, section 11).
+//! A greeting is the handshake in which two nodes register each other's current *start*, that is, boot of the process
+//! (correctness, section 11).
 //!
-//! A node reports the number and nonce of this start and of earlier starts, and where the earlier ones ended. The peer
-//! compares that with its notes, stores the start, and responds with its opinion and its own report. If a greeting to a
-//! new address gets a response with the right proof, the peer's address is updated.
+//! A node reports the number and nonce of this start and of earlier starts, and the disk positions at which the earlier
+//! ones ended. The peer compares the report with what it has stored about the node, and stores the new start. It
+//! responds with its own report and its *opinion*, which tells the node whether its directory is outdated. A peer's
+//! address is updated when the peer responds at a new address and proves its identity.
 //!
 //! A clean stop is trusted only if a majority of the other nodes confirms that the stopped start was the last one. At
 //! least one of them would know of any later start with the same actors. So a single peer that was away can't vouch for
 //! an older copy of the directory.
 //!
-//! Releases up to 0.2.0 send the starts alone ([`Request::Hello`]).
+//! Releases up to 0.2.0 send only the numbers and nonces of their starts ([`Request::Hello`]).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,14 +49,16 @@ pub struct Greetings {
     pub(super) layout: Arc<CurrentLayout>,
     pub(super) disk: Arc<Disk>,
     pub(super) peers: Arc<Peers>,
-    /// Whether this start of the directory is the only one.
+    /// Tracks whether this process is the only one that runs on this data directory or a copy of it.
     pub claim: Claim,
     pub past: Arc<OwnPast>,
     /// The first round of greetings is over.
     pub(super) has_begun: AtomicBool,
-    /// The peers that have stored this start. The value identifies the peer's own start that received our key.
+    /// The peers that have stored this start. The value says which boot of the peer received the key for verifying this
+    /// node's address proofs.
     greeted: Mutex<BTreeMap<NodeId, Option<PastBoot>>>,
-    /// The notes on peers, as stored on disk. Locked during a write, so that writes reach the disk in order.
+    /// This node's knowledge of its peers, as stored on disk. Locked during a write, so that writes reach the disk in
+    /// order.
     kept: tokio::sync::Mutex<Vec<PeerNote>>,
 }
 
@@ -115,7 +119,8 @@ impl Greetings {
             answer.opinion = starts.opinion_of(&peer);
             let is_for_this = envelope.to == Some(self.runtime.opened.identity.incarnation);
             if is_for_this {
-                // Never replace a key: a sender that could do so could forge the proof.
+                // Keep the first key for verifying the peer's address proofs. An impostor that could replace it could
+                // forge a proof.
                 starts.change_note(&peer, |note| note.key = note.key.or(greeting.key));
             }
             answer.is_kept = self.keep_notes().await.is_ok();
@@ -295,8 +300,8 @@ impl Greetings {
         Some(GreetingAnswer { answer: *answer, report, opinion: None, is_kept: true, proof: 0 })
     }
 
-    /// Updates a peer's address to `place`, if the peer's latest start has just responded there, reports that address,
-    /// and proves it.
+    /// Updates a peer's address to `place`. Requires that the peer's newest process responded there, advertises that
+    /// address, and has proven its identity.
     fn follow_address(
         &self,
         peer: &Peer,
@@ -315,7 +320,8 @@ impl Greetings {
             note.key.is_none_or(|key| greeted.proof == address_proof(key, challenge, place));
         let (node, from) = (&peer.id, peer.address());
         if *place == from {
-            // A copy made before the directory had a secret has generated a different secret, and sends a new key.
+            // If the proof fails at the known address, forget the peer's key so that a new one is accepted. The peer
+            // may run on a copy that predates its directory's secret, and so has generated another secret.
             starts.change_note(peer, |note| note.key = note.key.filter(|_| is_proven));
         } else if !is_proven {
             tracing::debug!(%node, %place, "a process could not prove that it has the data directory of a peer");
@@ -328,7 +334,8 @@ impl Greetings {
         }
     }
 
-    /// Whether the registered start of a peer has stored this start, and has the key.
+    /// Whether the peer's current process has stored this node's start, and has received the key for verifying its
+    /// address proofs.
     pub(super) fn is_acquainted(&self, peer: &Peer) -> bool {
         let start = self.peers.starts.note_of(peer).map(|note| note.mark.start);
         start.is_some() && self.greeted().get(&peer.id) == Some(&start)
@@ -339,10 +346,11 @@ impl Greetings {
         self.greeted().contains_key(node)
     }
 
-    /// Whether a majority of the voters, this node among them, knows this start. Without a majority, this directory may be
-    /// an old copy that has forgotten a promise; a node that knows this start would have said so. This node counts as one of
-    /// the majority. A stricter rule would block recovery: with one node of three down, a restarted node could not vote for
-    /// replacing it.
+    /// Whether a majority of the voters has registered this start. Until then, this directory may be an undetected old
+    /// copy that has forgotten its earlier votes.
+    ///
+    /// This node counts toward the majority. Otherwise, with one node of three down, a restarted node could not vote to
+    /// replace the down node.
     pub(super) fn is_known_to_a_majority(&self, layout: &Layout) -> bool {
         let mine = &self.runtime.opened.identity.node;
         let knowing =

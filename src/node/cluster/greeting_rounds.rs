@@ -1,5 +1,5 @@
 //! Schedules greetings. A node greets all peers at startup, and later the peers that are down, have moved, have
-//! restarted, or reject its messages. It also stores its peers' positions once a second.
+//! restarted, or reject its messages. It also stores its peers' disk positions once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_peer::PeerAddress;
 use starling_types::{ClusterId, NodeId};
 
-/// How long a start waits for its peers to confirm that the last stop was clean.
+/// How long a starting node waits for its peers to confirm that its last stop was clean.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
 
-/// How often a start repeats its greeting to nodes that did not answer.
+/// How often a starting node repeats its greeting to nodes that did not answer.
 const GREET_AGAIN: Duration = Duration::from_millis(200);
 
-/// How often a serving node greets, and stores positions.
+/// How often a serving node greets its peers and stores their disk positions.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// The shortest pause between two rounds, however many messages are refused.
@@ -43,7 +43,8 @@ pub struct Greeted {
 }
 
 impl Greeted {
-    /// Whether enough peers confirm the previous start as the last one.
+    /// Whether a majority of the peers confirms that this node has not run since the previous boot that its directory
+    /// records.
     pub fn is_confirmed(&self, others: usize) -> bool {
         self.answers.values().filter(|confirms| **confirms).count() > others / 2
     }
@@ -94,7 +95,7 @@ impl Greetings {
         }
     }
 
-    /// Greets and stores positions until the node stops.
+    /// Spawns the tasks that greet peers and store their disk positions.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(GreetingRounds { greetings: Arc::clone(self), has_suspended: false });
         self.runtime.run(PositionRounds(Arc::clone(self)));

@@ -30,7 +30,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const MAKE_WAY: Duration = Duration::from_secs(20);
 const MAKE_WAY_MS: u64 = 20;
 
-/// How often to check for closed buckets. A bucket that is closed at two checks in a row was abandoned.
+/// How often to check for buckets that an update has closed to writes. If a bucket is closed at two checks in a row,
+/// the update is considered abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
 pub struct Groups {
@@ -182,7 +183,8 @@ impl Groups {
         changed
     }
 
-    /// Changes the arrangement of a closed bucket if all nodes confirm, in the same cluster state, that it is empty.
+    /// Sets `group_by`, `exact` and `documents` of a closed bucket if all nodes confirm, in the same cluster state,
+    /// that it is empty.
     async fn regroup(
         self: &Arc<Self>,
         bucket: &Bucket,

@@ -1,4 +1,5 @@
-//! Reacts to the peers' opinions of this node's data directory (correctness, section 11, rules 2, 3 and 9).
+//! Reacts when a peer reports that this node's data directory is outdated, or that another process has replaced this
+//! one (correctness, section 11, rules 2, 3 and 9).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,7 +15,7 @@ use starling_peer::messages::{Opinion, StartReport};
 use starling_storage::CommitError;
 use starling_types::{DataIncarnation, NodeId, STARTS_SINCE};
 
-/// Why this start no longer serves.
+/// Why the node has stopped serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum StartEnd {
     /// This peer has seen a later state of the directory.
@@ -23,7 +24,7 @@ enum StartEnd {
     LacksDrop,
     /// Another process has taken the node's place.
     Replaced,
-    /// The process went back in time.
+    /// The running process has lost fsynced writes: a peer has seen a later disk position from it.
     Forgotten,
 }
 
@@ -63,20 +64,21 @@ impl OwnPast {
         }
     }
 
-    /// The key with which one peer checks this directory's proofs.
+    /// The key that `peer` uses to verify this node's address proofs.
     pub fn key_for(&self, peer: DataIncarnation) -> u128 {
         let parts = [self.runtime.opened.lineage.secret, peer.get()].map(u128::to_le_bytes);
         keyed("starling key of a peer", parts.as_flattened())
     }
 
-    /// Changes the lineage: on disk first, fsynced, then in memory.
+    /// Updates the directory's boot history (`Lineage`): on disk first, fsynced, then in memory.
     pub async fn change(&self, change: impl FnOnce(&mut Lineage)) -> Result<(), CommitError> {
         let _storing = self.storing.lock().await;
         let before = self.lineage.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut lineage = before.clone();
         change(&mut lineage);
         if lineage != before {
-            // A snapshot taken before the feature level rose could otherwise still be opened by older releases.
+            // Lock out older releases first. This directory may be a snapshot from before the feature level rose, which
+            // they could still open.
             self.disk.directory().promise_level(STARTS_SINCE).await?;
             self.disk.directory().keep_lineage(&lineage).await?;
             *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) = lineage;
@@ -84,7 +86,8 @@ impl OwnPast {
         Ok(())
     }
 
-    /// Processes a peer's opinion of this directory. `is_established`: this start has already served as the node.
+    /// Compares a peer's knowledge of this directory with the directory itself, and stops serving if they conflict.
+    /// `is_established` means that peers have already accepted this process as the node.
     pub async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
         let (mine, known) = (self.runtime.opened.boot.this, opinion.mark);
         if known.start < mine || self.runtime.phase.borrow().is_over() {
@@ -99,7 +102,7 @@ impl OwnPast {
             let found = Some(Behind::Found(known.start.number));
             let why = StartError::Behind { node: from.clone() }.to_string();
             self.runtime.refuse(&why);
-            // If the write fails, the next start gets the same opinion again.
+            // Ignore a failed write: after the restart, the peer reports the problem again.
             drop(self.change(|lineage| lineage.behind = found).await);
             self.end.change(|end| end.replace(StartEnd::Behind(from.clone())).is_none());
         } else if known.position > self.disk.store.synced_sequence() {
@@ -111,19 +114,20 @@ impl OwnPast {
         }
     }
 
-    /// Ends this start, so that the next one removes the dropped buckets before it serves.
+    /// Makes the node restart, so that it removes the dropped buckets before it serves again.
     pub fn end_for_drop(&self) {
         self.runtime.refuse(&StartError::LacksDrop.to_string());
         self.end.change(|end| end.replace(StartEnd::LacksDrop).is_none());
     }
 
-    /// Whether this start may no longer act for the directory.
+    /// Whether this process has been found outdated or replaced, and may no longer act as the node.
     pub fn has_ended(&self) -> bool {
         self.end.borrow().is_some()
     }
 
-    /// Fails if this start has to end. A replaced process keeps running and reports why. If it exited, a supervisor
-    /// would restart it, and it would take over again whenever the other process is unreachable.
+    /// Fails if the node has to restart or exit. Does not fail for a process that a copy has replaced: that process
+    /// stays up without serving. If it exited, a supervisor would restart it, and it would take over again whenever the
+    /// copy is unreachable.
     pub fn check(&self) -> Result<(), StartError> {
         match &*self.end.borrow() {
             Some(StartEnd::Behind(node)) => Err(StartError::Behind { node: node.clone() }),
@@ -133,13 +137,13 @@ impl OwnPast {
         }
     }
 
-    /// Like [`Self::check`], but first waits for any opinion that is being stored.
+    /// Like [`Self::check`], but first waits for a running write of the lineage.
     pub async fn check_when_stored(&self) -> Result<(), StartError> {
         drop(self.storing.lock().await);
         self.check()
     }
 
-    /// Resolves when this start has to end.
+    /// Resolves when the node has to restart or exit.
     pub async fn must_end(&self) -> StartError {
         self.end.wait_for(|end| end.as_ref().is_some_and(|end| *end != StartEnd::Replaced)).await;
         self.check().expect_err("a start that has to end stays so")

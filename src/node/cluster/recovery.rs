@@ -10,8 +10,8 @@
 //! name different nodes as lost, the recovery that reaches their first common survivor first wins. The other recovery
 //! stops at that node.
 //!
-//! A node that is starting begins no recovery. It has work to do before it may serve, and a
-//! recovery that ended meanwhile would let it serve without that work.
+//! A starting node does not begin a recovery. The end of a recovery resumes serving, which could then happen before
+//! startup is complete.
 //!
 //! If a survivor is lost before it has confirmed, an operator names it as lost in another recovery. The new recovery
 //! builds on the pending state, has the next recovery number, and replaces the pending one on each survivor.
@@ -389,7 +389,8 @@ impl ForcedRecovery {
         let others = kept.nodes.iter().filter(is_other);
         for seen in join_all(others.map(|node| self.look_at(node))).await {
             let Seen::At(state) = seen else { continue };
-            // Nothing is decided after a recovery before all survivors have confirmed it.
+            // A later epoch shows that the recovery is complete: no state is decided until all survivors have
+            // confirmed.
             if state.recovery == kept.recovery && state.epoch > kept.epoch {
                 return Some(*state);
             }

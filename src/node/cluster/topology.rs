@@ -120,7 +120,7 @@ impl Topology {
             with_sites(state, with_patch(state, &bucket, patch.as_ref(), indexes), &bucket, sites)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
-            // Any running transition belongs to another request.
+            // The patch changed nothing, so any running transition was started by another request.
             Err(ProposeError::Change(ChangeError::Nothing)) => {
                 (self.layout.serving()?.state.clone(), false)
             }
@@ -139,7 +139,7 @@ impl Topology {
             drop(self.access.confirm(&state).await);
         }
         let moves = state.transition.as_ref().filter(|t| is_changed && t.begun == state.epoch);
-        // A bucket that moves gets its other properties once it has moved.
+        // If the bucket's data has to move, its new properties are stored in the transition until that ends.
         let buckets = moves.map_or(&state.buckets, |transition| &transition.buckets);
         let settings = self.layout.settings_with(&bucket, buckets.get(&bucket));
         let n = state.next_factor_of(&bucket).get();
@@ -460,7 +460,7 @@ fn check_features(
     Ok(())
 }
 
-/// `is_exact` is the value that the same patch sets, if any.
+/// Validates a patch's `min_revision`. `is_exact` is the patch's `exact` property, if it sets one.
 fn check_min_revision(
     state: &ClusterState,
     bucket: &Bucket,

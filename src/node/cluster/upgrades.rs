@@ -45,7 +45,7 @@ const SET_UP_WITHIN: Duration = Duration::from_secs(10);
 /// The delay between a new cluster's attempts to raise its level.
 const SET_UP_EVERY: Duration = Duration::from_millis(50);
 
-/// How often `finish` tries if the epoch keeps changing.
+/// The maximum number of attempts in `finish` while the epoch keeps changing.
 const FINISH_ATTEMPTS: usize = 8;
 
 /// A node's response to the request for its supported level.
@@ -126,7 +126,8 @@ impl Upgrades {
         self.runtime.run(UpgradeRounds(Arc::clone(self)));
     }
 
-    /// Makes the requested promise, if any, and reports this node's abilities.
+    /// Reports the feature level that this node supports. For `Promise`, first closes the data directory to releases
+    /// below the requested level.
     pub async fn answer(&self, ask: UpgradeAsk) -> Reply {
         let directory = self.disk.directory();
         if let UpgradeAsk::Promise(level) = ask {
@@ -214,7 +215,7 @@ impl Upgrades {
         for _ in 0..FINISH_ATTEMPTS {
             let layout = present();
             let outcome = self.finish_in(&layout).await;
-            // Any other decision, such as a new token, ends the epoch in which the nodes were asked.
+            // Retry if an unrelated update, such as a new token, changed the epoch and so invalidated the responses.
             if outcome.is_ok() || present().stamp == layout.stamp {
                 return outcome;
             }
@@ -239,7 +240,7 @@ impl Upgrades {
         layout.state.features.level() >= self.runtime.release.level
     }
 
-    /// Raises the level if it may rise and it is this node's turn.
+    /// Raises the feature level if nothing prevents it and this node is the first live voter.
     async fn go_on(self: &Arc<Self>) -> Result<(), Obstacle> {
         let layout = self.layout.get().expect("a serving node has a layout");
         if self.is_done(&layout) {
@@ -301,7 +302,7 @@ impl Upgrades {
         (!left.is_zero()).then_some(Obstacle::Hold(left))
     }
 
-    /// The remaining time in which nodes can downgrade. The hold is over once any node has promised the level.
+    /// The remaining time in which nodes can downgrade. Zero once any node has closed its directory to older releases.
     fn hold_left(
         &self,
         level: FeatureLevel,

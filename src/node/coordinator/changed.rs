@@ -26,7 +26,8 @@ pub struct ChangedRecord {
 }
 
 impl Coordinator {
-    /// Reads keys at quorum, each also from the replicas named with it. The results have the order of the keys.
+    /// Reads keys at quorum. Each key comes with the replicas that its read must include. The results are in the order
+    /// of `keys`.
     pub async fn read_changed(
         &self,
         layout: &Layout,
@@ -42,7 +43,8 @@ impl Coordinator {
                 (members.count() > 0)
                     .then(|| Quorum { members: *members, required: members.count() }),
             );
-            // Ignore `read_repair`: a later read must not show a reader older data.
+            // Always repair before responding, whatever `read_repair` says, so that a later read can't return older
+            // data.
             let mut repair = RepairMode::Blocking;
             if self.runtime.instruments.has(PlantedBug::ListersRecordTold) {
                 quorums.drain(..quorums.len() - 1);

@@ -57,7 +57,7 @@ fn decoded(bytes: Option<Bytes>) -> Result<Record, PeerFailure> {
 #[derive(Debug, Default)]
 pub(super) struct ReadRecord {
     pub record: Record,
-    /// The purge number under which it was read; for a merge, the least one.
+    /// The replica's purge number at the time of the read. A merged record has the lowest number of its sources.
     purge: PurgeNumber,
 }
 
@@ -169,8 +169,8 @@ impl Fetched for Summary {
     }
 }
 
-/// The digest by which reads compare replicas. A husk counts as an absent record: both show nothing, and neither is
-/// pushed.
+/// The digest by which reads compare replicas. A husk gets the digest of an absent record, because clients see no
+/// difference and read repair sends neither.
 pub(crate) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64 {
     match record.is_husk() {
         true => Survivors::<E>::absent().digest(),

@@ -26,19 +26,20 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// The dots that the result of a read has to cover.
 pub(super) struct Demand {
     pub dots: Context,
-    /// The versions are older than the bucket's grace. If all replicas lack them, they count as purged.
+    /// The demanded versions are older than the bucket's tombstone grace period. If all replicas lack them, they are
+    /// assumed to be purged.
     pub may_be_purged: bool,
 }
 
 /// How a GET satisfies its `max_staleness`.
 pub(super) enum StalenessPlan {
     Unbounded,
-    /// One replica serves, if it has the result of an earlier quorum read.
+    /// Read from one replica, which must have the versions that a recent quorum read returned.
     Proven {
         dots: Box<Context>,
         age_ms: u32,
     },
-    /// A quorum serves, and its result becomes a proof.
+    /// Read at quorum, and cache the result as a proof.
     Proving {
         begun: Duration,
     },
@@ -69,7 +70,8 @@ impl Coordinator {
         }
     }
 
-    /// Changes to a quorum read if no replica could serve the proof. Returns whether it did.
+    /// Falls back to a quorum read if no replica returned the proof's versions in time. Returns whether it changed
+    /// `plan`.
     pub(super) fn give_up_proof(
         &self,
         get: &Get,
@@ -79,7 +81,8 @@ impl Coordinator {
         let is_useless = matches!(plan, StalenessPlan::Proven { .. })
             && matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. });
         if is_useless {
-            // Perhaps only the session's demand has failed. Then the proof still serves other clients.
+            // Keep the cached proof if the request has a session: the session's demand may be the only cause of the
+            // failure.
             if get.terms.freshness.of_key().is_none() {
                 self.recent_reads.forget(hash_of(&get.path));
             }
@@ -88,7 +91,8 @@ impl Coordinator {
         is_useless
     }
 
-    /// The demand of a session. Also adopts the session's time, so that a value which it saw expired stays gone.
+    /// Returns the demand of a session. Also advances this node's time to the session's, so that a value which the
+    /// session saw as expired does not reappear.
     pub(super) fn demand_of(&self, bucket: &Bucket, freshness: &Freshness) -> Option<Demand> {
         let (session, has) = (freshness.of_key()?, |bug| self.runtime.instruments.has(bug));
         if !has(PlantedBug::SessionTimeIgnored) {
@@ -98,8 +102,8 @@ impl Coordinator {
             self.runtime.shared_ms().saturating_sub(session.newest_ms),
             self.layout.grace_ms(bucket),
         );
-        // During a long network partition, an old write may still be on its way from another site. Half the grace
-        // allows for clock skew.
+        // An old write may be missing because it has not been pulled from another site yet, rather than because it was
+        // purged. So check the pulls' progress, with half the grace period as a margin for clock skew.
         let has_arrived =
             |layout: &Layout| self.links.has_pulled_until(layout, bucket, age_ms - grace_ms / 2);
         let is_old = age_ms >= grace_ms && self.layout.get().as_deref().is_some_and(has_arrived);

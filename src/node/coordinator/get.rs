@@ -35,7 +35,8 @@ impl PlannedGet<'_> {
         matches!(self.staleness, StalenessPlan::Proven { .. })
     }
 
-    /// A read that relies on a proof gets half of the time, in case a quorum read has to follow.
+    /// The options for calls to replicas. A single-replica read under `max_staleness` gets half of the remaining time,
+    /// in case a quorum read has to follow.
     fn call_terms(&self, layout: &Layout) -> CallTerms {
         let mut terms = self.get.terms.of_calls(layout.stamp);
         if self.is_proven() {
@@ -84,7 +85,8 @@ impl Coordinator {
                 self.answer(&layout, &planned, found, &mut share)
             });
             let deadline = planned.get.terms.deadline;
-            // The session may be ahead only for a moment, and a proof may have halved the time of all reads.
+            // These errors are worth a retry. The replicas may soon catch up with the session, and one `max_staleness`
+            // read may have halved the timeout of the whole batch.
             let may_pass = |error: &OperationError| {
                 matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. })
                     && Instant::now() < deadline
@@ -145,7 +147,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether a read that has failed begins again at once: without its proof, or in the next epoch.
+    /// Whether to retry a failed read at once, either as a quorum read instead of a single-replica read, or in a newer
+    /// epoch.
     fn starts_over(
         &self,
         layout: &Layout,
@@ -195,7 +198,8 @@ impl Coordinator {
         Ok(Some(answer))
     }
 
-    /// Prepares the read of a GET, under the settings of its bucket. `instead` replaces its level.
+    /// Prepares the read of a GET, with the settings of its bucket. `instead`, if given, overrides the consistency
+    /// level.
     fn reading_for<'a, D: Fetched<Subject = KeyPath>>(
         &self,
         layout: &Layout,

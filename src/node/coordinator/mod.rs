@@ -1,7 +1,7 @@
 //! Reads and writes keys over their replicas. `read` and `write` are the two drivers, each for one key or many.
 //!
-//! The cores (`protocol/quorum`) decide which requests go to which replicas. The drivers make the calls, enforce the
-//! deadlines, and hedge against slow replicas.
+//! The state machines in `protocol/quorum` decide which requests go to which replicas. The drivers make the calls,
+//! enforce the deadlines, and hedge against slow replicas.
 
 mod changed;
 pub(crate) mod fetched;

@@ -1,7 +1,7 @@
 //! Writes the records of another site to a quorum, unchanged.
 //!
-//! Uses no hints or fallbacks: hints bypass the fence of a purge, so they could bring back a purged record.
-//! Anti-entropy repairs the replicas that were missed.
+//! Uses no hints or fallbacks. Replicas accept hints without checking for a newer purge, so a hint could bring back a
+//! purged record. Anti-entropy repairs the replicas that were missed.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,8 @@ impl Coordinator {
             }
             keys.push(key);
         }
-        // A needless fetch is quicker than a wait for a silent replica.
+        // Use a short timeout: fetching a record from the other site unnecessarily is faster than waiting for a silent
+        // replica.
         let until = Instant::now() + 4 * FAIL_OVER_AFTER;
         while open > 0
             && let Some(((index, replica, digest), answer)) = calls.next_until(until).await
@@ -108,8 +109,8 @@ impl Coordinator {
         keys.into_iter().filter(|key| !key.is_met()).map(|key| key.path).collect()
     }
 
-    /// Raises the purge numbers of these keys' vnodes to the ones that this node knows. Every node learns a purge's
-    /// number from its fence.
+    /// Updates `numbers` with the latest purge that this node knows of for each key's vnode. This works for remote
+    /// vnodes too, because a purge announces its number to every node.
     pub fn note_purge_numbers(
         &self,
         layout: &Layout,
@@ -121,7 +122,8 @@ impl Coordinator {
         }
     }
 
-    /// Merges records that were fetched under these purge numbers. Adds the newer numbers that replicas report.
+    /// Writes pulled records to a quorum. `numbers` has each vnode's purge number from before the fetch, and is updated
+    /// if a replica reports a newer purge.
     pub async fn merge_pulled(
         &self,
         layout: &Layout,

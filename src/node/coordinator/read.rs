@@ -30,7 +30,7 @@ pub(super) struct Reading<'a, D: Fetched> {
     set: Cow<'a, ReplicaSet>,
     /// The memory reserved for the values that were read. The read fails if too little is available.
     pub share: Growing,
-    /// Replicas that count without being asked. The caller merges their data.
+    /// Replicas that count toward the quorum without a request, because the caller gets and merges their data itself.
     told: Places,
     core: Get<D>,
     required: u8,
@@ -63,7 +63,7 @@ pub(super) struct Found<D> {
     pub replaced: SmallVec<[ReplicaIndex; 2]>,
 }
 
-/// The tag of a call.
+/// Identifies the read and the replica that a response belongs to.
 #[derive(Clone, Copy)]
 struct ReadCall {
     reading: usize,
@@ -195,7 +195,8 @@ impl<D: Fetched> Reading<'_, D> {
         }
     }
 
-    /// A fallback can't tell whether its replica has purged a version.
+    /// Whether the result lacks a demanded version. An old version is assumed purged only if all replicas responded
+    /// themselves, because a fallback knows nothing of their purges.
     fn lacks_its_demand(&self) -> bool {
         let has_heard_all =
             || self.core.has_heard_all() && !self.set.has_stand_ins() && self.replaced.is_empty();
@@ -232,7 +233,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         true
     }
 
-    /// Whether to give up. Reads that failed in a past epoch have to start over, so they must not wait for slow ones.
+    /// Whether to stop waiting: the deadline has passed, or the epoch has changed and a read has failed. That read has
+    /// to be retried in the new epoch, and should not wait for slower reads.
     fn is_over(&self) -> bool {
         let has_failed = |reading: &Reading<'_, D>| matches!(reading.outcome, Some(Err(_)));
         Instant::now() >= self.terms.deadline

@@ -22,7 +22,8 @@ const MOST_BYTES: usize = 8 << 20;
 /// The approximate size of a run without its keys.
 const RUN_BYTES: usize = 256;
 
-/// How many finished writes are tracked. A run that was read before them all can't be validated, and is not cached.
+/// How many recent writes are remembered. If more writes finish while a run is being read, the run can't be checked
+/// against them, and is not cached.
 const MOST_ENDED: usize = 4_096;
 
 /// The deleted records between two border keys. All keys here are those of `Space::Records`.
@@ -161,7 +162,7 @@ impl DeletedRuns {
         }
     }
 
-    /// The run at the start of a range in this order, if the range contains all of it.
+    /// The cached run with which a scan of `range` in `order` begins, if the run lies wholly within the range.
     pub fn first_in(&self, range: &KeyRange, order: Order, now_ms: u64) -> Option<Run> {
         let state = self.lock();
         let run = match order {

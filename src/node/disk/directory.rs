@@ -60,7 +60,7 @@ impl From<EarlierAcceptor> for Acceptor {
     }
 }
 
-/// The cluster state of releases whose ring never changed.
+/// The legacy format of the cluster state, from releases that could not change the ring.
 #[derive(Deserialize)]
 struct FormedState {
     cluster: ClusterId,
@@ -97,12 +97,12 @@ impl From<FormedState> for ClusterState {
 /// How many starts a directory remembers. Peers use this history to recognize the directory.
 pub(super) const HISTORY: usize = 64;
 
-/// The last thing a clean run writes.
+/// The marker that a clean shutdown writes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct CleanStop {
     /// The store's sequence number just before this was written.
     sequence: u64,
-    /// Which start stopped.
+    /// The boot that this shutdown ended.
     boot: BootNumber,
 }
 
@@ -184,7 +184,8 @@ impl<'a> Directory<'a> {
         Self { store }
     }
 
-    /// Checks whose directory it is, and works out which start this is. Changes nothing.
+    /// Checks that the directory belongs to `node`, loads its metadata, and computes the new boot number. Writes
+    /// nothing.
     pub(crate) async fn open(
         self,
         node: &NodeId,
@@ -265,7 +266,7 @@ impl<'a> Directory<'a> {
         self.write(MetaKey::Boot, &Boot { may_lack_writes: false, ..boot.clone() }).await
     }
 
-    /// Retires all actors drawn before `era`; fsynced.
+    /// Retires all actors that were created before boot number `era`; fsynced.
     pub(crate) async fn retire_actors_before(self, era: BootNumber) -> Result<(), CommitError> {
         self.write(MetaKey::ActorEra, &era).await
     }
@@ -295,7 +296,7 @@ impl<'a> Directory<'a> {
         Ok(self.read::<Identity>(&MetaKey::Identity).await?.map(|identity| identity.node))
     }
 
-    /// Stores the promise of a formation; fsynced.
+    /// Stores this node's promise to found only this cluster; fsynced.
     pub(crate) async fn promise(self, cluster: ClusterId) -> Result<(), CommitError> {
         self.write(MetaKey::Formation, &cluster).await
     }

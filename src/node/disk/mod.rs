@@ -28,7 +28,7 @@ use starling_storage::{
 /// How often the disk is checked. The floor must exceed the bytes written between two checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Deletions may use 1/`RESERVE` of the floor.
+/// Below the free-space floor, deletions are still accepted until they have used 1/`RESERVE` of that space.
 ///
 /// A deletion replaces its key's record by a small one: some 200 bytes, or 6 KiB if 128 writes with an
 /// `Idempotency-Key` are remembered. It is written to the log, to a data file, and as a hint for each replica that is
@@ -217,7 +217,7 @@ impl Disk {
 }
 
 impl Disk {
-    /// Fails while this node does not serve, or its disk fails. A full disk passes.
+    /// Fails while this node does not serve, or its disk fails. A full disk is not an error here.
     pub fn refuse_while_failing(&self) -> Result<(), Refusal> {
         let is_serving = matches!(*self.runtime.phase.borrow(), Phase::Serving);
         match self.refusal() {

@@ -11,8 +11,8 @@ use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space
 use starling_types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
 
 impl Directory<'_> {
-    /// Prepares the directory for a new cluster, in one fsynced batch. If it was prepared for this name before, only
-    /// the operator's other choices are updated, and only until the folders are merged.
+    /// Prepares the directory for a new cluster, in one fsynced batch. A repeated call with the same cluster name only
+    /// updates the stored options, and does nothing once the copied folders are merged.
     pub(crate) async fn renew(
         self,
         node: &NodeId,

@@ -65,8 +65,8 @@ struct Sweep<'a> {
     runs: &'a DeletedRuns,
     skipping: Skipping,
     sum: u64,
-    /// The last record of each finished run, then every record of the current run. Replicas differ most often in the
-    /// latest deletions, and a list should resume just before those.
+    /// One checkpoint at the end of each finished run, and one for every record of the current run. Replicas differ
+    /// most often in the latest deletions, so finer checkpoints there let a list skip right up to the difference.
     checkpoints: Vec<Skipped>,
     /// How many runs were skipped, and have a checkpoint.
     skipped: usize,
@@ -136,7 +136,7 @@ impl Sweep<'_> {
         true
     }
 
-    /// Adds up deleted records.
+    /// Adds the hashes of a page's deleted records to the running sum, stopping at the first live record.
     fn take(&mut self, entries: Vec<(Bytes, Bytes)>, since: Moment) -> Then {
         let Skipping { order, steps, now_ms, .. } = self.skipping;
         self.run.since.get_or_insert(since);
@@ -188,7 +188,7 @@ impl Sweep<'_> {
     fn end_run(&mut self, border: &Bytes, since: Moment) -> bool {
         self.keep_last_checkpoint();
         let begin = Some(border.clone());
-        // The next run may hold records of the page that is being read.
+        // Date the next run from this page's read, because its first records may be on this page.
         let next = OpenRun { begin, since: Some(since), ..OpenRun::default() };
         let OpenRun { begin, since, first_read, sum, from_ms } =
             std::mem::replace(&mut self.run, next);

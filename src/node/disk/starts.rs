@@ -22,13 +22,14 @@ struct PeerBoot {
 /// The value of [`MetaKey::PeerNotes`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct PeerNotes {
-    /// In ms since 1970. Notes change whenever a peer writes, so this is the age of a copy.
+    /// When this value was written, in ms since 1970. It is rewritten whenever a peer writes, so it shows roughly when
+    /// a copy of the directory was taken.
     pub(super) written_ms: u64,
     notes: Vec<PeerNote>,
 }
 
 impl Directory<'_> {
-    /// The lineage for a new start. The previous start ended at `sequence`.
+    /// Loads the directory's boot history, and adds that the previous boot ended at disk position `sequence`.
     pub(super) async fn lineage(
         self,
         previous: Option<&Boot>,
@@ -58,7 +59,7 @@ impl Directory<'_> {
         self.write(MetaKey::Lineage, lineage).await
     }
 
-    /// Loads the notes on peers, sorted by their data directory ids.
+    /// Loads this node's knowledge of its peers' boots, sorted by their data directory ids.
     pub(super) async fn peer_notes(self) -> Result<Vec<PeerNote>, DirectoryError> {
         let mut notes = Vec::new();
         match self.read::<PeerNotes>(&MetaKey::PeerNotes).await? {
@@ -81,7 +82,7 @@ impl Directory<'_> {
         Ok(sorted.into_values().collect())
     }
 
-    /// Stores the notes on peers atomically; fsynced.
+    /// Stores this node's knowledge of its peers' boots atomically; fsynced.
     pub(crate) async fn keep_peer_notes(
         self,
         notes: &[PeerNote],

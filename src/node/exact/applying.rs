@@ -20,7 +20,7 @@ use starling_protocol::operation::Acks;
 use starling_storage::Syncing;
 use starling_storage::schema::CopyKeys;
 
-/// A round ends once its entries, the rows that it has loaded and the changed rows of indexes have this many bytes.
+/// The size limit of an apply round. Log entries, loaded rows and changed index rows all count toward it.
 pub(super) const ROUND_BYTES: u64 = 4 << 20;
 
 /// Waiting proposers, keyed by the log position of their entries.
@@ -39,7 +39,7 @@ pub(super) struct ApplyRound {
     pub keys: CopyKeys,
     pub progress: DiskProgress,
     pub proposers: Proposers,
-    /// The disks that have all entries of the round; `None` if they are too few.
+    /// How many disks store all log entries of this round. `None` if too few do to acknowledge the writes.
     pub acks: Option<Acks>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct AppliedRound {
 }
 
 impl ApplyRound {
-    /// `None` if the state is damaged.
+    /// Applies the entries and stores the new state. `None` if the state is damaged.
     pub async fn run(mut self, head: StateHead, entries: Vec<LogEntry>) -> Option<AppliedRound> {
         let clock = head.era.as_ref().map(|era| era.clock);
         let mut machine = StateMachine::new(self.keys.group, head);

@@ -17,7 +17,7 @@ use starling_protocol::exact::{MemberId, StateHead};
 use starling_storage::schema::CopyKeys;
 use starling_storage::{Batch, Snapshot, Space, Syncing};
 
-/// A receiver that makes no progress for this long no longer holds a snapshot or the log.
+/// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long a page has to arrive, unless it is large.
@@ -61,7 +61,8 @@ impl CopySources {
 /// A complete copy of another member's state.
 pub(super) struct CopiedState {
     pub head: StateHead,
-    /// This node's remnant has committed writes that the copy lacks, so the copy must not replace it.
+    /// The data left from this node's earlier membership has committed writes that the copy lacks, so it must not be
+    /// replaced.
     pub contradicts_remnant: bool,
 }
 
@@ -75,7 +76,8 @@ impl Exact {
     ) -> Option<ExactAnswer> {
         if cursor.is_none() {
             let mut sources = lock(&member.sources);
-            // The copy can't be replaced while the view is borrowed. The store may be ahead of the view, never behind.
+            // Hold the view's lock, so that the stored state is not swapped for a new copy during the snapshot. The
+            // snapshot contains at least the entries that the view reports as applied.
             let view = member.view.borrow();
             let keys = CopyKeys { group: member.group, copy: view.copy? };
             let snapshot =
@@ -102,7 +104,8 @@ impl Exact {
         Some(ExactAnswer::Rows(rows.collect(), next))
     }
 
-    /// Copies another member's state into the spare copy of a seat. The next fsync makes it durable.
+    /// Downloads another member's state, and stores it beside this member's current state. The next fsync makes it
+    /// durable.
     pub(super) async fn copy_state(
         &self,
         member: &RunningMember,

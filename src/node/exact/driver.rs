@@ -44,7 +44,7 @@ const APPLICATION_AGE: Duration = Duration::from_secs(3);
 /// How often a leader that is awake compares the members with the ring.
 const STEER_EVERY: Duration = Duration::from_millis(100);
 
-/// The most events that are taken at once, and the most entries in one round of applying.
+/// The maximum number of events handled at once, and of log entries applied at once.
 const AT_ONCE: usize = 512;
 
 /// The log kept for a member that copies the state may grow to this size, or to the size of the state. Beyond that, a
@@ -69,7 +69,7 @@ pub(super) struct MemberDriver {
     writing: Option<DiskWork<()>>,
     applying: Option<DiskWork<Option<AppliedRound>>>,
     copying: Option<DiskWork<Option<CopiedState>>>,
-    /// A complete copy that waits for the end of a round of applying.
+    /// A fully downloaded state, to be installed once the running apply round ends.
     copied: Option<CopiedState>,
     sending: FuturesUnordered<BoxFuture<'static, ()>>,
     proposers: Proposers,
@@ -177,8 +177,8 @@ impl MemberDriver {
         }
     }
 
-    /// A member whose disk accepts no writes stays silent, so the others continue without it. Below the floor of free
-    /// space it still accepts entries, because they may be deletions that free space.
+    /// Passes a packet to Raft, unless the disk accepts no writes: the other members then continue without this one. A
+    /// nearly full disk still accepts log entries, because they may be deletions that free space.
     fn receive(&mut self, packet: Packet) {
         if self.exact.runtime.instruments.has(PlantedBug::SummaryIgnored)
             && matches!(packet.body, PacketBody::Summary(..))
@@ -224,7 +224,8 @@ impl MemberDriver {
         }
     }
 
-    /// The era that a leader has to begin before its next command, if any.
+    /// The new era (range of revisions) that the leader must log before its next command. `None` if it has already
+    /// begun one for this term and minimum revision.
     fn new_era(&self, layout: &Layout) -> Option<NewEra> {
         let runtime = &self.exact.runtime;
         let least_revision = layout.state.features.orders(&self.running.bucket)?.least_revision;
@@ -255,7 +256,8 @@ impl MemberDriver {
         (acks.got >= acks.required).then_some(acks)
     }
 
-    /// The copies that a write would get, if they are too few. Only a group with too few voters has to count them.
+    /// Returns the counts if too few members are ready to store a write. Only checked if a majority of the voters is
+    /// less than the bucket's required number of copies.
     fn lacking_copies(&self, layout: &Layout) -> Option<Acks> {
         let (members, needed) = (&self.member.log().state().members, self.acks(layout, 0));
         if members.majority() >= needed.required {
@@ -281,8 +283,8 @@ impl MemberDriver {
         }
     }
 
-    /// The reason to reject a command, if any. Whether the bucket is closed is checked here, in log order, so that a
-    /// transaction that finds a closed bucket empty comes after all writes.
+    /// The reason to reject a command, if any. A closed bucket is checked for here, just before the append. So no write
+    /// can enter the log after the transaction that confirms that the bucket is empty.
     fn refusal(&mut self, layout: Option<&Layout>, work: &Work) -> Option<ExactAnswer> {
         if self.member.leads().is_none() {
             return Some(ExactAnswer::Elsewhere(self.member.leader()));
@@ -392,7 +394,8 @@ impl MemberDriver {
         }
         self.begin_round();
         if self.member.leads().is_none() {
-            // Dropping a proposer tells its coordinator to ask the next leader. Receipts make that safe.
+            // Dropping the response channels makes the coordinators retry at the next leader. The stored receipts keep
+            // a retry from being applied twice.
             self.proposers.clear();
             self.unacknowledged.clear();
         }
@@ -428,7 +431,8 @@ impl MemberDriver {
         }
     }
 
-    /// A copy from an earlier leader goes on while that node responds. Otherwise a large copy might never end.
+    /// Starts downloading the state from `from`, unless a download is running. A change of leader does not restart the
+    /// download, or a large one might never finish.
     fn begin_copy(&mut self, from: MemberId) {
         if self.copying.is_some() || self.copied.is_some() || self.member.is_installing() {
             return;
@@ -453,7 +457,7 @@ impl MemberDriver {
     fn begin_reads(&mut self) {
         let (reads, term) = (&mut self.reads, self.member.leads());
         if reads.term != term {
-            // Raft forgets a round when the term ends.
+            // Raft discards a pending leadership check when the term changes, so queue its readers again.
             reads.waiting.append(&mut reads.confirming);
             reads.term = term;
             term.inspect(|_| self.exact.runtime.metrics.exact_election());

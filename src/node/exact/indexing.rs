@@ -117,7 +117,8 @@ impl Exact {
         }
     }
 
-    /// Reads the next keys of a build. The state has the declaration by now, so each later write indexes its own key.
+    /// Reads the next keys to add to an index that is being built. Concurrent writes are safe: the index is already
+    /// declared, so they index their own keys.
     async fn next_step(
         &self,
         member: &RunningMember,

@@ -10,7 +10,7 @@
 //! | `disk_work` | tells a slow disk from one that hangs |
 //! | `copying` | sends a state to a member that the log can't bring up to date |
 //! | `seats` | keeps this node's ids, and starts, founds, retires and deletes its members |
-//! | `upkeep` | once a second: applies to groups, leaves groups, and reports their troubles |
+//! | `upkeep` | once a second: asks to join groups, leaves groups, and reports their troubles |
 //! | `tidying` | removes expired values, old deletions and old receipts |
 //! | `stored` | reads and changes a state on the disk |
 
@@ -55,7 +55,7 @@ pub struct Exact {
     disk: Arc<Disk>,
     replica: Arc<Replica>,
     peers: Arc<Peers>,
-    /// Held while a seat is changed.
+    /// Serializes updates of this node's stored memberships (`seats.rs`).
     seating: tokio::sync::Mutex<()>,
     /// The groups in which this node has a *seat*: a stored member id with its data.
     seated: Mutex<BTreeSet<GroupId>>,
@@ -66,7 +66,8 @@ pub struct Exact {
     writing_bytes: AtomicUsize,
     members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
     routes: Mutex<BTreeMap<GroupId, GroupRoute>>,
-    /// The revisions that leaders have shown to reads with `max_staleness`.
+    /// The revisions from recent leader reads. A follower that has such a revision may serve reads with
+    /// `max_staleness`.
     recent_reads: RecentReads<u64>,
 }
 

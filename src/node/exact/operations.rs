@@ -271,7 +271,8 @@ impl Exact {
                     .filter(|peer| layout.is_up(peer))
                     .map(|peer| ask(&**peer))
                     .collect();
-                // A member that fails now may be the only one that is up later. So all are asked again after a while.
+                // After a failed call, ask all members again soon: the failed member may recover while the others go
+                // down.
                 let mut until = until;
                 while let Ok(answer) = timeout_at(until, calls.next()).await {
                     match answer {
@@ -304,10 +305,12 @@ impl Exact {
         let mut members: Vec<GroupMemberView> =
             head.members.all().into_iter().filter_map(member).collect();
         members.sort_by(|one, other| one.node.cmp(&other.node));
-        // A leader that was cut off may not know of its successor yet.
+        // If several members claim to lead, take the one with the newest log. A partitioned leader may not know that it
+        // was replaced.
         let term = |id: &MemberId| survey.report_of(id.disk())?.held.as_ref().map(|held| held.last);
         let leader = head.members.all().into_iter().filter(leads).max_by_key(term);
-        // A leader that sleeps does not notice that the others are gone.
+        // Report no leader unless a majority is running. An idle leader sends no heartbeats, so it does not notice that
+        // itself.
         let runs = |id: MemberId| {
             survey.report_of(id.disk()).is_some_and(|it| it.id == id && it.member_head().is_some())
         };

@@ -43,7 +43,8 @@ pub(super) struct GroupRoute {
     leader: Option<DiskTag>,
 }
 
-/// The number of a transaction. Its receipt is kept at least until this is dropped.
+/// A pending transaction's sequence number. Until this guard is dropped, the group keeps the transaction's result to
+/// deduplicate retries.
 pub(super) struct OpenRequest<'a> {
     exact: &'a Exact,
     group: GroupId,
@@ -193,7 +194,8 @@ impl Exact {
     }
 }
 
-/// Whether too few replicas are up. Former holders may still be voters, so nothing is concluded while there are any.
+/// Whether too few replicas are up for a majority. Always false while the partition has former holders, because they
+/// may still be voters.
 fn lacks_majority(layout: &Layout, bucket: &Bucket) -> bool {
     let set = holders(layout, bucket);
     let present = set.peers.iter().take(usize::from(set.n())).filter(|peer| !peer.is_gone());
@@ -326,7 +328,7 @@ impl<'a> LeaderSearch<'a> {
                     self.consider_relay(layout, peer, leader);
                 }
             }
-            // A learner may catch up at any moment.
+            // Retry at the same leader: a learner may soon catch up and provide the missing copy.
             Ok(ExactAnswer::TooFewCopies(acks)) => {
                 let reached = reached(layout, self.bucket, false, |_| ReplicaOutcome::NotSent);
                 self.refusal = Some(ExactFailure::TooFewCopies(Reached { acks, ..reached }).into());
@@ -340,8 +342,7 @@ impl<'a> LeaderSearch<'a> {
                 );
                 self.refusal = Some(OperationError::NotReady(why));
             }
-            // A full leader transfers its leadership. If the next leader is full too, or there is none, waiting does
-            // not help.
+            // A leader with a full disk transfers its leadership, so retry. Give up at the second `DiskFull`.
             Ok(ExactAnswer::DiskFull) => {
                 let is_final = matches!(self.refusal, Some(OperationError::DiskFull { .. }));
                 self.refusal = Some(OperationError::DiskFull { node: peer.id.clone() });

@@ -56,11 +56,11 @@ pub(super) enum MemberEnd {
 /// A member's state as other tasks see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MemberView {
-    /// The copy that holds its state; `None` while it has none to read.
+    /// The number of the on-disk copy that holds the member's state. `None` while there is no readable state.
     pub copy: Option<u32>,
-    /// The store has at least this state.
+    /// The head of the applied state. The store may be ahead of it, but never behind.
     pub head: StateHead,
-    /// When this member first saw the current value of the receipts' clock.
+    /// When this member last saw the replicated clock advance. That clock determines when receipts expire.
     pub clock_seen: Option<Instant>,
     pub last: LogPosition,
     pub leader: Option<MemberId>,
@@ -84,7 +84,7 @@ pub(super) struct RunningMember {
     pub view: Watched<MemberView>,
     /// No cleanup is due before this time, in ms since 1970.
     pub tidy_at_ms: AtomicU64,
-    /// The state may have receipts, so their clock has to run.
+    /// The state may contain receipts, so the leader must keep advancing the clock that expires them.
     pub has_receipts: AtomicBool,
     pub sources: Mutex<CopySources>,
     /// The states of the indexes at the last check.
@@ -192,7 +192,7 @@ impl RunningMember {
         first.answer.clone()
     }
 
-    /// The response to a survey, without a remnant.
+    /// This member's status for a survey of the group. Leaves out data from an earlier membership of this node.
     pub fn report(&self) -> SeatReport {
         let MemberView { copy, head, last, leader, differs, .. } = self.view.borrow().clone();
         let holding = if differs { Holding::Differing } else { Holding::Member };

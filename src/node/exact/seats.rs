@@ -155,7 +155,7 @@ impl Exact {
         StateCopy { store: &*self.disk.store, keys: CopyKeys { group, copy } }
     }
 
-    /// The eras of a seat's remnant, unless a later generation has overruled it.
+    /// The era history of a seat's remnant. `None` if there is no remnant, or the group has been refounded since.
     pub(super) async fn trail_of_remnant(
         &self,
         group: GroupId,
@@ -169,7 +169,7 @@ impl Exact {
         }
     }
 
-    /// Takes a seat with a new id and no state.
+    /// Replaces this node's member id with a new one that has no state. Any old data is kept as a remnant.
     async fn retire(
         &self,
         group: GroupId,
@@ -219,7 +219,8 @@ impl Exact {
             let founder = Seat { copy, remnant: None, ..*seat };
             let mut batch = state_batch(keys, &head, &[]);
             if seat.remnant.is_some_and(|remnant| remnant.is_damaged) {
-                // The copy may lack any row. The leader declares the indexes again, and builds them from the values.
+                // A damaged copy may lack index rows. Delete the index declarations, so that the leader declares and
+                // builds the indexes again.
                 batch.delete_prefix(Space::Exact, keys.row(&RowName::Indexes));
             }
             batch.delete_range(Space::Log, keys.entry(0), keys.entry(u64::MAX));
@@ -254,8 +255,8 @@ impl Exact {
         }
     }
 
-    /// Deletes this node's data and member id for a group. Does nothing during a backup's hold, or if `layout` is
-    /// outdated.
+    /// Deletes this node's data and member id for a group. Does nothing while a backup blocks removals, or if `layout`
+    /// is outdated.
     pub(super) async fn leave(
         &self,
         layout: &Layout,

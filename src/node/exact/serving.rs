@@ -100,8 +100,8 @@ impl Exact {
         }
     }
 
-    /// Reads once the majority is confirmed. A value that has expired is first removed through the log, so that a
-    /// later leader with a slower clock can't show it again.
+    /// Reads after a majority has confirmed that this member still leads. Expired values are first removed through the
+    /// log, so that a later leader with a slower clock can't show them again.
     async fn read_as_leader(
         &self,
         layout: &Layout,
@@ -128,7 +128,7 @@ impl Exact {
             let page = self.read_within_memory(member, query, terms).await?;
             let mut expired = expired_in(&page, now_ms);
             if expired.is_empty() {
-                // Confirmation ends as soon as a majority has responded.
+                // Report exactly a majority, because the leadership check waits for no further responses.
                 let (got, n) = (
                     member.view.borrow().head.members.majority(),
                     holders(layout, &member.bucket).n(),
@@ -137,7 +137,7 @@ impl Exact {
                 return Some(ExactAnswer::of_read(page, Acks { got, required: got, n }));
             }
             drop(page);
-            // Many values may have expired together. A short page would remove only a few with each entry of the log.
+            // Scan beyond the requested page, so that one log entry removes many expired values instead of a few.
             if matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_)) {
                 let limit = query.limit.max(TIDIED_AT_ONCE as u32);
                 let longer = ExactQuery { limit, with_bodies: false, ..query.clone() };
@@ -204,7 +204,8 @@ impl Exact {
             (QueriedKeys::One(_), [(_, state)]) if state.head.revision > 0 => {
                 Some(state.head.revision)
             }
-            // A missing key does not tell when it was deleted, and the member's view may be behind its disk.
+            // Use the revision on disk. The result may reflect a deletion that is newer than the in-memory view, and an
+            // absent key carries no revision.
             _ => Some(member.checked(number, Box::pin(copy.head()).await)??.revision),
         };
         if let Some(shown) = shown {
@@ -247,7 +248,8 @@ async fn changed(
         }
         read_to = changed_at;
     }
-    // Read last: a deletion may have left the list while it was read.
+    // Read `complete_after` last, so that it accounts for deletions that were removed from the change feed during the
+    // scan.
     let complete_after = copy.head().await?.unwrap_or_default().complete_after;
     let read_to = if has_more { read_to } else { read_to.max(revision) };
     Ok(ExactPage { keys, has_more, read_to, revision, complete_after, index_end: None })

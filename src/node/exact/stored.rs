@@ -153,7 +153,8 @@ impl StateCopy<'_> {
             return Ok(KeyState { head, value: Some(value) });
         }
         Ok(match row(RowName::Key(key.clone())).await? {
-            // A value that was written between the two reads is left to the next reader.
+            // If the key is live now, it was written between the two reads. Report it as absent, as it was at the first
+            // read.
             Some(StateRow::Key(head)) if !head.is_live() => KeyState { head, value: None },
             _ => KeyState::default(),
         })
@@ -235,7 +236,7 @@ impl StateCopy<'_> {
         Ok(page_of(keys, IndexPageEnd::Read(last.map(|(position, _)| position.clone()))))
     }
 
-    /// The first positions of a range whose keys have its prefix, with those keys.
+    /// The first `count` index entries in the range whose keys start with `range.key_prefix`, as (position, key) pairs.
     async fn index_entries(
         self,
         snapshot: &dyn Snapshot,
@@ -298,7 +299,7 @@ impl StateCopy<'_> {
         Ok((page.entries.iter().map(change).collect::<Result<_, _>>()?, page.next.is_some()))
     }
 
-    /// The earliest dated rows of each kind.
+    /// The oldest rows that await timed cleanup, up to `each` of every kind: expiries, deletions and receipts.
     pub async fn dated(self, each: usize) -> Result<Vec<Dated>, ExactStoreError> {
         let mut all = Vec::new();
         for range in self.keys.dated() {
@@ -315,7 +316,8 @@ impl StateCopy<'_> {
 
     /// Loads rows into a state machine, and returns their size. With `forgives`, a damaged row counts as absent.
     ///
-    /// Stops early if the lists of positions are large, because the machine may not need the remaining rows.
+    /// Stops early after loading many bytes of index positions, because the state machine may not need the remaining
+    /// rows.
     pub async fn load(
         self,
         machine: &mut StateMachine,
@@ -428,7 +430,7 @@ pub struct StoredBucket<'a> {
     pub rank: (u64, LogPosition),
     /// The revision of its last write.
     pub revision: u64,
-    /// The values that the rest of the log has changed.
+    /// The values changed by log entries that the stored state has not applied.
     replayed: BTreeMap<Key, Option<(KeyHead, Value)>>,
 }
 
@@ -441,7 +443,7 @@ impl<'a> StoredBucket<'a> {
         store: &'a dyn Store,
         group: GroupId,
     ) -> Result<Option<Self>, ExactStoreError> {
-        // A copy gets its log once it is complete. The copy of a member that has no state yet has only a log.
+        // Find the copy that has both a log and a state. A partial download has no log, and a new member has no state.
         let mut range = CopyKeys::of_group(group);
         while let Some((key, _)) =
             store.scan(Space::Log, range.clone(), ScanLimit::ONE).await?.entries.pop()

@@ -21,7 +21,7 @@ pub(super) const TIDIED_AT_ONCE: usize = 500;
 const OVERDUE_MS: u64 = 2_000;
 
 impl Exact {
-    /// When a dated row of a state is to be removed, in ms since 1970.
+    /// When an expiring value, a deletion or a receipt is due for removal, in ms since 1970.
     fn due_ms(&self, dated: &Dated, head: &StateHead) -> u64 {
         let grace_ms =
             u64::try_from(self.runtime.settings.gc_grace.as_millis()).unwrap_or(u64::MAX);
@@ -29,7 +29,7 @@ impl Exact {
             DatedRow::Expiry(_) => return dated.ms,
             DatedRow::Deletion(_) => return dated.ms.saturating_add(grace_ms.max(REMEMBERED_MS)),
             DatedRow::Named(_) => REMEMBERED_MS,
-            // A session is dated up to an hour before its last request.
+            // Keep sessions longer, because their timestamp may be up to an hour older than their last request.
             DatedRow::Session(_) => 2 * REMEMBERED_MS,
         };
         match &head.era {
@@ -42,7 +42,7 @@ impl Exact {
         }
     }
 
-    /// Notes that a member's state has a dated row.
+    /// Schedules the member's next cleanup for no later than this row is due.
     pub(super) fn note_dated(&self, member: &RunningMember, dated: &Dated, head: &StateHead) {
         member.tidy_at_ms.fetch_min(self.due_ms(dated, head), Ordering::Relaxed);
         if matches!(dated.row, DatedRow::Named(_) | DatedRow::Session(_)) {
@@ -85,7 +85,7 @@ impl Exact {
         copy: u32,
         head: &StateHead,
     ) -> Option<Vec<Dated>> {
-        // Reset before the read, so that rows which are applied meanwhile count.
+        // Reset the schedule before the read. A later reset would lose the due times of rows applied during the read.
         member.tidy_at_ms.store(u64::MAX, Ordering::Relaxed);
         member.has_receipts.store(false, Ordering::Relaxed);
         let mut unread = UnreadDates(Some(member));
@@ -96,7 +96,7 @@ impl Exact {
     }
 }
 
-/// On a leader, advances the receipts' clock once its value has been unchanged for a whole step.
+/// On a leader, advances the replicated clock that expires receipts, once it has stood still for `CLOCK_STEP_MS`.
 async fn advance_clock(member: &RunningMember) -> Option<()> {
     let from_ms = {
         let view = member.view.borrow();

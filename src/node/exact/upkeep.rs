@@ -70,7 +70,7 @@ impl Recurring for SeatRounds {
     }
 }
 
-/// Does the work for which other nodes are needed.
+/// The periodic upkeep that needs other nodes: joining and leaving groups, and removing expired rows.
 struct ExactRounds(Arc<Exact>);
 
 impl Recurring for ExactRounds {
@@ -191,7 +191,8 @@ impl Exact {
         let members = &view.head.members;
         let is_own = |id: &MemberId| id.disk() == disk;
         let is_in = view.copy.is_some() && members.all().into_iter().filter(is_own).eq([member.id]);
-        // A member that sleeps does not notice that its leader, or the majority, has gone.
+        // Check liveness here: an idle group sends no heartbeats, so the member does not notice a lost leader or
+        // majority.
         let is_up = |id: MemberId| peer_with(layout, id.disk()).is_some_and(|it| layout.is_up(it));
         let leader = view.leader.filter(|leader| peer_with(layout, leader.disk()).is_some());
         match leader.filter(|_| members.has_majority(is_up)) {
@@ -223,8 +224,8 @@ impl Exact {
         }
     }
 
-    /// Sends this node's id to the leader until the node has its intended role, or leaves a group that is complete
-    /// without it.
+    /// If this node does not have its intended role in the group yet, asks the leader for it. If the group has removed
+    /// this node, deletes the local copy.
     async fn settle(&self, layout: &Layout, member: &RunningMember) {
         let Some(trouble) = self.trouble(layout, &member.bucket) else { return };
         let Some(survey) = self.survey(layout, &member.bucket).await else { return };

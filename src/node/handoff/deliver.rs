@@ -94,7 +94,7 @@ impl Handoff {
                         self.runtime.metrics.hints_replayed(delivered as u64);
                         left = &left[delivered..];
                     }
-                    // Halve the chunk, to isolate the hint that has to go alone.
+                    // Halve the chunk, to isolate the hint that can't be delivered in a batch.
                     None => most /= 2,
                 }
                 continue;
@@ -163,10 +163,10 @@ impl Handoff {
         self.deliver_to_all(&set, &receivers, kept, hint).await
     }
 
-    /// Delivers a hint to the first replica of the present set that takes it. This node's own replica comes
-    /// last; with n = 1 there is no other. A replica of the next set alone would not do, as it is dropped if
-    /// the transition is aborted. The next set gets the record from the present one, in the transition or
-    /// from a former holder.
+    /// Delivers a hint without a target to the first current replica that accepts it. The local replica is tried last.
+    ///
+    /// Replicas that a running transition adds are skipped, because an abort would drop their data. They get the record
+    /// from the current replicas later.
     async fn deliver_to_any(
         self: &Arc<Self>,
         set: &ReplicaSet,
@@ -290,9 +290,8 @@ fn goes_along(chunk: &[(KeptHint, Hint)], (next, hint): &(KeptHint, Hint)) -> bo
     is_own && is_of_them && chunk.len() < TOGETHER
 }
 
-/// The places of a hint's target in the key's replica set. Empty if the target lost its disk, and only its new disk
-/// will hold the key. That replica is dropped if the transition is aborted, and the current set may never have had the
-/// write.
+/// The indexes of a hint's target in the key's replica set. Empty if a transition is replacing the target's lost disk.
+/// Delivering only to the new disk could lose the write, because an abort drops that disk's data.
 fn receivers_of(set: &ReplicaSet, others: &[ReplicaIndex], target: &NodeId) -> Vec<ReplicaIndex> {
     let is_target = |replica: &ReplicaIndex| set.peer(*replica).id == *target;
     let is_lost = |replica: ReplicaIndex| {

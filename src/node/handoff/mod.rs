@@ -52,7 +52,7 @@ pub struct Handoff {
     hint_store: HintStore,
     peers: Arc<Peers>,
     reach: Reach,
-    /// The bytes of records that were sent since the last rest.
+    /// The bytes of records sent since the last throttling pause.
     sent_bytes: AtomicU64,
     /// The epoch in which the present round began.
     epoch_seen: AtomicU64,
@@ -137,8 +137,8 @@ impl Handoff {
         }
     }
 
-    /// The targets of all hints. Targets without counted hints are looked up on disk, so that a wrong count
-    /// strands no hint.
+    /// The targets of all hints. If the in-memory counter shows no hints for a node, checks the disk too, so that a
+    /// wrong counter can't leave hints undelivered.
     pub async fn targets(self: &Arc<Self>) -> Vec<Target> {
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         let mut targets = self.replica.hints.targets();
@@ -171,7 +171,8 @@ impl Handoff {
             let is_back = || peer.is_up();
             let how = (peer.is_up(), is_sweep);
             let are_brought = self.replay_range(range, how, is_back, &mut pace).await?;
-            // A failed hint may be for a key that the target no longer holds. Only sweeps check for that.
+            // A delivery may have failed because the target no longer holds the key. Only a sweep goes on to redirect
+            // such hints, vnode by vnode.
             if are_brought || !peer.is_up() || !is_sweep {
                 return Ok(());
             }
@@ -207,15 +208,15 @@ impl Handoff {
             let mut takes =
                 receivers.iter().map(|(node, is_up)| *is_up && !refusing.contains(node));
             let are_up = match target {
-                // A damaged hint has no receivers: trying to deliver it reports it.
+                // The hint is damaged. Attempt the delivery anyway, because that raises the alarm.
                 _ if receivers.is_empty() => true,
                 Some(_) => takes.all(|it| it),
                 None => takes.any(|it| it),
             };
             let are_brought = self.replay_range(range, (are_up, is_sweep), || false, pace).await?;
             if are_up && !are_brought {
-                // If any one receiver would have been enough, all have rejected the hint. If all were needed, it is
-                // unknown which one failed.
+                // Mark the receivers as refusing only if each of them has failed. A hint without a target was offered
+                // to all of them. If a hint had to reach several, it is unknown which one failed.
                 if target.is_none() || receivers.len() == 1 {
                     refusing.extend(receivers.into_iter().map(|(node, _)| node));
                 } else if !is_sweep {
@@ -230,9 +231,11 @@ impl Handoff {
         Ok(())
     }
 
-    /// Delivers the hints of a range, which go to the same nodes, until a delivery fails. If those nodes are down, a
-    /// sweep drops the hints that are too old, until `is_back` says that the rest can be delivered. Returns whether all
-    /// were delivered.
+    /// Delivers a range of hints with the same receivers, and stops at the first failure. Returns whether all were
+    /// delivered.
+    ///
+    /// If the receivers are down, a sweep drops expired hints instead. It stops early once `is_back` reports that they
+    /// are up again.
     async fn replay_range(
         self: &Arc<Self>,
         mut range: KeyRange,
@@ -286,7 +289,8 @@ impl Handoff {
         true
     }
 
-    /// Whether a bucket drop has begun during this round. The drop needs a new round, and deliveries can take hours.
+    /// Whether a bucket drop has begun during this delivery round. The round must then end early: it could take hours,
+    /// and only the next round removes the bucket's hints.
     fn has_drop_begun(&self) -> bool {
         self.layout.get().is_some_and(|layout| {
             layout.state.features.drops().running().is_some()

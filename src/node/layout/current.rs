@@ -87,7 +87,7 @@ impl CurrentLayout {
         layout.has_role(vnode).then_some(()).ok_or(Refusal::NoReplica)
     }
 
-    /// Whether a key may have been received a moment ago, without an fsync of its own.
+    /// Whether a transition is streaming this key to this node, so that its record may not be fsynced yet.
     pub fn is_received(&self, vnode: VnodeId, path: &KeyPath) -> bool {
         let is_so = |layout: Arc<Layout>| layout.is_incoming(vnode) || layout.is_moving(path);
         self.get().is_some_and(is_so)
@@ -165,7 +165,8 @@ impl CurrentLayout {
         if has_readers && !self.runtime.instruments.purges_early() {
             grace = grace.max(READERS_AWAY);
         }
-        // A deleted document has the receipts of its writes.
+        // Keep a deleted document as long as its writes may be retried, because it stores the receipts that detect
+        // retries.
         if self.get().is_some_and(|layout| layout.state.features.has_documents(bucket))
             && !self.runtime.instruments.purges_early()
         {
@@ -205,7 +206,8 @@ impl CurrentLayout {
         }
     }
 
-    /// The keys of a bucket's other sites. They open tokens only if those sites have this node's secret, or both have none.
+    /// The keys for verifying context tokens issued by a bucket's other sites. They work only if that site has the same
+    /// cluster secret as this one, or neither has a secret.
     pub fn token_keys_of_sites(&self, bucket: &Bucket) -> Vec<(ClusterId, TokenKey)> {
         let Some(layout) = self.get() else { return Vec::new() };
         let sites = layout.state.features.sites().of(bucket);
@@ -286,7 +288,8 @@ impl CurrentLayout {
         self.present.change(|present| std::mem::replace(present, stamp) != stamp);
     }
 
-    /// The place of a key on this node in a table's vnode, now or after the running transition.
+    /// Locates a key in the partition table for replication factor `table`. Fails unless this node holds that vnode,
+    /// now or after the running transition.
     pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
         let layout = self.get().ok_or(Refusal::NotServing)?;
         let vnode = layout.state.vnode_of(&path);

@@ -80,7 +80,7 @@ const MOST_HEDGES: u64 = 100;
 /// Limits hedging to one read in twenty.
 #[derive(Debug, Default)]
 pub struct HedgeBudget {
-    /// Counted in reads.
+    /// Each read adds 1, and each hedge costs `READS_PER_HEDGE`.
     credit: AtomicU64,
 }
 

@@ -56,9 +56,9 @@ pub struct Layout {
     pub peers: Vec<Arc<Peer>>,
     /// This node's index in `peers`.
     pub me: usize,
-    /// In the order of the state's nodes.
+    /// The peers for `state.nodes`, in the same order.
     present: Vec<Arc<Peer>>,
-    /// In the order of the nodes after the running transition.
+    /// The peers for the nodes that the cluster has after the running transition, in the same order.
     next: Vec<Arc<Peer>>,
 }
 
@@ -71,19 +71,19 @@ pub struct ReplicaSet {
     pub vnode: VnodeId,
     /// The primary first, replicas that are only in the next set last.
     pub peers: SmallVec<[Arc<Peer>; 3]>,
-    /// This node's place in the present set, if it has one.
+    /// This node's index in `peers`, if it is a current replica.
     pub local: Option<ReplicaIndex>,
     /// The vnode of the replicas that are only in the next set.
     next_vnode: VnodeId,
     /// The size of the present set.
     present: u8,
-    /// The places of the next set, while a transition runs.
+    /// The indexes in `peers` of the replicas after the running transition. `None` without a transition.
     next: Option<Places>,
-    /// Reads need their level in both sets.
+    /// The transition is in its switch phase, so reads need a quorum of both the current and the next replicas.
     is_switched: bool,
-    /// All places of this node.
+    /// The indexes at which this node appears in `peers`.
     here: Places,
-    /// Places where another node stands in for a replica that is down.
+    /// The indexes in `peers` at which a fallback replaces a replica that is down.
     stand_ins: Places,
     /// Nodes that may stand in for further replicas that do not answer.
     spares: Vec<Arc<Peer>>,
@@ -453,22 +453,22 @@ impl ReplicaSet {
         self.present
     }
 
-    /// The number of places, including the next set's.
+    /// The number of replicas, including those that the running transition adds.
     pub fn places(&self) -> u8 {
         self.peers.len() as u8
     }
 
-    /// The replica at this place.
+    /// The node at this replica index.
     pub fn peer(&self, replica: ReplicaIndex) -> &Arc<Peer> {
         &self.peers[replica.index()]
     }
 
-    /// The vnode that the replica at this place holds the key in.
+    /// The vnode in which this replica stores the key.
     pub fn vnode_at(&self, replica: ReplicaIndex) -> VnodeId {
         if replica.0 < self.present { self.vnode } else { self.next_vnode }
     }
 
-    /// All places.
+    /// All replica indexes.
     pub fn indices(&self) -> impl Iterator<Item = ReplicaIndex> + use<> {
         (0..self.places()).map(ReplicaIndex)
     }
@@ -490,7 +490,8 @@ impl ReplicaSet {
         quorums
     }
 
-    /// The sets in which a merged record must reach a majority once it was sent to any replica.
+    /// The replica sets in which a read repair must reach a majority: the current set and, during a transition, the
+    /// next one.
     pub fn mended(&self) -> SmallVec<[Places; 2]> {
         let mut sets = smallvec![Places::first(self.present)];
         sets.extend(self.next);
@@ -502,12 +503,12 @@ impl ReplicaSet {
         self.is_here(replica) || self.peer(replica).is_up()
     }
 
-    /// Whether this node is at that place, as a replica or as a stand-in.
+    /// Whether this index refers to the local node, as a replica or as a fallback.
     pub fn is_here(&self, replica: ReplicaIndex) -> bool {
         self.here.has(replica)
     }
 
-    /// Whether the node at that place stands in for a replica.
+    /// Whether the node at this index is a fallback for a replica that is down.
     pub fn is_stand_in(&self, replica: ReplicaIndex) -> bool {
         self.stand_ins.has(replica)
     }

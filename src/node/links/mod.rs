@@ -23,7 +23,8 @@ use starling_protocol::cluster::sites::Site;
 use starling_protocol::pull::{PullId, PullNote};
 use starling_types::{Bucket, ClusterId, SiteName};
 
-/// The limit for a response that keeps arriving. The transport ends a silent call much sooner.
+/// The total timeout of a call whose response is arriving slowly. If no data arrives at all, the transport times out
+/// much sooner.
 const LONGEST_CALL: Duration = Duration::from_secs(30 * 60);
 
 /// The pull of one bucket from one site.
@@ -87,8 +88,9 @@ impl Links {
             .collect()
     }
 
-    /// The node that runs a pull: the first live node, starting at the primary of the partition that the bucket's name
-    /// hashes to. Each handover starts one node later.
+    /// The node that runs a pull: the first live candidate. The candidates are the replicas of the partition that the
+    /// bucket's name hashes to, then all other nodes. Each time the pull is handed to another node, that order rotates
+    /// by one.
     pub fn puller_of(&self, layout: &Layout, id: &PullId) -> Arc<Peer> {
         let set = layout.set_in(&id.bucket, partition_of_exact(&layout.state, &id.bucket));
         let others = layout.peers.iter().filter(|peer| set.peers.iter().all(|it| it.id != peer.id));
@@ -115,7 +117,8 @@ impl Links {
         })
     }
 
-    /// Whether it is worth asking the other sites to confirm a purge.
+    /// Whether all pulls of a bucket are healthy and past their full copy. Only then is it worth asking the other sites
+    /// to confirm a purge.
     pub fn is_following(&self, layout: &Layout, bucket: &Bucket) -> bool {
         self.runtime.instruments.has(PlantedBug::ListsNotCompared)
             || self.runtime.instruments.has(PlantedBug::PurgeAlone)
@@ -167,7 +170,8 @@ impl Links {
                     self.first_urls().insert(site.cluster, index);
                     return Ok(response);
                 }
-                // That node may lag behind its cluster's state, or another cluster may have taken its address.
+                // Try the next URL even after a conflict: the responder may have an outdated cluster state, or belong to
+                // another cluster.
                 Err(SiteFailure::Conflict(why)) => conflict = Some(format!("{url}: {why}")),
                 Err(SiteFailure::Failed(why)) => drop(failures.entry(why).or_insert(url)),
             }
@@ -178,7 +182,7 @@ impl Links {
             .map_or_else(|| SiteFailure::Failed(failures.join(". ")), SiteFailure::Conflict))
     }
 
-    /// For each key, whether every replica at every other site holds one of its two records.
+    /// For each key, whether every replica at every other site holds a record that matches its `ExpectedRecord`.
     pub async fn held_elsewhere(
         &self,
         layout: &Layout,
@@ -189,7 +193,8 @@ impl Links {
         let asked = sites.map(|(_, site)| {
             self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() })
         });
-        // A site with a different list of sites may still receive the key from a site that is not asked here.
+        // Ignore a site that shares the bucket with a different set of sites. It could receive the key again from a
+        // site that was not asked.
         let counts = |response: &ReplicationResponse| {
             response.sites == sites_of(layout, bucket)
                 || self.runtime.instruments.has(PlantedBug::ListsNotCompared)

@@ -1,7 +1,7 @@
 //! This node's copy of the notes of all pulls.
 //!
-//! A node fetches notes from its peers, and measures their ages from the time of its request. So a slow response never
-//! understates a pull's lag.
+//! A note contains durations, such as the pull's lag, that grow as time passes. A note fetched from a peer is dated
+//! from when the request was sent, so a slow response never understates the lag.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,7 @@ struct StoredNotes {
     notes: Vec<(PullId, PullNote)>,
 }
 
-/// A note, and the time of the steady clock at which its ages were true.
+/// A pull's progress note, and the monotonic time at which its durations were measured.
 struct DatedNote {
     note: PullNote,
     at: Duration,
@@ -45,7 +45,7 @@ impl PullNotes {
         Self { parts: parts.clone(), notes: Mutex::default() }
     }
 
-    /// A pull's note with its present ages.
+    /// A pull's progress note, with its durations advanced to now.
     pub fn get(&self, id: &PullId) -> PullNote {
         self.lock().get(id).map(|dated| self.present(dated)).unwrap_or_default()
     }
@@ -54,7 +54,8 @@ impl PullNotes {
         self.lock().iter().map(|(id, dated)| (id.clone(), self.present(dated))).collect()
     }
 
-    /// Keeps a note if it is the newest of its pull. Its ages were true at the steady time `at`.
+    /// Stores a progress note unless a newer one is known. `at` is the monotonic time at which its durations were
+    /// measured.
     pub fn offer(&self, id: PullId, note: PullNote, at: Duration) {
         let mut notes = self.lock();
         if notes.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
@@ -87,7 +88,8 @@ impl PullNotes {
             disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await.ok().flatten();
         let StoredNotes { wall_ms, steady, notes } =
             stored.and_then(|bytes| frame::decode(&bytes, FORMAT).ok()).unwrap_or_default();
-        // The wall clock may have been set, and the steady clock begins again after a reboot. The longer time counts.
+        // Estimate the downtime with both clocks, and use the larger result. The wall clock may have been adjusted, and
+        // the monotonic clock resets at a reboot.
         let now = runtime.clock.steady();
         let steady_ms = now.checked_sub(steady).unwrap_or(now).as_millis() as u64 + 1;
         let away_ms = runtime.clock.wall_ms().abs_diff(wall_ms).max(steady_ms);

@@ -100,7 +100,7 @@ pub enum FollowError {
     /// The position can't be used.
     #[error(transparent)]
     Position(#[from] PositionError),
-    /// The bucket does not list its changes.
+    /// The bucket's change feed is turned off.
     #[error(
         "bucket {0} does not list its changes; switch that on with `starling bucket set {0} --changes true`"
     )]
@@ -110,7 +110,7 @@ pub enum FollowError {
         "clients can wait for changes only once the upgrade of the cluster is finished: see `starling cluster upgrade`"
     )]
     LevelTooLow,
-    /// A reader can't begin without the lists of a majority.
+    /// Too few replicas responded: a reader needs the change feeds of a majority to begin.
     #[error(
         "the bucket's changes can't be listed, because too few replicas respond; retry after a pause, or through another node"
     )]

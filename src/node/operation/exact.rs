@@ -23,7 +23,7 @@ pub enum AtomicOperation {
     Read(Key, Vec<Condition>),
     /// Writes, edits or deletes a key.
     Write(Box<Write>),
-    /// Gives the key's value the lifespan of this write, whose content is ignored.
+    /// Updates only the key's expiry, from the write's `lifespan`. The write's value is ignored.
     Touch(Box<Write>),
 }
 
@@ -74,7 +74,7 @@ pub struct ExactRead {
 /// A page of the changes of an exact bucket.
 #[derive(Debug)]
 pub struct ExactChanges {
-    /// Revisions of different groups are not comparable.
+    /// The bucket's Raft group. Revisions are comparable only within one group.
     pub group: GroupId,
     /// The changed keys, each with its latest state.
     pub keys: Vec<ListedKey>,
@@ -84,7 +84,7 @@ pub struct ExactChanges {
     pub read_to: u64,
     /// The bucket's revision before the page was read.
     pub revision: u64,
-    /// The list includes every deletion after this revision.
+    /// The change feed still has every deletion after this revision. Earlier deletions may have been removed.
     pub complete_after: u64,
     /// The memory reserved for large values.
     pub share: Option<Share>,

@@ -33,7 +33,7 @@ pub trait SiteTransport: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>>;
 }
 
-/// How long a node of another site may be silent. It exceeds the time that the node waits for its replicas. On a slow
+/// The idle timeout of a call to another site. It is longer than the remote node's own wait for its replicas. On a slow
 /// link, the whole response may take much longer.
 pub const fn longest_silence(ask: &ReplicationAsk) -> Duration {
     Duration::from_secs(if matches!(ask, ReplicationAsk::Records { .. }) { 20 } else { 8 })

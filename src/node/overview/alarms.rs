@@ -26,8 +26,8 @@ const KINDS: [&str; 14] = [
     "wrong-tree",
 ];
 
-/// How long an alarm is reported. The time starts at the first query, so that an alarm is not missed if nobody checks
-/// for a while.
+/// How long an alarm stays in the status. The period starts when a status request first sees the alarm, so that it
+/// can't expire unseen.
 const TOLD_FOR: Duration = Duration::from_secs(60 * 60);
 
 type Reported = BTreeMap<&'static str, (u64, Instant)>;

@@ -7,8 +7,8 @@ use starling_types::NodeId;
 /// A clock may differ from the median by this much, in ms.
 const TOLERANCE_MS: u64 = 500;
 
-/// A lower bound on how far a peer's clock is ahead, in ms; negative if behind. Any time during the call counts as
-/// correct, so a slow response never looks like a wrong clock.
+/// A lower bound on how far a peer's clock is ahead, in ms; negative if behind. Zero if the peer's timestamp falls
+/// between the start and end of the call, so a slow response never looks like clock skew.
 pub(super) fn ahead_ms(theirs_ms: u64, call_ms: &RangeInclusive<u64>) -> i64 {
     let nearest = theirs_ms.min(*call_ms.end()).max(*call_ms.start());
     theirs_ms.wrapping_sub(nearest).cast_signed()

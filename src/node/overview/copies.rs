@@ -22,7 +22,7 @@ pub struct Lacking {
     pub refusing: BTreeSet<NodeId>,
 }
 
-/// The inputs of a count: the layout, which nodes are up, and their reports.
+/// The cache key of `Counted`: the cluster state, which nodes are up, and their reports.
 type Cause = (StateStamp, Vec<bool>, Lacking);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Copies {
     pub needed: BTreeSet<NodeId>,
 }
 
-/// Caches the last count. It seldom changes, and is slow in a large ring.
+/// Caches the numbers of live copies. They seldom change, and are slow to compute in a large ring.
 #[derive(Debug, Default)]
 pub struct Counted(Mutex<Option<(Cause, Arc<Copies>)>>);
 
@@ -132,7 +132,8 @@ impl Count<'_> {
             self.note_needed(set, present, &live);
             self.note_needed(set, present, &writable);
         }
-        // Writes need the next set as well. Its new replicas need not have the data for that.
+        // During a transition, writes also need a quorum of the future replicas. Those count even before they have
+        // received the data.
         for quorum in next {
             let ready = self.live(set, quorum, false);
             let is_served = live.len() >= usize::from(present.required) || !is_in_use;
@@ -161,7 +162,7 @@ impl Count<'_> {
         }
     }
 
-    /// Keeps only the rescuers that would restore this quorum too.
+    /// Narrows `rescuers` to the down nodes whose return alone would also restore this quorum.
     fn note_rescuers(&mut self, set: &ReplicaSet, quorum: &Quorum, live: usize) {
         let is_one_enough = live + 1 == usize::from(quorum.required);
         let members = set.indices().filter(|replica| quorum.members.has(*replica) && is_one_enough);

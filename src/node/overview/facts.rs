@@ -34,7 +34,7 @@ const SLOW_SYNC_MS: u64 = 250;
 /// A node that has just started may be silent for this long.
 const JUST_STARTED: Duration = Duration::from_secs(10);
 
-/// The maximum number of other nodes to suggest asking instead.
+/// The maximum number of other nodes to which a verdict refers the operator.
 const MOST_OTHERS: usize = 4;
 
 /// The inputs from which the facts are gathered.
@@ -257,7 +257,8 @@ impl Overview {
         let candidates = look.in_role(NodeRole::Candidate);
         let (emptied, candidates): (Vec<NodeId>, Vec<NodeId>) =
             candidates.into_iter().partition(|id: &NodeId| state.node(id).is_some());
-        // A node that has lost its disk sends no status. So a fresh status means a second node with the same name.
+        // A candidate with a member's name is usually that member after a disk loss. But if the member still sends its
+        // status, the candidate is a second node with the same name.
         let (namesakes, emptied): (Vec<NodeId>, Vec<NodeId>) = emptied
             .into_iter()
             .partition(|id| look.said.get(id).is_some_and(|said| said.at.elapsed() < FRESH));
@@ -274,7 +275,8 @@ impl Overview {
             away().filter_map(|peer| Some((peer.id.clone(), starts.claimed_address(peer)?.into())));
         let down = self.down(look, &emptied);
         let mut starting = self.starting();
-        // A node that opens a new disk responds at the address of the lost one.
+        // Don't also report a node with a lost disk as starting: that status comes from its empty replacement at the
+        // same address.
         starting.retain(|(id, _)| !emptied.contains(id));
         let mut copies = look.copies.left.clone();
         // A node that has lost its disk can't restore a quorum.

@@ -44,8 +44,9 @@ impl<'a> ReportedGroup<'a> {
         let mut reports: BTreeMap<_, _> =
             said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
-        // If no member with data has reported, assume that the ring's replicas are the voters. A sole founder is also
-        // assumed to vote: it may have failed before any node heard of its data.
+        // If no member with data has reported, assume that the ring's replicas are the voters. If the group was
+        // refounded from a node that is now down, add that node too: it may have failed before any other node copied
+        // its data.
         let members = latest.map(|it| it.members.clone()).unwrap_or_else(|| {
             let set = holders(layout, bucket);
             let present = set.peers.iter().take(set.n().into());

@@ -140,7 +140,7 @@ impl Overview {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
         let mut said = self.said();
-        // A node that was starting may have died since.
+        // Discard old "starting" statuses, because such a node may have died since.
         said.retain(|id, said| said.still_counts(id, layout));
         said.extend(answers.into_iter().flatten());
         drop(said);

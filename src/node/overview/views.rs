@@ -42,7 +42,7 @@ impl Overview {
             let is_needed = copies.left.without_quorum > 0
                 || copies.needed.contains(&node.id)
                 || groups.iter().any(|group| group.needs(&node.id))
-                // The two ends of a dead link may each have their quorum only with this node.
+                // If two other nodes can't reach each other, each of them may need this node for a quorum.
                 || facts.dead_links.iter().any(|(one, other)| ![one, other].contains(&&node.id));
             let is_listed = is_live(&layout, node);
             node.may_stop = !is_listed || !is_needed;

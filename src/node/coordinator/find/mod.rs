@@ -73,7 +73,8 @@ impl Coordinator {
 }
 
 impl Finding<'_> {
-    /// Reads the keys of the first positions, at least one if there is any. Returns how many positions are done.
+    /// Reads the keys at the given index positions, in order, as far as memory and time allow. Also returns the number
+    /// of positions processed, which is at least 1 unless there are none.
     async fn read_within_memory(
         &self,
         positions: &[Bytes],
@@ -83,7 +84,7 @@ impl Finding<'_> {
         let room_for = async |bytes| {
             runtime.memory.clients.take(bytes, until).await.ok_or(OperationError::Overloaded)
         };
-        // Reads reserve memory only for large values.
+        // Reserve memory for the small values here, because each read reserves it only for a large value.
         let for_small = room_for(VALUE_BYTES.min(positions.len() * SMALL_BYTES)).await?;
         let matches = Matches { shares: vec![for_small], ..Matches::default() };
         match self.read_keys(matches, positions, FIRST_AT_ONCE).await {
@@ -124,7 +125,7 @@ impl Finding<'_> {
         Ok((matches, count))
     }
 
-    /// Reads keys at quorum. If some can't be read, the others still count.
+    /// Reads keys at quorum into `matches`. On an error, the successful reads are still added.
     async fn read_together(
         &self,
         matches: &mut Matches,

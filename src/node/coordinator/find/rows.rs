@@ -39,7 +39,8 @@ impl Responses {
         Some(set.peer(replica)).filter(|peer| !peer.is_gone()).and_then(|peer| self.0.get(&peer.id))
     }
 
-    /// How many replicas of a quorum count, or would count if they had built the index.
+    /// Counts the replicas of a quorum that sent complete rows. `with_building` also counts those still building the
+    /// index.
     fn count(&self, (set, needed): &SetQuorum, with_building: bool) -> u8 {
         let counts = |replica: &ReplicaIndex| match self.of(set, *replica) {
             Some(NodeRows::Sent(uncounted)) => !uncounted.has(set.vnode_at(*replica)),
@@ -89,7 +90,8 @@ impl Finding<'_> {
         }
     }
 
-    /// The first positions of the range. They include each position that a majority of its key's replicas has.
+    /// Fetches the first page of index positions in the range. The page omits no position that a majority of the key's
+    /// replicas stores.
     async fn read_rows(&self) -> Result<RowPage, FindError> {
         let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
         let mut calls: FuturesUnordered<_> = up.map(|peer| self.ask_for_rows(peer)).collect();

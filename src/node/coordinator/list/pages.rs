@@ -1,7 +1,7 @@
 //! Reads one page from each of several partitions, at the list's consistency level.
 //!
-//! One replica of a partition sends records, and the others send digests. For checkpoints, all replicas get the same
-//! request.
+//! One replica of a partition sends records, and the others send digests. When skipping deleted keys (`skip.rs`), all
+//! replicas get the same request.
 
 use std::borrow::Cow;
 
@@ -85,8 +85,8 @@ impl PageJob {
 }
 
 impl Coordinator {
-    /// For each of these sets, the pages of enough replicas, or why there are not enough. The first partitions get the
-    /// most records. The result ends before a partition that has too few replicas up.
+    /// Returns, for each replica set, the pages of a read quorum or an error. The partitions share the job's size
+    /// limits, and earlier ones use them first. The result stops before the first partition with too few replicas up.
     ///
     /// # Errors
     /// The level does not fit, or too few replicas of the first partition are up.

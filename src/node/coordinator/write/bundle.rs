@@ -21,7 +21,8 @@ use starling_protocol::operation::{OperationError, Reached, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
 use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
 
-/// The first feature level at which concurrent writes meet at one replica, and `Idempotency-Key` is supported.
+/// The first feature level at which one replica serializes a key's concurrent writes, and `Idempotency-Key` is
+/// supported.
 const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
 
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
@@ -57,7 +58,7 @@ pub(super) struct Writing {
     pub turn: WriteTurn,
     /// The heads that the read before the write found on other replicas.
     pub read: Option<Summary>,
-    /// How far the read got, if replicas had to be asked.
+    /// The replicas' outcomes in the read before the write. `None` if that read sent no requests.
     pub reached: Option<Reached>,
     pub own_record: OwnRecord,
     pub setback: Option<Setback>,
@@ -105,7 +106,7 @@ pub(super) enum OwnRecord {
     /// The level is met without the local record.
     NotCounted,
     Counted,
-    /// The local record was counted once, and turned out to be damaged or incomplete.
+    /// An earlier attempt found the local record damaged or incomplete, so it no longer counts toward the quorum.
     Distrusted,
 }
 
@@ -213,7 +214,8 @@ impl WriteBundle {
         self.layout = layout;
     }
 
-    /// Whether concurrent writes meet at one replica (correctness, section 2). In release 0.1.0 they do not.
+    /// Whether the key's first live replica serializes concurrent writes (correctness, section 2). Release 0.1.0 does
+    /// not do that.
     pub fn writes_meet(&self) -> bool {
         self.layout.state.features.level() >= MEETING_SINCE
     }
@@ -229,7 +231,8 @@ impl WriteBundle {
         self.coordinator.demand_of(&writing.path().bucket, &writing.write.terms.freshness)
     }
 
-    /// The next token of a write's session. It also names the versions that only the read before the write has found.
+    /// The session token to return after a write. It covers the versions in `record`, and those that the read before
+    /// the write found on other replicas.
     pub fn session_after(&self, writing: &Writing, record: &Record) -> Option<String> {
         writing.write.terms.freshness.session.as_ref()?;
         let mut known = Summary::from(record);
@@ -238,7 +241,8 @@ impl WriteBundle {
         Some(self.coordinator.session_token(&self.layout, writing.path(), &known, now_ms))
     }
 
-    /// Only a single write may wait. Two waiting bundles could deadlock, each holding a turn that the other needs.
+    /// Whether this bundle may block, which requires that it has only one write. Two larger bundles could deadlock,
+    /// each holding a turn that the other needs.
     pub fn may_wait(&self) -> bool {
         self.writes.len() == 1
     }

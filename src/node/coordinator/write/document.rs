@@ -75,7 +75,7 @@ impl WriteBundle {
             let mut calls = Calls::new(&coordinator.peers, self.terms.clone(), 1);
             calls.give((set, own), (), path, record);
             if !matches!(calls.next().await, Some(((), Ok(_)))) {
-                // A purge may have come in between.
+                // The local replica may have rejected the record because a purge ran after the read.
                 tokio::time::sleep(PAUSE).await;
                 return Err(Setback::Again);
             }
@@ -85,7 +85,8 @@ impl WriteBundle {
     }
 }
 
-/// Whether other replicas have seen writes that this record lacks. A husk has nothing to join.
+/// Whether other replicas have writes that the local record lacks. False if they have only a husk, which has no content
+/// to merge.
 fn lacks(here: &Record, read: &Summary) -> bool {
     !read.versions().is_empty() && !here.context().covers(read.context())
 }
@@ -120,7 +121,7 @@ impl WriteEdit<'_> {
         Ok(Next::Write { new: New { after_s, ..new }, seen })
     }
 
-    /// Fails unless one of the writes succeeds.
+    /// Applies the writes to the document, and returns the new version. Fails if every write fails.
     fn draft(&mut self, here: &Record, writer: DocumentWriter) -> Result<New, OperationError> {
         let parse = |Writing { write, .. }: &Writing| {
             let parsed = DocumentWrite::parse(write.kind, &write.mutation.content, write.lifespan)?;
@@ -160,7 +161,7 @@ impl WriteEdit<'_> {
         Ok(draft.finish(self.bundle.coordinator.runtime.settings.max_value_bytes)?)
     }
 
-    /// Checks the conditions of a write. Its context is one of them.
+    /// Checks a write's preconditions. In a document bucket, a context from the client is a precondition too.
     fn check_document(&self, writing: &Writing, here: &Record) -> Result<(), OperationError> {
         let mutation = &writing.write.mutation;
         if mutation.conditions.is_empty() && mutation.seen == Seen::OwnRead {

@@ -27,7 +27,7 @@ use starling_protocol::quorum::ReplicaIndex;
 use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
 
 impl WriteBundle {
-    /// Gives each write a minter, or a setback.
+    /// Chooses a minter for each write. A write that can't get one is marked with a `Setback`.
     pub(super) fn choose_minters(&mut self) {
         for index in 0..self.writes.len() {
             match self.minter_of(&self.writes[index]) {
@@ -71,8 +71,8 @@ impl WriteBundle {
         Ok(())
     }
 
-    /// The first live replica if the write needs it, otherwise this node. Only the node that received the client's
-    /// request tries later replicas, so forwarding never loops.
+    /// The next replica to try as minter: the first live replica if the write requires it, otherwise preferably this
+    /// node. A forwarded write is only passed on to replicas earlier in the set, so forwarding never loops.
     fn next_minter(&self, writing: &Writing) -> Option<ReplicaIndex> {
         let set = &writing.set;
         let is_untried =
@@ -294,8 +294,8 @@ fn unminted(writing: &Writing) -> OperationError {
     }
 }
 
-/// Whether this node may keep a write that no replica has begun. A write with conditions or a demand, or one that keeps an expiry,
-/// needs a read, which no replica can serve.
+/// Whether this node may store a write as a hint when no replica can mint it. Not if the write depends on the stored
+/// record, through a condition, a session or keeping the old expiry.
 fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
     *level == Level::Any
         && set.local.is_none()

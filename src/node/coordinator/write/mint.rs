@@ -104,7 +104,8 @@ impl WriteBundle {
                 Ok(changed) => {
                     minted.push(self.new_version(&self.writes[index], changed, reserved))
                 }
-                // Use a found receipt at once, even in a round: later writes may evict it from the record.
+                // The write is a retry that was already applied. Respond from its receipt instead of restarting it,
+                // because later writes may evict that receipt.
                 Err(done @ MintError::Setback(Setback::Done(_))) => {
                     self.take_mint_error(index, done)
                 }
@@ -175,7 +176,7 @@ impl WriteBundle {
         minted: &mut Vec<NewVersion>,
     ) {
         let outcomes = std::mem::take(&mut reserved.documents);
-        // The last write sends the record, so it keeps the memory and the hints.
+        // Only the last write is replicated, so it takes over the memory reservation and the list of hinted replicas.
         let last = outcomes.iter().rposition(Option::is_some);
         for (index, document) in outcomes.into_iter().enumerate() {
             if document.is_none() {
@@ -360,7 +361,8 @@ impl<'a> WriteEdit<'a> {
         seen
     }
 
-    /// Classifies the write by the writer's knowledge. Equal values are shown as one only if that hides no lost update.
+    /// Records whether the client sent a condition, a context or neither. Reads use this to decide whether equal
+    /// siblings can be shown as one value without hiding a lost update.
     fn origin(&self) -> Origin {
         let mutation = &self.writing().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
@@ -371,8 +373,8 @@ impl<'a> WriteEdit<'a> {
         }
     }
 
-    /// Whether a retried write is certain not to replace its own earlier attempt, because that attempt would have left
-    /// a receipt here.
+    /// Whether a write with an `Idempotency-Key` provably replaces no earlier attempt of itself. That holds if this
+    /// node has seen all versions that the write replaces, because it would have found the attempt's receipt.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
         self.writing().write.intent.is_some()
             && self.origin() != Origin::Plain
@@ -414,8 +416,8 @@ impl<'a> WriteEdit<'a> {
         Err(OperationError::PreconditionFailed { set, context, reached, epoch: layout.state.epoch })
     }
 
-    /// Refuses a value of this length if it exceeds the limits together with the versions that its writer has not seen.
-    /// Merges have no such limit.
+    /// Rejects a new value of size `bytes` if it would exceed the limit on the number or total size of siblings. Merges
+    /// between replicas have no such limit.
     fn check_siblings(
         &self,
         here: &Record,

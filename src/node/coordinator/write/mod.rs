@@ -77,7 +77,7 @@ impl Coordinator {
             Err(refusal) => return vec![Err(refusal); writes.len()],
         };
         let told = |outcome: WriteOutcome| match outcome {
-            // The sender starts over.
+            // The epoch changed before the mint. Tell the forwarding node to retry in the new epoch.
             Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
                 Err(Refusal::StaleEpoch)
             }
@@ -201,7 +201,8 @@ impl WriteBundle {
         let mut leaving: Vec<Writing> =
             self.writes.extract_if(.., |writing| writing.setback.is_some()).collect();
         self.end_turns(&mut leaving);
-        // A write completes in one epoch. The sender of a forwarded write starts it over itself.
+        // If the epoch has changed, restart the writes in the new one. Forwarded writes are restarted by their sender
+        // instead.
         let may_start_over = !self.is_forwarded
             && self.coordinator.layout.is_past(&self.terms.at)
             && Instant::now() < self.terms.deadline;

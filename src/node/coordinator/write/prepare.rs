@@ -31,19 +31,20 @@ const END_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum time reserved for an error to travel back to the forwarding node.
 const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
-/// Calls for turns, by write and replica.
+/// The pending requests for turns, each tagged with the write's index and the replica asked.
 type TurnCalls = Calls<(usize, ReplicaIndex)>;
 
 impl WriteBundle {
-    /// Call terms with half of the remaining time, which leaves the other half to later steps.
+    /// Call options whose deadline is half of the remaining time, which leaves the other half to later steps.
     pub(super) fn half_time(&self) -> CallTerms {
         let now = Instant::now();
         let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
         CallTerms { deadline, ..self.terms.clone() }
     }
 
-    /// The terms of a read before the mint. A read with a demand ends early, so that its refusal reaches the node that has
-    /// forwarded the write. Otherwise the client would hear that the write may have been applied.
+    /// The call options for the read before the mint. With a session, the read times out slightly early, so that its
+    /// error reaches the forwarding node in time. Otherwise that node would tell the client that the write may have
+    /// been applied.
     pub(super) fn read_terms(&self) -> CallTerms {
         let mut terms = if self.may_wait() { self.terms.clone() } else { self.half_time() };
         if self.writes.iter().any(Writing::has_demand) {
@@ -159,9 +160,9 @@ impl WriteBundle {
     /// Reads the heads of each key at the write's own level, if the write has no context or depends on the stored
     /// state.
     ///
-    /// This node's record counts without being read here: the mint reads it under the key's lock. The replica that
-    /// granted the turn has already sent its heads. Often these two are enough. A write with a demand counts neither,
-    /// because the read has to see every record to tell whether the demand is covered.
+    /// Two replicas count toward the quorum without a request, which is often enough. One is this node, whose record
+    /// the mint reads under the key's lock. The other is the replica that sent its heads when it granted the turn. A
+    /// write with a demand skips this shortcut, because the read itself must see the records to check the demand.
     pub(super) async fn read_before(&mut self) {
         for writing in &mut self.writes {
             if writing.own_record != OwnRecord::Distrusted {
@@ -196,7 +197,7 @@ impl WriteBundle {
         }
     }
 
-    /// `None` if no replica has to be asked.
+    /// Prepares the read before a write. `None` if no replica has to be asked.
     fn reading_for<'a>(
         &self,
         writing: &'a Writing,

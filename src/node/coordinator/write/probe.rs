@@ -32,7 +32,7 @@ impl WriteBundle {
         };
         let (set, minter) = (&writing.set, writing.minter());
         let is_live = || writing.search.minter.is_some_and(|it| self.coordinator.is_live(set, it));
-        // A minter that is not live was chosen because no live one is left.
+        // Don't probe a minter that is already known not to be live: it was chosen as a last resort.
         if minter.latency.has_responded_within(JUST_NOW) || !is_live() {
             return false;
         }

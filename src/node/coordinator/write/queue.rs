@@ -165,7 +165,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Numbers of one parity share a round.
+    /// A test round: even numbers share one round, and odd numbers another.
     struct Numbers(Vec<u32>);
 
     impl Round for Numbers {

@@ -38,7 +38,8 @@ struct Sends<'a> {
     earlier: &'a mut Vec<(Writing, NewVersion)>,
     copies: Vec<Copies>,
     calls: Calls<SendCall>,
-    /// The writes were minted in this epoch, so the mint's batch is this node's copy.
+    /// False when resending in a later epoch. On the first attempt, the mint's commit stores the local copy, so this
+    /// node sends nothing to itself.
     is_first: bool,
     /// How many clients wait.
     unanswered: usize,
@@ -49,19 +50,19 @@ struct Sends<'a> {
 /// Where one write is stored so far.
 struct Copies {
     put: Put,
-    /// W of the present set.
+    /// The number of acknowledgements required from the current replica set.
     required: u8,
     reports: Reports,
     /// Nodes that may stand in for replicas that do not take the write. Empty unless the write is sloppy.
     fallbacks: VecDeque<Arc<Peer>>,
 }
 
-/// The tag of a call.
+/// Identifies the write and the replica that a response belongs to.
 #[derive(Clone, Copy)]
 struct SendCall {
     write: usize,
     replica: ReplicaIndex,
-    /// A purge has overtaken the first send, or the call goes to a fallback.
+    /// This call follows a failed send: it is a resend after a concurrent purge, or it goes to a fallback instead.
     is_second: bool,
 }
 
@@ -268,12 +269,13 @@ impl<'a> Sends<'a> {
         }
     }
 
-    /// The source of the record to resend after a purge has overtaken the first send. `None` if this node no longer has
-    /// a copy to reread.
+    /// Where to get the record for a resend, after a replica rejected it because of a newer purge. `None` if this node
+    /// no longer has a copy to reread.
     fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
         let set = &self.bundle.writes[call.write].set;
-        // A purge of a local vnode began after the mint, so it did not cover the write. Also, a partition is not purged
-        // while former holders still have its data.
+        // In two cases the write can't have been purged, so the same record is resent. If the target is local, the
+        // purge began after the mint and did not include the write. If the key has moved, no purge runs while former
+        // holders still have the partition's data.
         let has_moved = set.vnode != self.versions[call.write].vnode;
         if set.is_here(call.replica)
             || (has_moved && self.bundle.layout.state.has_former(set.vnode.partition))
@@ -336,7 +338,7 @@ impl<'a> Sends<'a> {
             writing.answer(outcome);
         }
         let outcome = self.outcome(&self.bundle.writes[write], &self.versions[write], end);
-        // From now on only the stored record is held, for replicas that have not taken it yet.
+        // Release all reserved memory except for the encoded record, which slower replicas still need.
         let NewVersion { share, stored, .. } = &mut self.versions[write];
         share.iter_mut().for_each(|share| share.shrink_to(stored.record.len()));
         self.bundle.writes[write].answer(outcome);
@@ -352,7 +354,8 @@ impl<'a> Sends<'a> {
         let context = self.context(writing, version, session.as_deref());
         if !is_reached {
             let reached = reports.reached(set, put.got(), *required);
-            // In a document bucket, a context is a condition, and would not replace the attempt.
+            // Return a context, so that the client's retry replaces this attempt. Not for documents: there a context
+            // acts as a precondition instead.
             let (maybe_applied, context) = (true, version.document.is_none().then_some(context));
             return Err(begun(match is_late {
                 true => OperationError::Timeout { reached, maybe_applied, context },

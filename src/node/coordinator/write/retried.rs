@@ -1,7 +1,8 @@
 //! Writes that are sent again with the same `Idempotency-Key`.
 //!
-//! Such a write mints nothing. But its first attempt may have reached only one replica, whose disk can be lost. So the
-//! record is read and repaired until the level holds the write's receipt, and only then is the client answered.
+//! A retry creates no new version. But the first attempt may have reached only one replica, whose disk can be lost. So
+//! before responding, the record is read and repaired until as many replicas store the write as its consistency level
+//! requires.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl WriteBundle {
     /// Responds to the bundle's only write, which is a retry. After a failure it is unknown whether the write will
     /// survive.
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
-        // The value is stored already. Its memory is free for the read.
+        // Drop the retry's value to free memory for the read. The first attempt has already stored it.
         self.writes[0].write.mutation.content = Content::Tombstone;
         let writing = &self.writes[0];
         let outcome = match self.read_written(writing, receipt).await {
@@ -91,7 +92,7 @@ impl WriteBundle {
         }
     }
 
-    /// Reads until a replica shows the write, and repairs replicas until the level holds it.
+    /// Reads until a replica returns the earlier attempt, then repairs replicas until the consistency level is met.
     async fn read_written(
         &self,
         writing: &Writing,
@@ -99,7 +100,8 @@ impl WriteBundle {
     ) -> Result<Found<ReadRecord>, OperationError> {
         let (coordinator, set) = (&self.coordinator, &*writing.counted_set(&self.layout));
         let mut quorums = coordinator.read_quorums(set, writing.level);
-        // For other reads, a fallback's response is enough. This read also needs the fallback to store the write.
+        // A blocking read repair does not write to fallbacks. So for a sloppy write, `give_to_lacking` does the repair
+        // below.
         let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         let mut share = Growing::default();
         let found = loop {

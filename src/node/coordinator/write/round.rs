@@ -69,7 +69,7 @@ struct Follower {
     request: JoinedRequest,
 }
 
-/// The request of a write that has joined a round. The round runs in the scope of its leader.
+/// The tracing context of a write that has joined a round. The round itself is traced under its leader's request.
 pub(super) struct JoinedRequest {
     scope: Scope,
     _step: Option<RunningStep>,
@@ -104,9 +104,11 @@ impl WriteBundle {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
         let is_large = mutation.content.value().is_some_and(|it| it.body.len() > MOST_VALUE_BYTES);
-        // The edits of a round share a version. The context of a PUT must not cover other writes.
+        // Of a document's writes, only edits without a context may join. A round creates a single version, so the
+        // context returned to a PUT would also cover writes that its client has not seen.
         let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
-        // A failed condition could reveal an earlier write of the round that may still fail.
+        // Conditional writes don't join: their error could expose an earlier write of the round that is not durable
+        // yet.
         if writing.left_rounds >= MOST_LEFT_ROUNDS
             || is_large
             || writing.has_demand()
@@ -142,7 +144,8 @@ impl WriteBundle {
     /// Waits for the earlier rounds of the key, takes the turn and reads. Afterwards the bundle has all writes of the
     /// round.
     ///
-    /// The round is closed before its read begins. Otherwise a write could miss one that was acknowledged before it began.
+    /// No write may join once the read has begun. Otherwise the read could miss a write that was acknowledged before
+    /// the late joiner arrived.
     pub(super) async fn begin_round(&mut self) {
         let until = Instant::now() + PATIENCE.min(self.time_left() / 10);
         let joins_late = self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined);
@@ -179,7 +182,8 @@ impl WriteBundle {
         }
     }
 
-    /// Gives a follower the result of the leader's read, or a setback if the read shows its `Idempotency-Key`.
+    /// Gives a follower the result of the leader's read. The follower leaves the round if the read shows that its
+    /// `Idempotency-Key` was already used.
     fn pass_read(&self, leader: &Writing, follower: &mut Writing) {
         let now_ms = || self.coordinator.runtime.shared_ms();
         let known = |read| refuse_known(read, &follower.write, now_ms).err();

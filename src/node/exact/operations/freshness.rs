@@ -59,7 +59,7 @@ impl BucketCall<'_> {
         self.terms.freshness.session.as_ref().map_or(0, |session| session.revision_in(self.group))
     }
 
-    /// Makes the token and the staleness of the response. `age_ms` is `None` if the leader has served.
+    /// Sets the response's session token and staleness. `age_ms` is `None` if the leader served the request.
     pub(super) fn note_seen(&mut self, revision: u64, age_ms: Option<u32>) {
         let asked = &self.terms.freshness;
         let token = |_| {

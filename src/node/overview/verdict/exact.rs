@@ -87,7 +87,8 @@ pub fn name_unreached(finding: &mut Finding, facts: &Facts) {
     }
 }
 
-/// Most voters of a group are down, although every partition has a quorum: the group has not followed the ring yet.
+/// Reports a Raft group whose voters are mostly down although every partition has a quorum. This happens if the group
+/// has not yet moved to its new replicas after a transition.
 pub fn without_majority(facts: &Facts) -> Option<Finding> {
     let group = waiting_for_nodes(facts).next().filter(|_| facts.copies.without_quorum == 0)?;
     let names = list(&group.down, "and");

@@ -5,8 +5,7 @@ use super::{Facts, Finding, UnreadyIndex};
 use crate::view::Severity;
 use starling_protocol::index::BuildState;
 
-/// Reports a failed unique index. Every authenticated caller can read the verdict, so only a query names the
-/// conflicting keys.
+/// Reports a failed unique index. Omits the conflicting keys, because every authenticated caller can read the verdict.
 pub fn failed(facts: &Facts) -> Option<Finding> {
     let UnreadyIndex { bucket, index, .. } =
         facts.indexes.iter().find(|it| matches!(it.state, BuildState::Failed(..)))?;

@@ -44,7 +44,8 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     }
     let rescuers = &facts.copies.rescuers;
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
-    // After a recovery, the lost nodes have to leave first.
+    // Advise refilling nodes with empty disks only after the nodes declared lost in a forced recovery have been
+    // removed.
     let are_emptied_next = are_emptied_to_blame(facts) && facts.given_up.is_empty();
     let act = match (&rescuers[..], &down[..], &facts.filling[..]) {
         ([], [], []) if are_emptied_next => {
@@ -162,7 +163,7 @@ pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
         let command = Some("starling cluster repair --accept-loss".into());
         return Some(of(act).because(why).advise("Decide", accept, command));
     }
-    // While all nodes are up, damaged records are being replaced.
+    // Report nothing while all nodes are up, because damaged records are then repaired automatically.
     if facts.damaged_keys == 0 || facts.down.is_empty() {
         return None;
     }

@@ -147,7 +147,8 @@ impl Finding {
         self
     }
 
-    /// The text for a secondary finding. It omits the data's default status, which would be redundant or wrong.
+    /// The text for a secondary finding. It omits a default opening such as "All data is safe.", which would repeat or
+    /// contradict the main finding.
     fn beside(self, facts: &Facts) -> String {
         let act = self.act.replace(", nothing to do", "");
         if self.data == facts.data() { act } else { format!("{} {act}", self.data) }

@@ -7,7 +7,7 @@ use starling_protocol::pull::PullTrouble;
 
 const WARN_AFTER_MS: u64 = 60_000;
 
-/// This site can't vouch for writes that only the other site has.
+/// The data's status while this site may lack another site's writes.
 const MAY_DIFFER: &str = "Sites may differ.";
 
 const STATUS: &str = "starling site status";
