@@ -20,7 +20,7 @@ use starling_types::{Bucket, NodeId, ReplicationFactor, VnodeId};
 
 const SUM_EVERY: Duration = Duration::from_secs(10);
 
-/// The pause after a round in which some bucket got no sum.
+/// The retry delay after some bucket's size could not be computed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,12 +47,12 @@ impl Quotas {
         self.parts.runtime.run(QuotaUpkeep { quotas: Arc::clone(self), seen: None, next: None });
     }
 
-    /// The last sum of a bucket with a quota.
+    /// The last computed size of a bucket with a quota.
     pub fn used_bytes(&self, bucket: &Bucket) -> Option<u64> {
         self.used.load().get(bucket).copied()
     }
 
-    /// The buckets whose last sums are over their quotas.
+    /// The buckets whose last computed sizes exceed their quotas.
     pub fn exceeded(&self, layout: &Layout) -> Vec<Bucket> {
         let quotas = layout.state.features.quotas();
         let exceeded = quotas.filter(|(bucket, quota)| self.used_bytes(bucket) > Some(*quota));
@@ -82,7 +82,7 @@ impl Quotas {
         layout.state.features.quotas().filter_map(sample).collect()
     }
 
-    /// The sizes of all buckets with quotas, except those that lack a partition.
+    /// The sizes of all buckets with quotas. Omits a bucket if its size in any partition is unknown.
     async fn sum_all(&self, layout: &Layout) -> BucketSizes {
         let state = &layout.state;
         let (mut tables, mut groups) =
@@ -103,8 +103,8 @@ impl Quotas {
         ordinary.into_iter().flatten().chain(exact.into_iter().flatten()).collect()
     }
 
-    /// The sizes of buckets in some vnodes, without asking the nodes in `failed`. A bucket that no replica of some vnode has
-    /// measured is left out.
+    /// The total sizes of buckets across `vnodes`, without asking the nodes in `failed`. Omits a bucket if its size in
+    /// any of the vnodes is unknown.
     async fn sum(
         &self,
         layout: &Layout,

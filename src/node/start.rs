@@ -144,8 +144,8 @@ impl Node {
         Directory::new(store).renew(node, asked, random).await
     }
 
-    /// Resolves when a peer's knowledge of the data directory forces the node to stop. After some errors the caller
-    /// should reopen and restart it: see [`StartError::starts_again`].
+    /// Resolves when the node has to stop, for example because a peer reports that its data directory is outdated.
+    /// After some errors the caller should reopen and restart the node: see [`StartError::starts_again`].
     pub async fn must_end(&self) -> StartError {
         self.cluster.greetings.past.must_end().await
     }
@@ -167,7 +167,8 @@ impl Node {
             return Err(StartError::LostIdentity);
         }
         if let Some(end) = opened.lineage.ends.first_mut().filter(|_| has_lost_data) {
-            // The node knows of this loss, and marks its vnodes itself.
+            // Keep peers from treating this directory as an old copy. The node already knows of the loss, and marks its
+            // vnodes as incomplete itself.
             end.position = u64::MAX;
         }
         let of_process = (release, process, instruments);
@@ -376,7 +377,8 @@ impl Node {
         match Layout::new(state, &identity.node, identity.incarnation, None) {
             Ok(layout) => {
                 let layout = Arc::new(layout);
-                // The last adoption may have been cut off.
+                // A crash may have interrupted the adoption of this state, so finish dropping the vnodes that this node
+                // no longer holds.
                 let found = self.transfer.find_unkept(&layout).await?;
                 self.transfer.work_out_roles(&layout, found, None).await?;
                 self.peers.refuse_revoked(&layout.state);
@@ -391,8 +393,8 @@ impl Node {
         }
     }
 
-    /// Retires all actors unless the last stop was provably clean (correctness, section 2, retirement 3). Returns
-    /// whether it was, or this is the first start.
+    /// Retires all actors unless the last stop was provably clean (correctness, section 2, retirement 3). Returns true
+    /// after such a stop, and at the first start.
     async fn retire_unless_clean(&self, greeted: &Greeted) -> Result<bool, StartError> {
         let Opened { previous, is_clean, boot, .. } = &self.runtime.opened;
         let directory = Directory::new(&*self.disk.store);
@@ -430,7 +432,8 @@ impl Node {
         let layout = self.layout.get().expect("the layout is set before greetings begin");
         let own = layout.own_vnodes().into_iter();
         let own = own.chain(layout.next_vnodes());
-        // In a new cluster, even a sole replica waits for what other folders push.
+        // In a cluster formed from copied folders, even a sole replica is incomplete until the other folders have sent
+        // their data.
         let is_merging = self.runtime.opened.copied_folder().is_some();
         let shared = own.filter(|vnode| is_merging || layout.replicas_of(*vnode).places() > 1);
         self.replica.vnodes.mark_incomplete(shared).await?;

@@ -1,5 +1,4 @@
-//! Calls to peers: the envelope around each request, and what a failed one means for the operation
-//! that made it.
+//! Calls to peers. Wraps each request in an envelope, and classifies failed calls for the caller.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -169,9 +168,9 @@ impl Peers {
 
     /// Calls a node of the layout, which may be this one. Counts and times calls to others.
     ///
-    /// The request belongs to the epoch `at`. A peer that does not know that epoch is told the state
-    /// and asked again, except for forwarded writes. If the peer is ahead, this node adopts its state
-    /// before it returns [`Refusal::StaleEpoch`], if that is possible in time.
+    /// The request is valid in the epoch `at`. If the peer does not know that epoch, this node sends it the cluster
+    /// state and repeats the request, unless it is a forwarded write or a batch. If the peer has a later epoch, this
+    /// node tries to adopt the peer's state, and then returns [`Refusal::StaleEpoch`].
     pub async fn call(
         self: &Arc<Self>,
         at: &StateStamp,

@@ -43,8 +43,8 @@ const INBOX: usize = 1_024;
 /// The largest message, in bytes: they travel over streams, not in datagrams.
 const MAX_PACKET_BYTES: usize = 16 * 1024;
 
-/// A node's identity in SWIM. A later start of the same node wins over an earlier one, and so does
-/// a later return from being declared down.
+/// A node's identity in SWIM. Of two identities of one node, the later boot wins. Within a boot, the higher `returns`
+/// wins: it counts how often the node came back after being declared down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Swimmer {
     node: NodeId,
@@ -326,10 +326,11 @@ impl Swim {
         }
     }
 
-    /// Spreads again each suspicion that should have ended long ago, so that its member can refute it.
+    /// Gossips overdue suspicions again, so that the suspected nodes can refute them.
     ///
-    /// foca drops its timers when this node hears that it was declared down. A suspicion from that time has no timer
-    /// any more, and its gossip was used up while the network was cut. Only a higher incarnation is gossiped again.
+    /// foca drops its timers when this node hears that it was declared down, so its suspicions of other nodes never
+    /// time out. Their retransmissions were used up while the network was cut. Raising the SWIM incarnation makes foca
+    /// gossip such a suspicion again.
     fn renew_suspicions(&mut self) {
         let (now, patience) =
             (Instant::now(), 2 * self.peers.runtime.settings.membership.suspicion);
@@ -379,8 +380,8 @@ impl Swim {
         }
     }
 
-    /// Whether connecting to a peer is still paused, though SWIM has heard from it again over the
-    /// peer's own connection. It counts as up once requests can be sent to it.
+    /// Whether a peer that was down is still in this node's reconnect backoff. If so, ends the backoff. SWIM may hear
+    /// from the peer earlier, but the peer is reported as up only once requests can be sent to it.
     fn is_out_of_reach(&self, peer: &Peer) -> bool {
         let was_down = peer.state() == NodeState::Down;
         let is_paused = was_down && self.transport.condition(&peer.address()) == Condition::Failing;

@@ -20,7 +20,7 @@ use starling_peer::{Condition, PeerAddress, Transport};
 use starling_storage::{BoxFuture, Store};
 use starling_types::NodeId;
 
-/// Adopts later cluster states that calls learn of.
+/// Adopts a peer's cluster state when a call shows that the peer has a later epoch.
 pub trait Learn: Send + Sync {
     /// Asks the node at an address for its state, and adopts it.
     fn learn_from(
@@ -106,7 +106,8 @@ impl Peers {
         layout.others().filter(is_foreign).count() > layout.peers.len() / 2
     }
 
-    /// Whether a reply counts. A replaced process's reply does not, because its successor lacks the write.
+    /// Whether to accept a reply. Rejects a reply from a peer process that a later boot has replaced, because the new
+    /// process may lack the acknowledged write.
     fn admit_reply(&self, outgoing: &Outgoing, reply: &Reply, mark: Option<Mark>) -> bool {
         let Some(to) = outgoing.to.filter(|_| outgoing.request.asker() == Asker::Member) else {
             return true;
@@ -121,8 +122,8 @@ impl Peers {
 
     /// The peer addresses in the settings. A host name in `join` stands for all of its addresses.
     ///
-    /// A copied folder may come with the settings of its old cluster, which it must not contact. So nodes outside the
-    /// new cluster are left out, and the result is empty if this node is the only member.
+    /// A data directory copied from another cluster may come with that cluster's settings, but must not contact its
+    /// nodes. So nodes outside the new cluster are left out. The result is empty if this node is the only member.
     pub async fn named_places(&self) -> BTreeSet<PeerAddress> {
         let settings = &self.runtime.settings;
         let wanted = self.nodes_of_copy();
@@ -150,7 +151,7 @@ impl Peers {
         Some(old.filter(|id| !renewal.asked.missing.contains(id)).collect())
     }
 
-    /// A listed node has just started, so connecting to it works again.
+    /// Ends the reconnect backoff, so that a restarted peer is reachable at once.
     pub fn heard_from(&self, node: &NodeId) {
         let layout = self.layout.get();
         if let Some(peer) = layout.as_ref().and_then(|layout| layout.peer(node)) {

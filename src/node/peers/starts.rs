@@ -1,7 +1,8 @@
-//! The starts, positions and addresses of the peers, and this node's own *mark*: its start and its position, which is
-//! the store's synced sequence number (correctness, section 11).
+//! Tracks each peer's current boot (its *start*), disk position and address. A *mark* identifies a node's boot and its
+//! disk position (correctness, section 11).
 //!
-//! Only a greeting registers a start. Every other message is admitted only if its mark names the registered start.
+//! A peer's boot is registered when the two nodes exchange greetings. Any other message is accepted only if its mark
+//! names the registered boot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -22,20 +23,21 @@ use starling_protocol::cluster::ClusterNode;
 use starling_storage::Store;
 use starling_types::{DataIncarnation, STARTS_SINCE};
 
-/// A message is rejected if its position is below the one that was known this long ago.
+/// Messages may arrive out of order for this long. A message is rejected if its sender had already reported a higher
+/// disk position this long ago.
 const OVERTAKEN_FOR: Duration = Duration::from_secs(10);
 
 /// A node in trouble greets once a second. It counts as running for this long after its last greeting.
 const GREETED_LATELY: Duration = Duration::from_secs(4);
 
-/// The outcome of a greeting for the start that it announces.
+/// The result of registering the boot that a peer announces in a greeting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Registration {
     /// The start was registered before.
     Known,
     /// The start is registered now.
     New,
-    /// The start is registered now, but its directory is behind. Its messages are refused.
+    /// The boot is registered now, but the peer's data directory has lost writes. The peer's messages are refused.
     Lacking,
     /// A later start is registered.
     Replaced,
@@ -49,9 +51,9 @@ struct KnownStart {
     note: PeerNote,
     /// This process has heard from the registered start.
     is_heard: bool,
-    /// This process has heard from the start before that one.
+    /// This process has heard from the peer's previous boot.
     is_heard_before: bool,
-    /// Positions with the time at which they were known, the oldest first.
+    /// The peer's recent disk positions, each with the time at which it was sampled. Oldest first.
     lately: VecDeque<(Instant, u64)>,
     /// The position that was known [`OVERTAKEN_FOR`] ago.
     settled: u64,
@@ -80,8 +82,8 @@ pub struct Starts {
     /// The cluster is at feature level 2 or above.
     is_enforced: AtomicBool,
     known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
-    /// Sequence numbers that were used only to store notes on peers. The reported position does not advance over them.
-    /// Otherwise two idle nodes would store each other's positions forever.
+    /// Sequence numbers of writes that only stored data about peers. The disk position that this node reports ignores
+    /// them. Otherwise two idle nodes would store each other's positions forever.
     untold: Mutex<RangeInclusive<u64>>,
     /// Notified when a peer has to be greeted.
     pub greeting_due: Notify,
@@ -102,12 +104,12 @@ impl Starts {
         }
     }
 
-    /// Whether the cluster's feature level has positions and addresses.
+    /// Whether the cluster's feature level enables checks of disk positions, and address changes.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced.load(Ordering::Relaxed)
     }
 
-    /// Takes the feature level of a layout, and gives its peers the addresses that they have moved to.
+    /// Applies a new layout: adopts its feature level, and updates the addresses of peers that have moved.
     pub fn follow(&self, layout: &Layout) {
         self.is_enforced.store(layout.state.features.level() >= STARTS_SINCE, Ordering::Relaxed);
         let known = self.lock();
@@ -120,7 +122,7 @@ impl Starts {
         }
     }
 
-    /// This node's start and position.
+    /// This node's current boot and its disk position.
     pub fn own_mark(&self) -> Mark {
         let untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = self.store.synced_sequence();
@@ -128,7 +130,7 @@ impl Starts {
         Mark { start: self.runtime.opened.boot.this, position }
     }
 
-    /// Leaves the next change of the store out of this node's position.
+    /// Keeps the next write to the store from advancing this node's reported disk position.
     pub fn hide_next_change(&self) {
         let mut untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = self.store.synced_sequence();
@@ -136,8 +138,8 @@ impl Starts {
         *untold = first..=synced + 1;
     }
 
-    /// Whether a message with this mark counts. If so, its position is noted. Otherwise the peer is greeted, so that
-    /// it learns why.
+    /// Whether to accept a message, given its sender's boot and disk position. If so, records the position. Otherwise
+    /// schedules a greeting, which tells the peer why it was refused.
     pub fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
         let Some(mark) = mark.filter(|_| self.is_enforced()) else { return true };
         let mut all = self.lock();
@@ -148,7 +150,7 @@ impl Starts {
             known.is_heard = true;
             return true;
         }
-        // Late messages are refused here too, and would hide this planted bug.
+        // This check also refuses delayed messages, which would hide the planted bug. So skip it.
         if self.runtime.instruments.has(PlantedBug::PurgeWithoutFence) && !note.is_lacking {
             return true;
         }
@@ -201,8 +203,8 @@ impl Starts {
         registration
     }
 
-    /// The start that this node confirms as the predecessor of the registered start. At feature level 2, this process
-    /// must have heard from that start itself, because this node's own disk may have been restored too.
+    /// The peer's previous boot, if this node can vouch for it. At feature level 2, this process must have heard from
+    /// that boot itself. Stored data is not enough, because this node's disk may have been restored too.
     pub fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
         let trusts_disk =
             !self.is_enforced() || self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
@@ -211,23 +213,23 @@ impl Starts {
         })?
     }
 
-    /// The persistent note on a peer.
+    /// The data that this node persists about a peer.
     pub fn note_of(&self, peer: &Peer) -> Option<PeerNote> {
         self.with(peer.incarnation, |known| known.note.clone())
     }
 
-    /// This node's opinion of a peer's directory; `None` below feature level 2.
+    /// A peer's last known boot and disk position, and whether it has lost writes; `None` below feature level 2.
     pub fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
         let note = self.note_of(peer).filter(|_| self.is_enforced())?;
         Some(Opinion { mark: note.mark, is_lacking: note.is_lacking })
     }
 
-    /// Edits the persistent note on a peer.
+    /// Edits the data that this node persists about a peer.
     pub fn change_note(&self, peer: &Peer, change: impl FnOnce(&mut PeerNote)) {
         self.with(peer.incarnation, |known| change(&mut known.note));
     }
 
-    /// The notes on all nodes of a layout, as they are to be stored.
+    /// The data to persist about each peer. Forgets peers that are no longer in the layout.
     pub fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
         let listed = || layout.state.nodes.iter().chain(layout.state.joining());
         let mut known = self.lock();
@@ -235,9 +237,11 @@ impl Starts {
         known.values().map(|known| known.note.clone()).collect()
     }
 
-    /// Notes the present positions with their time. To be called about once a second.
+    /// Samples each peer's disk position, and raises the minimum that its messages must carry. Call this about once a
+    /// second.
     pub fn age_positions(&self) {
-        // A large value on a slow line is overtaken by the messages of other lanes.
+        // Allow extra time: on a slow network, a message with a large value arrives after later messages on other
+        // lanes.
         let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
         for known in self.lock().values_mut() {
             known.lately.push_back((now, known.note.mark.position));
@@ -249,7 +253,7 @@ impl Starts {
         }
     }
 
-    /// Whether a peer runs on a directory that is behind.
+    /// Whether a peer is running on an outdated data directory.
     pub fn is_behind(&self, peer: &Peer) -> bool {
         let is_behind = |known: &mut KnownStart| {
             known.recent_report().is_some_and(|report| report.is_behind || known.note.is_lacking)

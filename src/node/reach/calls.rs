@@ -62,8 +62,9 @@ struct Message<T> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Packing {
     Batch,
-    /// Pages of one table. While a bucket changes its n, a node may hold a partition in two tables. An answer may end in
-    /// its first vnode, so a list would never get to the second table if both shared a message.
+    /// List requests for vnodes of one table (one replication factor). While a bucket changes its n, a node may hold a
+    /// partition in two tables. They need separate messages: the first table's vnode could fill every response, and the
+    /// second would never be listed.
     List(ReplicationFactor),
 }
 
@@ -102,7 +103,8 @@ impl<T: Send + 'static> Calls<T> {
         message.requests.push(request);
     }
 
-    /// Asks a node in a message of its own. Only such a request waits there for a turn or for memory.
+    /// Sends a request in a message of its own. Unlike a batched request, it may wait on the receiver for a turn or for
+    /// memory.
     pub fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, request: Request) {
         let (peers, peer, terms) = (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
         self.open.push(Box::pin(async move {
@@ -128,7 +130,7 @@ impl<T: Send + 'static> Calls<T> {
         self.run(tag, async move { call_new_replica(&peers, &terms, &peer, request).await });
     }
 
-    /// Counts other work as a call.
+    /// Runs `work` alongside the calls, and returns its result like a response.
     pub fn run(&mut self, tag: T, work: impl Future<Output = Answered> + Send + 'static) {
         self.open.push(Box::pin(async move { Arrived::One(tag, work.await) }));
     }
@@ -271,8 +273,8 @@ fn unpacked(reply: &Packed<Reply>) -> Answered {
     reply.open().map_err(|_| PeerFailure::WrongAnswer)?.map_err(PeerFailure::Refused)
 }
 
-/// Asks for pages of many vnodes in one request. The requests differ in their vnode only. The answer to a request has no
-/// page if the pages before it have used up the limits.
+/// Combines list requests that differ only in their vnode into one request. Once the response reaches its size limits,
+/// the remaining requests get no page.
 async fn call_lists(
     peers: &Arc<Peers>,
     terms: &CallTerms,

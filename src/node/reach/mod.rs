@@ -1,7 +1,7 @@
 //! Reaches replicas, on this node or on others.
 //!
 //! [`Calls`] asks about the keys of a client's request, with one message for each node. [`Reach`] moves records between
-//! replicas, and knows what to do when a purge overtakes them.
+//! replicas, and retries if a purge happens while they are in transit.
 
 mod calls;
 mod records;

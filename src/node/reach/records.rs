@@ -1,7 +1,8 @@
-//! Moves records between replicas, across purges (correctness, section 6, "Fence").
+//! Moves records between replicas without bringing purged values back (correctness, section 6, "Fence").
 //!
-//! A record travels with the purge number under which it was read. A receiver with a greater number refuses it, because
-//! the record may hold a value that was purged since. The sender then adopts that number and reads the record again.
+//! Each purge raises its vnode's *purge number*. A record is sent with the number that was current when it was read. A
+//! receiver with a greater number refuses the record, because it may hold a value that was purged since. The sender
+//! then adopts the greater number and reads the record again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +20,20 @@ use starling_peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
 use starling_protocol::cluster::StateStamp;
 use starling_types::{PurgeNumber, VnodeId};
 
-/// The maximum number of attempts to send records that purges overtake.
+/// The maximum number of attempts to send records that are refused for an outdated purge number.
 const TRIES: u32 = 3;
 
 /// How long a request to the holder of a vnode may take.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The origin of records. It determines how they are refreshed after a purge has overtaken them.
+/// The origin of records. It determines how they are refreshed if the receiver refuses their purge number.
 #[derive(Clone, Copy, Debug)]
 pub enum RecordSource {
     /// This vnode of this node. The records are read again.
     Replica(VnodeId),
     /// A hint. Its record stays valid: a purge deletes nothing until this node has confirmed that it keeps no hint.
     Hint,
-    /// No purge can have covered the records. They only get the receiver's number.
+    /// The records can't have been purged. They are resent unchanged, with the receiver's purge number.
     Unpurged,
 }
 
@@ -82,8 +83,8 @@ impl Reach {
         }
     }
 
-    /// Each vnode has its own purge number. Records from elsewhere get the number that this node knows of the receiving
-    /// vnode.
+    /// Labels records from a hint or another vnode with the last known purge number of the receiving vnode `to`. Purge
+    /// numbers of different vnodes are not comparable.
     fn number(&self, source: RecordSource, to: VnodeId, records: &mut Records) {
         let purge = self.replica.vnodes.purge_number(to);
         match source {
@@ -94,7 +95,7 @@ impl Reach {
         records.iter_mut().for_each(|(_, record)| record.purge = purge);
     }
 
-    /// The records to send in place of those that a vnode has refused with this purge number.
+    /// Refreshes records for a retry, after the vnode `to` has refused them and reported its purge number `number`.
     pub async fn read_again(
         &self,
         source: RecordSource,

@@ -18,8 +18,8 @@ use starling_protocol::merkle::{Comparison, compare, differing};
 use starling_storage::Syncing;
 use starling_types::{KeyPath, NodeId, VnodeId};
 
-/// The number of a vnode's records in the first load. It doubles with each load, so that small records are batched, and
-/// few large ones are loaded needlessly.
+/// How many records are prefetched at first. The count doubles each time, so that small records are batched, and few
+/// large ones are loaded needlessly.
 const LOADED_FIRST: usize = 8;
 
 impl Repair {
@@ -75,7 +75,7 @@ impl Repair {
         let now = Instant::now();
         let mine = self.replica.trees.roots(&shared);
         let places = differing(&mine, &unpacked(theirs)).ok_or(Refusal::Malformed)?;
-        // A tree in doubt proves nothing.
+        // Equal roots prove nothing if the local tree may be wrong.
         let is_proven = |(place, vnode): &(u32, &VnodeId)| {
             places.binary_search(place).is_err() && !self.replica.trees.is_in_doubt(**vnode)
         };
@@ -152,8 +152,8 @@ impl Repair {
         let later = &given[sent..];
         if !later.is_empty() {
             answer.has_more = true;
-            // Don't request keys whose local records the peer has yet to receive. Otherwise the response to the peer's
-            // records would contain all of those at once, however large.
+            // Postpone requesting a key whose local record did not fit into this response. Otherwise the peer would
+            // send its record, and get the merged one back in a response that has no size limit.
             wanted.retain(|path| later.binary_search(path).is_err());
         }
         answer.has_more |= wanted.len() > KEYS_AT_ONCE;

@@ -53,7 +53,7 @@ impl Doubts {
         &self.ranges
     }
 
-    /// Whether nothing is doubtful.
+    /// Whether no range was damaged.
     pub fn are_none(&self) -> bool {
         self.ranges.is_empty()
     }
@@ -87,7 +87,8 @@ impl Doubts {
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
-                // Incoming vnodes are compared by their digests, which may be intact although the records are not.
+                // A transition compares incoming vnodes only by digests, which can be intact although records are lost.
+                // So mark those vnodes as incomplete.
                 let coming = layout.next_vnodes().into_iter();
                 let coming =
                     coming.filter(|vnode| layout.is_incoming(*vnode) && concerns(doubt, *vnode));
@@ -117,7 +118,7 @@ impl Doubts {
                 Space::Meta | Space::Trees | Space::Deletes => {}
                 Space::Changes => self.replica.empty_feeds(&layout).await?,
                 Space::Index => self.replica.empty_indexes().await?,
-                // The members of exact buckets retire by themselves.
+                // The Raft members of exact buckets handle this damage themselves.
                 Space::Exact | Space::Log => {}
             }
         }
@@ -198,8 +199,8 @@ impl Doubts {
     }
 }
 
-/// Trusts the indexes: a record without index entries had been removed; one that differs from them has to
-/// come from other replicas.
+/// Resolves a mismatch in favour of the indexes. Removes a record that has no index entries. Quarantines a record that
+/// differs from its entries, so that it is fetched from other replicas.
 struct Doubted;
 
 impl Edit for Doubted {

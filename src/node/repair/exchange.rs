@@ -42,15 +42,16 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The delay of a comparison that would duplicate running work.
 const LATER: Duration = Duration::from_secs(1);
 
-/// The time slice of a comparison while others are due: refilling a node that lost its data takes hours.
+/// After this time, a comparison yields to due comparisons with other peers. Otherwise refilling a node that lost its
+/// data would block them for hours.
 const TURN: Duration = Duration::from_secs(60);
 
-/// How many parcels are exchanged at once, and how many vnodes each holds at most. While clients
-/// are served, both are one.
+/// How many parcels (sets of vnodes that share messages) are exchanged at once, and how many vnodes each holds at most.
+/// While clients are served, vnodes are exchanged one at a time instead.
 const PARCELS_TOGETHER: usize = 4;
 const VNODES_IN_A_PARCEL: usize = 8;
 
-/// How many vnodes are compared in one message below the roots.
+/// How many vnodes have their branch hashes compared in one message.
 const VNODES_AT_ONCE: usize = 128;
 
 /// How many keys are listed in one message. A leaf is never split.
@@ -79,7 +80,7 @@ impl Recurring for Comparing {
             () = self.0.runtime.due.comparing.notified() => {}
             () = tokio::time::sleep_until(next) => {}
         }
-        // A round before the node serves would do nothing, and be due again at once.
+        // Wait until the node serves. Otherwise this task would spin without doing anything.
         self.0.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
     }
 
@@ -111,7 +112,8 @@ impl Repair {
                 return failure;
             }
             let interval = self.runtime.settings.repair.interval;
-            // Planned before the comparison, so that requests that come during it still count.
+            // Schedule the next comparison first. Doing so afterwards would overwrite a request for an immediate
+            // comparison that arrives meanwhile.
             self.proofs
                 .plan(&peer.id, Instant::now() + jittered(interval, self.runtime.random.u64()));
             if self.is_brought_hints(&peer.id) {
@@ -136,8 +138,8 @@ impl Repair {
         failure
     }
 
-    /// Whether hints are being delivered to a node that has just returned. They do most of a comparison's work. Only
-    /// true for a while, because the delivery may keep failing.
+    /// Whether hints are being delivered to a node that has just returned. A comparison should wait, because the hints
+    /// repair most differences. Turns false after one repair interval, in case the delivery keeps failing.
     pub(super) fn is_brought_hints(&self, node: &NodeId) -> bool {
         let interval = self.runtime.settings.repair.interval;
         self.replica.hints.has_for(node) && self.proofs.was_requested_within(node, interval)
@@ -191,7 +193,7 @@ struct Exchange<'a> {
     pace: Pace,
     moved: Moved,
     begun: Instant,
-    /// The exchange has yielded to another peer's before it finished.
+    /// The exchange stopped early, to let a comparison with another peer run.
     has_given_way: bool,
 }
 

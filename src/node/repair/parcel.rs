@@ -27,7 +27,7 @@ use starling_types::{KeyPath, VnodeId};
 /// next comparison does the rest.
 const ROUNDS: usize = 256;
 
-/// The maximum number of attempts to send records that purges overtake.
+/// The maximum number of attempts to send records that are refused for an outdated purge number.
 const PUSHES: u32 = 3;
 
 /// One leaf of one vnode.
@@ -84,8 +84,7 @@ impl<'a> Parcel<'a> {
         Ok(Delivered { moved: self.moved, done, failure: self.failed.into_values().next() })
     }
 
-    /// Lists this node's keys in the first leaves, until there are enough. Also returns how many
-    /// leaves the list covers.
+    /// Lists this node's keys leaf by leaf, until they fill a message. Also returns how many leaves were read.
     async fn list(&mut self, leaves: &[Leaf]) -> (usize, Vec<KeysOfVnode>) {
         let first = leaves[0].0;
         let of_first = leaves.iter().take_while(|(vnode, _)| *vnode == first).count();

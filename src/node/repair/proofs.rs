@@ -70,7 +70,7 @@ impl Proofs {
         *self.comparing.lock().unwrap_or_else(PoisonError::into_inner) = node;
     }
 
-    /// Whether this node compares with that one now.
+    /// Whether a comparison with `node` is running.
     pub fn is_comparing_with(&self, node: &NodeId) -> bool {
         let comparing = self.comparing.lock().unwrap_or_else(PoisonError::into_inner);
         comparing.as_ref() == Some(node)
@@ -138,7 +138,7 @@ impl Proofs {
         debts.map(|(_, age)| age).max().unwrap_or_default()
     }
 
-    /// The pairs as operators see them.
+    /// The repair status with each peer, for operators.
     pub fn pairs(&self, layout: &Layout) -> Vec<PairView> {
         self.follow();
         let view = |peer: &Arc<Peer>| {

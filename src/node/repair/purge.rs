@@ -12,8 +12,8 @@
 //! Any replica may lead, and the primary tries first. A failure ends the round. Its finished steps stay valid, and a
 //! later round continues. Nothing is purged while any node is down, because that node may keep hints.
 //!
-//! The husks are checked before and after the fence. Every message with an older record of such a
-//! key was read before the fence, so it carries an older number.
+//! The husks are checked before and after the fence. After the first check, no replica has an older record of the key.
+//! Any older record still in transit was read before the fence, so its purge number gets it rejected.
 //!
 //! In a shared bucket, the other sites are asked before the strip and before the fence (`purge_sites.rs`).
 //!
@@ -54,7 +54,7 @@ pub(super) const CHANGES_AT_ONCE: usize = 64;
 /// The number of keys per order. While clients are served, a pause follows each order.
 const KEYS_OF_ORDER: usize = 256;
 
-/// How often a round outbids the numbers of other leaders.
+/// How many purge numbers a leader proposes before it gives way to a competing leader.
 const BIDS: u32 = 3;
 
 /// The longest time between two searches for keys to purge.
@@ -63,7 +63,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The page size for scanning deleted keys.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
-/// The keys that one vnode's round is about.
+/// The keys of one vnode that may be ready to purge.
 #[derive(Debug, Default)]
 struct Candidates {
     /// Records that hold only tombstones and expired values.
@@ -262,7 +262,7 @@ impl Repair {
     }
 }
 
-/// One round for one vnode.
+/// One attempt to purge keys of one vnode.
 struct Round<'a> {
     repair: &'a Arc<Repair>,
     layout: &'a Layout,

@@ -1,4 +1,4 @@
-//! The two questions that a purge asks the other sites of a shared bucket (correctness, section 19).
+//! Asks the other sites of a shared bucket for permission before two steps of a purge (correctness, section 19).
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ impl Repair {
         }
         for (bucket, of_bucket) in &shared {
             for asked in of_bucket.chunks(MOST_KEYS) {
-                // Otherwise a site that has just become silent would hold up the purge of every vnode.
+                // Skip the bucket if a site has become unreachable. Otherwise the purge of every vnode would wait for
+                // that site.
                 if !self.links.is_following(layout, bucket) {
                     break;
                 }
@@ -73,7 +74,8 @@ impl Repair {
             NextStep::Fence => Record::absent().digest(),
             NextStep::Strip => {
                 let record = self.replica.inspect(&Place::new(vnode, path.clone())).await;
-                // If the record has changed meanwhile, its husk is unknown, and only the record itself counts.
+                // If the record has changed meanwhile, its husk's digest can't be computed. Then accept only the
+                // original digest.
                 record
                     .filter(|record| record.digest() == *digest)
                     .map_or(*digest, |record| record.husk().digest())

@@ -100,8 +100,8 @@ impl Repair {
                     .has_no_hints(vnode)
                     .await
                     .map_err(|_| Refusal::StoreFailed)?;
-                // A hint that was sent under this same purge number could arrive again after the key is gone. Read this
-                // after checking for hints, because a hint is sent before it is removed.
+                // Also refuse if a hint was sent under the new purge number: a delayed copy would be accepted after the
+                // purge. Check this last, because a hint is sent before it is removed.
                 let told = self
                     .replica
                     .hints
@@ -248,7 +248,8 @@ impl Repair {
                 digests.contains(&Record::absent().digest())
                     || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
             }
-            // The other site's clock may be ahead. Its husk would later remove a value that still lives here.
+            // Don't confirm a value that has not expired here. The other site's clock may be ahead, and that site's
+            // husk would remove the value early.
             TreeEntry::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,
             TreeEntry::Live(digest)
             | TreeEntry::Dated(digest, _)
@@ -300,8 +301,8 @@ impl Repair {
         deleted.map(|it| it.is_some_and(|it| it.after == TreeEntry::Absent)).collect()
     }
 
-    /// Raises the floor to this node's highest counter in these husks. This comes before they are
-    /// removed, so that no crash leaves the floor too low.
+    /// Raises the vnode's floor (the counter above which new dots are minted) to its actor's highest counter in these
+    /// husks. Call this before removing them, so that no dot is reused after a crash.
     async fn raise_floor_above(
         self: &Arc<Self>,
         vnode: VnodeId,

@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The scrub's read rate limit.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// How many digests are checked for a record between two pauses.
+/// How many digests the search for missing records checks between two pauses.
 const LOOKED_UP_TOGETHER: usize = 64;
 
 /// The findings of one vnode's scrub.

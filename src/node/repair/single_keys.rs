@@ -1,4 +1,5 @@
-//! Compares one key with other replicas, for a read of an uncompared vnode (`replica/uncompared.rs`).
+//! Repairs one key from other replicas before it is read, while its vnode still awaits its first comparison with them
+//! (`replica/uncompared.rs`).
 
 use std::sync::Arc;
 

@@ -88,7 +88,7 @@ impl Replica {
     /// Changes a record. The batch is queued when this returns.
     ///
     /// # Errors
-    /// The edit is refused, or `terms` are not met. Nothing was changed.
+    /// The edit is refused, or a condition in `terms` is not met. Nothing was changed.
     pub async fn change<E: Edit>(
         self: &Arc<Self>,
         place: &Place,
@@ -215,7 +215,7 @@ impl Replica {
         Ok((staged, entry))
     }
 
-    /// Checks the terms under a key's lock.
+    /// Checks that the cluster state and the disk allow the change. Needs the key's lock.
     fn admit_by(&self, terms: &ChangeTerms, held: &KeyGuard) -> Result<(), Refusal> {
         if let Some(at) = &terms.at {
             self.admit(at, held)?;
@@ -385,7 +385,7 @@ impl Replica {
         }
     }
 
-    /// Reports a failed batch, which may have held hints.
+    /// Reports a failed batch. Also requests a recount of the hints, since the batch may have contained some.
     fn note_failed_batch(&self, error: &CommitError) {
         self.disk.note_failed(error);
         self.hints.doubt();

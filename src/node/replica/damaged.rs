@@ -56,7 +56,7 @@ impl Replica {
     pub async fn accept_loss(self: &Arc<Self>) -> Result<u64, Refusal> {
         let mut released = 0;
         for place in self.quarantine.places() {
-            // The first try may find that a record written since is damaged too.
+            // Try twice: the first attempt may find and remove another damaged record of this key.
             if !self.release(&place).await? && !self.release(&place).await? {
                 return Err(Refusal::StoreFailed);
             }

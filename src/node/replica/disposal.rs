@@ -89,7 +89,7 @@ impl Disposal {
     }
 
     /// Adds the removal of a bucket's data in a vnode to the batch. A rolled-back disk may have such data from an
-    /// earlier layout. Returns whether there was any. The gate has to be closed.
+    /// earlier layout. Returns whether there was any. The caller must block all record changes with `close_gate`.
     pub async fn empty_of(
         &self,
         batch: &mut Batch,
@@ -157,7 +157,8 @@ impl Disposal {
         }
     }
 
-    /// Permanently drops the actors and data of vnodes in one batch. The gate (see `locks.rs`) has to be closed.
+    /// Permanently drops the actors and data of vnodes in one batch. The caller must block all record changes with
+    /// `close_gate`.
     pub async fn drop_vnodes(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         vnodes.iter().for_each(|vnode| self.add_drop(&mut batch, *vnode));

@@ -54,7 +54,7 @@ pub struct Stored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Sound,
-    /// The record's indexes hold this tree entry instead of its own. Detected only with [`ChangeTerms::verify`].
+    /// The indexes don't match the record: they contain this tree entry. Detected only with [`ChangeTerms::verify`].
     WrongIndexes(TreeEntry),
     /// The record was damaged earlier, and no other replica's record has replaced it yet.
     Quarantined,
@@ -87,8 +87,9 @@ pub enum Next {
 pub enum WhenFull {
     /// The change is applied anyway.
     Done,
-    /// A full disk refuses the change only if it writes something, and a deletion only once the reserve is used up. So
-    /// a full node can still confirm records that it already has, and the senders can drop their copies.
+    /// A full disk refuses new values, and refuses deletions once its reserved space is used up. A change that writes
+    /// nothing succeeds. So a full node can still confirm records that it already has, and the senders can drop their
+    /// copies.
     RefusedIfItWrites,
 }
 

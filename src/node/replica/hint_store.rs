@@ -1,7 +1,6 @@
 //! Stores hints for replicas that missed a write, and removes them after delivery.
 //!
-//! A hint is written and removed under the lock of its key, and removed only if it covers no newer write by
-//! then.
+//! A hint is written and removed under its key's lock. It stays if a newer write arrived during its delivery.
 
 use std::sync::Arc;
 
@@ -27,7 +26,7 @@ pub struct KeptHint {
     pub value: Bytes,
 }
 
-/// How to tell that a hint covers no newer write than the delivered one.
+/// The check, before a delivered hint is removed, that no newer write arrived during the delivery.
 pub enum Unchanged {
     /// The hint is still the same.
     Hint,
@@ -175,8 +174,8 @@ impl HintStore {
         if kept.is_absent() {
             return Ok((kept, purge));
         }
-        // Record the number before the final read. A purge first checks that no hint is left, and then checks the
-        // number under which hinted records were sent.
+        // Record the purge number, then read the hints again. In this order, a concurrent purge either finds the hint,
+        // or sees that its record was sent under this number.
         self.replica.hints.note_told(set.vnode, purge);
         Ok((self.replica.hints.kept_record(&set, path).await?, purge))
     }
@@ -247,8 +246,8 @@ impl HintStore {
         if gone.is_empty() {
             return true;
         }
-        // Keep hints with records while a backup holds removals: the target's checkpoint may predate the delivery. They
-        // are delivered again later.
+        // While a backup makes its checkpoints, keep hints that contain records: the target's checkpoint may predate
+        // the delivery. These hints are delivered again later.
         let removal = self.replica.holds.removal();
         let has_record =
             |kept: &&KeptHint| Hint::decode(&kept.value).is_ok_and(|hint| hint.record.is_some());
@@ -327,8 +326,8 @@ impl HintStore {
         match unchanged {
             Unchanged::Hint => is_same,
             Unchanged::Own(sent) => {
-                // If this node is no longer a replica, the hint may now hold a record that counted towards a
-                // consistency level.
+                // This node may have stopped being a replica, and stored a newer write in the hint itself. Keep such a
+                // hint: it counted towards a consistency level.
                 let is_own = Hint::decode(&stored).is_ok_and(|hint| hint.record.is_none());
                 is_own && self.holds(&kept.place, sent).await
             }

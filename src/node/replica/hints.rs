@@ -70,8 +70,8 @@ pub struct Hints {
     pub writing: Arc<RwLock<()>>,
 }
 
-/// The hints in a write's batch. Held until the batch's outcome is known, so that hints are not
-/// counted while some are on their way to the disk.
+/// The hints in a write's batch. Keep this value until the batch's outcome is known: it blocks recounts, which would
+/// miss uncommitted hints.
 #[derive(Debug, Default)]
 pub struct HintsOfBatch {
     pub batch: Batch,
@@ -237,8 +237,8 @@ impl Hints {
             let bytes = (key.len() + value.len()) as u64;
             let there = self.disk.store.get(Space::Hints, key.clone()).await;
             match there.map(|there| there.map(|there| (Hint::decode(&there), there))) {
-                // Keep the record, which counted towards a consistency level. Its delivery also sends this node's own
-                // record.
+                // Keep the existing hint: its record counted towards a consistency level. Delivering that hint also
+                // sends this node's own record, which has the new write.
                 Ok(Some((Ok(Hint { record: Some(_), .. }), there))) => {
                     batch.put(Space::Hints, key, there);
                     continue;
@@ -327,7 +327,7 @@ impl Hints {
         let named = layout.peers.iter().map(|peer| Some(peer.id.clone()));
         let targets: BTreeSet<Target> = named.chain(self.targets()).chain([None]).collect();
         for target in targets {
-            // If a bucket's n has changed since, the hint is under the vnode of the earlier table.
+            // Check every replication factor: the bucket's n may have changed since the hint was stored.
             for table in ReplicationFactor::all() {
                 let range = hints_for_vnode(target.as_ref(), VnodeId { table, ..vnode });
                 if !self

@@ -95,8 +95,8 @@ impl Replica {
         Ok(count > 0)
     }
 
-    /// Whether any of the records has a live value. Notes in `held` the remaining grace period of the deleted records
-    /// before it.
+    /// Whether any of the records has a live value. Also updates `held` with the longest remaining grace period of the
+    /// deleted records that it passes.
     async fn has_value(&self, records: Vec<(Bytes, Bytes)>, held: &mut Holdings) -> bool {
         for (key, stored) in records {
             match Summary::from_stored_bytes(&stored) {

@@ -1,5 +1,5 @@
-//! Holds: while a backup makes its checkpoints, this node deletes nothing that has moved to another node or been purged
-//! (correctness, section 8).
+//! A *hold* pauses removals while a backup makes its checkpoints. During a hold, this node neither purges keys nor
+//! deletes data that has moved to another node (correctness, section 8).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,8 @@ const MOST_HOLDS: usize = 64;
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     until: Instant,
-    /// A node drops vnodes when it adopts a cluster state, and that can't wait. So a hold is valid for one state only.
+    /// The only cluster state in which the hold is valid. Adopting another state may drop vnodes, and a hold can't
+    /// delay that.
     at: StateStamp,
 }
 

@@ -154,7 +154,8 @@ impl Replica {
     }
 }
 
-/// Computes checkpoints for the run of deleted records at the start of a vnode's range.
+/// Summarizes the consecutive deleted records at the start of a vnode's range as checkpoints (a key and a checksum), so
+/// that a listing can skip them.
 async fn checkpoints(
     replica: &Replica,
     ask: &ListAsk,

@@ -4,9 +4,9 @@
 //! Keys share a fixed number of locks, so that memory stays bounded. This can't deadlock: a task
 //! holds one lock, or takes several in a fixed order.
 //!
-//! A task that holds a key's lock also holds the *gate* open. A node closes the gate to adopt
-//! another epoch: it waits for the changes that were admitted before, and admits none until its
-//! roles are worked out (correctness, section 7, rule 3).
+//! The *gate* is a node-wide read-write lock. A task that holds a key's lock also read-locks the gate (holds it open).
+//! To adopt another epoch, the node write-locks (closes) the gate. This waits for running changes, and blocks new ones
+//! until the node knows its new roles (correctness, section 7, rule 3).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

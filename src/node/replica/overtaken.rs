@@ -11,9 +11,9 @@ use starling_types::{PurgeNumber, VnodeId};
 use std::sync::Arc;
 
 impl Replica {
-    /// Checks the purge number of a key's record, as [`Self::meet_purge_number`] does. While the key moves to another
-    /// vnode, the numbers of the two vnodes are not comparable. Nothing is purged then, and the epoch shows which
-    /// records are outdated.
+    /// Checks the purge number of a key's record, as [`Self::meet_purge_number`] does. Skips the check while the key
+    /// moves to another vnode, because the two vnodes' numbers are not comparable. This is safe: nothing is purged
+    /// during a move, and the epoch check rejects older records.
     pub(super) async fn meet_number_of(
         self: &Arc<Self>,
         place: &Place,
@@ -42,7 +42,7 @@ impl Replica {
                 return Err(Refusal::StalePurge(self.vnodes.purge_number(vnode)));
             }
             PurgeStanding::Ahead => {}
-            // A vnode that is being received was not asked for a promise yet.
+            // A vnode that is being received took no part in earlier purges, so an unknown purge number is expected.
             PurgeStanding::Unpromised
                 if self.layout.get().is_some_and(|layout| layout.is_incoming(vnode)) => {}
             PurgeStanding::Unpromised => {

@@ -1,5 +1,5 @@
-//! Remembers the hash tree roots that vnodes had at the start of each epoch with former holders (correctness, section
-//! 7, rule 15).
+//! Remembers each vnode's hash tree root from the start of an epoch, so that a former holder can cheaply check that its
+//! data was handed over (correctness, section 7, rule 15).
 //!
 //! A former holder receives no writes, so its root usually equals the root that the current replicas had when that
 //! epoch began. Clients' writes have changed their roots since. Writes and merges lose nothing, and such a partition is
@@ -31,8 +31,8 @@ struct EpochRoots {
 }
 
 impl PastRoots {
-    /// Notes the roots of the vnodes that have former holders, and forgets the others. The gate has to be
-    /// closed.
+    /// Records the roots of the vnodes that have former holders, and forgets the others. The caller must block all
+    /// record changes with `close_gate`.
     pub fn keep(&self, layout: &Layout, vnodes: &Vnodes, trees: &Trees) {
         let shared: BTreeSet<VnodeId> = match layout.state.former.is_empty() {
             true => BTreeSet::new(),

@@ -144,8 +144,8 @@ impl Replica {
         loaded.ok().map(Option::unwrap_or_default)
     }
 
-    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then do its records count without
-    /// further checks.
+    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then do its records count towards
+    /// a quorum without further checks.
     pub fn is_whole(&self, vnode: VnodeId) -> bool {
         let is_complete = !self.vnodes.is_incomplete(vnode)
             || self.runtime.instruments.has(PlantedBug::IncompleteCounts);
@@ -165,8 +165,8 @@ impl Replica {
         if self.vnodes.is_incomplete(place.vnode) { Err(Refusal::Incomplete) } else { Ok(findings) }
     }
 
-    /// Refuses a read if anything was found missing while it ran: the record may have been dropped as
-    /// corrupt, so its absence proves nothing.
+    /// Refuses a read if this node detected any data loss during it. The record may have been dropped as corrupt, and
+    /// must not be reported as absent. `findings` is the count of detected losses before the read.
     pub(super) fn refuse_if_found_since(&self, findings: u64) -> Result<(), Refusal> {
         let counts_anyway = self.runtime.instruments.has(PlantedBug::IncompleteCounts);
         if self.vnodes.findings() == findings || counts_anyway {

@@ -125,7 +125,7 @@ impl Replica {
             Next::Keep => {
                 if matches!(stored.health, Health::WrongIndexes(_)) {
                     self.runtime.metrics.alarm("wrong-tree");
-                    // Roots compared until now did not match the records, so they prove nothing.
+                    // The hash tree did not match the records, so invalidate earlier comparisons and rebuild the tree.
                     self.vnodes.note_finding();
                     self.trees.doubt(place.vnode);
                 }

@@ -109,7 +109,7 @@ impl Trees {
         })
     }
 
-    /// Puts a vnode's tree in doubt, so that it is rebuilt.
+    /// Marks a vnode's tree as possibly wrong, so that it is rebuilt.
     pub fn doubt(&self, vnode: VnodeId) {
         self.doubts().insert(vnode);
     }
@@ -244,7 +244,8 @@ impl Replica {
     /// change meanwhile.
     pub async fn remake_tree(self: &Arc<Self>, vnode: VnodeId) -> Result<(), ReadError> {
         self.trees.being_remade().insert(vnode);
-        // Clear the doubt before reading. A doubt that is raised later may concern data already read, and must stay.
+        // Clear the rebuild request before reading. A request that arrives during the rebuild may concern data already
+        // read, so it must stay pending.
         self.trees.doubts().remove(&vnode);
         let remade = self.remake_all_leaves(vnode).await;
         if remade.is_err() {

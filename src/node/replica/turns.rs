@@ -17,7 +17,7 @@ use starling_types::{KeyPath, RequestId};
 /// How long a turn lasts at most while others wait.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// The lowest number of keys at which `begin` removes expired turns.
+/// `begin` removes expired turns only once at least this many keys have a turn.
 const MANY: usize = 1_024;
 
 #[derive(Debug, Default)]

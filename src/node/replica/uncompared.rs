@@ -1,5 +1,5 @@
-//! Vnodes that were not compared with their other replicas since a start that was not provably clean (correctness,
-//! section 11, rule 5).
+//! After a restart that may have followed a crash, tracks the vnodes that have not yet been compared with their other
+//! replicas (correctness, section 11, rule 5).
 //!
 //! The directory may be a snapshot that lacks the writes of the last second before the crash, and no peer can detect
 //! that. So before such a vnode serves a read, it fetches the key from the uncompared replicas. It relies on its own
@@ -21,7 +21,8 @@ use starling_types::{NodeId, VnodeId};
 /// How long a read waits for other replicas.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Lists wait for comparisons only during this period after startup. Unlike a read, a list can't fetch single keys.
+/// List requests can't fetch single keys as reads do, so they wait for the comparisons instead. They do so only for
+/// this long after startup.
 const LISTS_WAIT_FOR: Duration = Duration::from_secs(5);
 
 /// Fetches a key from other replicas, and merges their records.
@@ -72,7 +73,7 @@ impl Uncompared {
         self.is_any.load(Ordering::Relaxed)
     }
 
-    /// Records that these vnodes have all data that `node` had in them at some time since the start.
+    /// Records that a comparison of these vnodes with `node` has finished since startup.
     pub fn compared(&self, node: &NodeId, vnodes: &[VnodeId]) {
         if !self.is_any() {
             return;

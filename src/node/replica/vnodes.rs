@@ -26,7 +26,7 @@ const VNODE_FORMAT: u8 = 2;
 struct Meta {
     /// The actor that mints here, and the boot in which it was created.
     actor: Option<(ActorId, BootNumber)>,
-    /// The highest counter of the actor that a purged record held.
+    /// The actor's highest counter in any purged record. New dots get higher counters, so that none is reused.
     floor: u64,
     /// Acknowledged data may be missing.
     is_incomplete: bool,
@@ -55,7 +55,7 @@ pub enum PurgeStanding {
     Stale,
     /// Higher, but promised: the vnode has to advance to that number.
     Ahead,
-    /// Higher than the vnode ever promised: it has lost state.
+    /// Higher than any number that the vnode remembers promising, so the vnode has lost state.
     Unpromised,
 }
 
@@ -93,8 +93,7 @@ pub struct Vnodes {
     metas: Mutex<HashMap<VnodeId, Meta>>,
     /// The purge numbers of the vnodes when this run began.
     purges_before: BTreeMap<VnodeId, PurgeNumber>,
-    /// Counts how often data was found missing. A repair that began before the last finding proves
-    /// nothing.
+    /// Counts detected data losses. A repair that began before the latest one can't mark its vnode as complete.
     findings: AtomicU64,
     /// Held while a vnode's persisted part changes, so that changes reach the store in order.
     changing: tokio::sync::Mutex<()>,
@@ -234,8 +233,8 @@ impl Vnodes {
         self.findings.load(Ordering::SeqCst)
     }
 
-    /// Marks a vnode as complete, fsynced first, unless data was found missing since `findings`.
-    /// Returns whether the vnode is complete now.
+    /// Durably marks a vnode as complete, unless more data loss was detected during its repair. `findings` is the count
+    /// of losses from when the repair began. Returns whether the vnode is complete now.
     pub async fn mark_complete(&self, vnode: VnodeId, findings: u64) -> Result<bool, CommitError> {
         let _changing = self.changing.lock().await;
         if self.findings() != findings {
@@ -250,13 +249,13 @@ impl Vnodes {
             is_still_so
         });
         if !is_still_so {
-            // More was found missing during the write: persist the mark again.
+            // More data loss was detected during the write, so store the vnode as incomplete again.
             self.persist(&[(vnode, self.meta(vnode))]).await?;
         }
         Ok(is_still_so)
     }
 
-    /// Notes that data was found missing, so that running reads are refused. Marks no vnode.
+    /// Records a detected data loss, so that running reads are refused. Does not mark any vnode as incomplete.
     pub(super) fn note_finding(&self) {
         self.findings.fetch_add(1, Ordering::SeqCst);
     }
@@ -278,8 +277,8 @@ impl Vnodes {
         meta.promised.max(meta.purge)
     }
 
-    /// Adopts an old replica's purge numbers for a vnode that is being received, which has promised
-    /// nothing itself yet. Fsynced if they are new.
+    /// Copies an old replica's current and promised purge numbers to a vnode that is being received. Fsyncs if they
+    /// change.
     pub async fn take_purge(
         &self,
         vnode: VnodeId,

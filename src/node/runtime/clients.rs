@@ -16,7 +16,8 @@ use tokio::time::Instant;
 const TOLERATED: f64 = 1.6;
 const UNNOTICED: Duration = Duration::from_millis(1);
 
-/// The usual p99 is the median of the p99s of this many slices of requests, so a single disk stall does not count.
+/// The usual p99 is computed from this many runs (slices) of consecutive requests. It is the median of their p99s, so a
+/// single disk stall does not distort it.
 const SLICES: u64 = 7;
 const SLICE_REQUESTS: u64 = 512;
 
@@ -97,7 +98,7 @@ impl Clients {
         Serving { clients: self, begun: None }
     }
 
-    /// Like [`Self::serve`], for a whole read or write, whose time is the client's latency.
+    /// Like [`Self::serve`], but also records the latency. Use it for a whole client read or write.
     pub fn serve_timed(&self) -> Serving<'_> {
         let mut serving = self.serve();
         serving.begun = Some(Instant::now());
@@ -139,7 +140,8 @@ impl Clients {
         }
     }
 
-    /// The local strain, ignoring peers. Only background work may read it: see [`FORGOTTEN_AFTER`].
+    /// The local strain, ignoring peers. Call this only for background work, because each call is taken as a sign that
+    /// such work is running: see [`FORGOTTEN_AFTER`].
     fn own_strain(&self) -> f64 {
         let mut strain = self.lock();
         strain.judge(&self.latencies);
@@ -180,7 +182,7 @@ impl Drop for Serving<'_> {
 }
 
 impl Strain {
-    /// Ends the present window if it is due.
+    /// Updates the strain from the latencies, once the current measurement window has ended.
     fn judge(&mut self, latencies: &Latencies) {
         let (now, count) = (Instant::now(), latencies.count.load(Relaxed));
         let Some((begun, before)) = self.window.filter(|(at, _)| now - *at < FORGOTTEN_AFTER)
@@ -208,7 +210,8 @@ impl Strain {
         }
         let typical = latencies.typical_p99(count);
         let has_fallen = |usual| typical.is_some_and(|typical| 2 * typical < usual);
-        // Update only without strain: after latencies rise, the typical p99 stays too low for a while.
+        // Lower the baseline only without strain. Just after latencies rise, `typical` still reflects the earlier,
+        // faster requests.
         if self.usual.is_none_or(has_fallen) && self.of_latency == 0.0 {
             self.usual = typical;
         }

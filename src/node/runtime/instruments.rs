@@ -19,9 +19,9 @@ const IS_ON: bool = cfg!(any(test, feature = "sim"));
 pub enum PlantedBug {
     /// The client is answered one acknowledgement too early.
     EarlyAcknowledgement,
-    /// An unclean stop keeps the actors.
+    /// A node keeps its actors after an unclean stop, so it may reuse dots.
     ActorKeptAfterUncleanStop,
-    /// A failed batch keeps the actor.
+    /// A vnode keeps its actor after a failed disk write, so it may reuse dots.
     ActorKeptAfterFailedBatch,
     /// A record is read before the key's lock is taken.
     MergeOutsideTheLock,
@@ -29,7 +29,7 @@ pub enum PlantedBug {
     MintTwiceOnStartingOver,
     /// A merge keeps only the record with the newer timestamp.
     WallClockMerge,
-    /// Reads count replicas that may lack acknowledged data.
+    /// Replicas that may lack acknowledged data count towards a read quorum.
     IncompleteCounts,
     /// A read responds before its result is on a write quorum.
     RepairNotWaitedFor,
@@ -43,13 +43,13 @@ pub enum PlantedBug {
     CountedHintDropped,
     /// A tombstone is purged whatever the other replicas hold.
     PurgeWithoutProof,
-    /// Husks are deleted though older records may be under way.
+    /// A purge deletes husks without first making replicas reject older records that are still in transit.
     PurgeWithoutFence,
-    /// Reads use only the new sets before all reconciliation is done.
+    /// During a transition, reads rely on the new replicas alone before those have received all data.
     ReadFromNewTooEarly,
-    /// A transition finishes before every old replica was reconciled.
+    /// A transition finishes before the data of every old replica has been copied.
     FinishWithoutAllPasses,
-    /// A node that stays in a shrinking set reconciles with no other.
+    /// When a replica set shrinks, the remaining nodes don't fetch the other replicas' data.
     ShrinkWithoutTakeIn,
     /// A change's epoch is not checked when it is committed.
     EpochCheckedBeforeCommit,
@@ -57,11 +57,11 @@ pub enum PlantedBug {
     WipedNodeVotes,
     /// A vnode that was dropped and received again keeps its old actor.
     ActorKeptOnReacquisition,
-    /// Leftovers from an earlier transition of one bucket are received along with the next bucket.
+    /// When a bucket moves, stale records that another bucket's earlier move left behind are copied too.
     LeftoversTakenIn,
     /// A copy of a running node's disk is allowed to start.
     CopyLetIn,
-    /// A write's token omits the versions that its client replaced earlier, unless there is room.
+    /// The context returned by a write omits the versions that its client replaced earlier.
     HistoryLeftOutOfToken,
     /// The feature level rises though a node does not support it.
     LevelRaisedTooEarly,
@@ -71,61 +71,64 @@ pub enum PlantedBug {
     KeyForgotten,
     /// A list reads a key from only one replica although the replicas differ.
     DifferingKeyReadOnce,
-    /// A reader follows only the first replica of each key.
+    /// The change feed takes each key's changes only from its first replica.
     OneReplicaFollowed,
-    /// A reader gets the record of the replica that has listed the key.
+    /// The change feed returns the record of the replica that reported the change, instead of reading at quorum.
     ListersRecordTold,
-    /// A reader gets the result of a round from before its request.
+    /// The change feed reuses a result that was read before the reader's request arrived.
     EarlierReadReused,
-    /// A record that arrives by repair is not listed.
+    /// A record that arrives by repair is not added to the change feed.
     RepairMovesNoEntry,
-    /// A reader's position advances past an entry although the replica that listed it was not read.
+    /// The change feed advances past a change without reading the replica that reported it.
     ListerNotRead,
-    /// A list is read beyond batches that are still open.
+    /// The change feed advances past batches that are not committed yet.
     OpenBatchesPassed,
-    /// After a restart, stamps go on from the last entry.
+    /// After a restart, the change feed's sequence numbers continue from its last stored entry, so they may be reused.
     StampsCountedOn,
-    /// A key is left out if one replica had its record before the position.
+    /// The change feed skips a key if just one replica, rather than a majority, stored its record before the reader's
+    /// position.
     OneReplicaLeavesOut,
-    /// A node that is missing from a reader's position is read from its latest stamp.
+    /// If a reader's position does not mention a node, that node's change feed is read from its end instead of its
+    /// beginning.
     NewNodeReadFromNow,
-    /// A reader may resume from any position, regardless of limits.
+    /// A reader may resume the change feed although entries after its position have been removed.
     LimitsIgnored,
-    /// A position is accepted if it has reached the limit of just one replica.
+    /// A reader may resume the change feed if just one replica, rather than a majority, still has all entries after its
+    /// position.
     OneLimitEnough,
-    /// A listed key without a record is left out.
+    /// The change feed skips a changed key whose record no longer exists.
     GoneKeyLeftOut,
-    /// A reader's full copy takes its stamps when it ends, instead of when it begins.
+    /// After its initial copy of a bucket, a reader follows changes from the end of the copy instead of its beginning.
     StampsTakenAfterCopy,
-    /// A reader keeps only in memory which keys have come since a reset.
+    /// A change feed reader does not persist which keys it has received since a reset.
     ResetKeptInMemory,
-    /// After damage to a list, a record without an entry counts as an old one.
+    /// After damage to a change feed, a record whose entry was lost is treated as unchanged.
     LostEntryCountsAsOld,
-    /// A wait for a key calls only its first live replica.
+    /// A request that waits for a key to change watches only one replica, instead of all.
     WaitAtFirstReplica,
-    /// A replica waits for the next change of a key, whatever the caller knows.
+    /// A replica waits for a key's next change, even if the caller's version is already outdated.
     WaitForNextChange,
     /// A batch reads one replica, and reports that all replicas agree.
     AgreementAssumed,
     /// Lists skip a run of deleted keys though one of them was written since.
     DeletedRunKept,
-    /// A process keeps serving after it has learned of a later start of its node.
+    /// A process keeps serving after it has learned that a newer process runs as the same node.
     ReplacedStartServes,
-    /// A disk snapshot is accepted as the original if it has recorded all of the node's starts.
+    /// Peers ignore disk positions, so they accept an outdated snapshot that was taken during the node's last run.
     PositionIgnored,
-    /// A directory that is behind merges all its vnodes, whatever was purged since.
+    /// A node restored from an old disk keeps all its vnodes, so keys that were purged since come back.
     BehindOnlyMerged,
     /// Requests still go to the old address of a node that has moved.
     AddressNotFollowed,
-    /// A peer confirms a clean stop from a stored note, which may be outdated.
+    /// A peer confirms a node's clean stop from stored data, which may be outdated, instead of from memory.
     StopConfirmedFromDisk,
-    /// An exact bucket keeps no receipt of a request that it has refused.
+    /// An exact bucket does not remember that it refused a request, so a duplicate of the request may succeed.
     RefusalForgotten,
     /// The leader of an exact bucket responds to reads without making sure of its majority.
     LeaderReadsAlone,
-    /// A restored copy of a directory keeps its member ids.
+    /// A node restored from an old disk keeps its Raft member ids, although it has forgotten votes and log entries.
     MemberIdKept,
-    /// A coordinator that asks the next member of a group gives up its call to the first.
+    /// A coordinator cancels its pending call to one Raft member when it tries the next member.
     FirstCallGivenUp,
     /// A former member deletes its copy as soon as one member knows of the membership change.
     LeftOnTheLeadersWord,
@@ -137,15 +140,17 @@ pub enum PlantedBug {
     ExpiryByOwnClock,
     /// The leader of a group does not hand over when its disk hangs.
     StuckLeaderStays,
-    /// A node that is declared dead counts as the operator's consent to lose its writes.
+    /// Declaring a node dead may lose an exact bucket's writes without the operator's explicit consent.
     ConsentAssumed,
-    /// A copy with a truncated log counts as damaged, and loses against any intact copy.
+    /// When a Raft group is recovered, a member with a truncated log is treated as damaged, so an older intact member
+    /// is preferred.
     CutLogCountsAsDamage,
-    /// A group acknowledges a write once its voters have it, however few they are.
+    /// A Raft group acknowledges a write even if it has too few voters to store the required number of copies.
     FounderAcknowledgesAlone,
-    /// Members don't compare their eras with the leader's.
+    /// Raft members don't check that their history matches the leader's.
     SummaryIgnored,
-    /// A new leader goes on with the era of the last one.
+    /// A new Raft leader continues the previous leader's era (its section of the bucket's history), instead of
+    /// beginning its own.
     EraContinued,
     /// A reader's position is accepted although the disks were rolled back to before it.
     WitnessesIgnored,
@@ -153,13 +158,13 @@ pub enum PlantedBug {
     ClosedBucketRead,
     /// A leader removes receipts by its wall clock.
     ReceiptsAgeByWallClock,
-    /// An atomic batch of reads goes through the log, and gets a receipt.
+    /// A read-only atomic batch is handled like a write: it goes through the Raft log, and is remembered for retries.
     ReadsKeepReceipts,
     /// A bucket that is being dropped takes other replicas' records.
     MergesNotRefused,
-    /// A drop is given up while a node is away.
+    /// A bucket's drop is abandoned if a node is unreachable.
     DropReopened,
-    /// A drop removes records, and forgets their dots.
+    /// A drop removes records without remembering their highest counters, so their dots may be reused.
     FloorNotRaised,
     /// A drop removes hints while the delivery task may still be sending them.
     HintsDeletedAside,
@@ -173,11 +178,11 @@ pub enum PlantedBug {
     MajorityDrops,
     /// A restored directory keeps a bucket that was dropped since.
     OldCopyKeepsBucket,
-    /// The token of a write covers the later writes of its round.
+    /// The context returned by a write also covers later writes of its round, which the client has not seen.
     RoundSharesContext,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
-    /// A write of a document replaces versions of which its minter has seen only the heads.
+    /// A write of a document replaces versions whose contents its minter has not merged.
     UnjoinedVersionsReplaced,
     /// A node keeps using its slot of a document after its actor was retired.
     SlotKeptByNewActor,
@@ -191,63 +196,67 @@ pub enum PlantedBug {
     DamagedIndexKept,
     /// A node sends rows of an index that it is still building.
     UnbuiltCounts,
-    /// A vnode with a key in quarantine counts for a query.
+    /// A vnode with a key in quarantine counts towards an index query's quorum.
     QuarantineCounts,
-    /// A query takes the rows of one replica of each partition.
+    /// An index query reads only one replica of each partition, instead of a majority.
     OneReplicaQueried,
-    /// A query needs no majority of the next replicas during the switch.
+    /// While a transition switches replicas, an index query needs only a majority of the old ones, not of the new ones
+    /// too.
     OldSetQueried,
-    /// A session is served once a majority has responded, whatever that majority has.
+    /// A session read returns once a majority has responded, even if the result lacks versions that the session has
+    /// seen.
     MajorityEndsSession,
-    /// A session is served once all replicas have responded, however young its token is.
+    /// If no replica has a version that a session has seen, a read assumes that it was purged, even if the session
+    /// token is too recent for that.
     AllReplicasEndSession,
     /// A session waits for versions that were purged.
     PurgedVersionsAwaited,
     /// A session token names only the newest version.
     NewestDotNamed,
-    /// A node does not adopt the time of a session.
+    /// A node does not advance its clock to the time in a session token.
     SessionTimeIgnored,
-    /// A write does not read what its session has seen.
+    /// A write ignores its session token, so its read may miss versions that the session has seen.
     WriteIgnoresSession,
-    /// A freshness proof is dated at the end of its read, instead of the start.
+    /// For `max_staleness`, the age of a remembered quorum read is measured from its end instead of its beginning.
     ProofDatedAtItsEnd,
-    /// A read of one replica counts as a freshness proof.
+    /// For `max_staleness`, a read of one replica is remembered as if it were a quorum read.
     ProofByOneReplica,
-    /// A read that is served under a freshness proof renews that proof.
+    /// A `max_staleness` read resets the age of the remembered quorum read on which it relies.
     HitRenewsProof,
-    /// A replica serves under a freshness proof even if it lacks the proof's dots.
+    /// A replica serves a `max_staleness` read although it lacks versions that the remembered quorum read returned.
     ProofWithoutDots,
-    /// A member names the revision that it had before its read.
+    /// A Raft member reports the revision from before its read, although the result may be newer.
     RevisionTakenBeforeRead,
-    /// A follower serves a read with `max_staleness` without a proof.
+    /// A Raft follower serves a `max_staleness` read without checking how stale its data is.
     FollowerTrusted,
-    /// A puller takes the purge numbers when the records arrive.
+    /// A pull looks up the local purge numbers after fetching records instead of before, so it misses a purge in
+    /// between.
     NumberNotedLate,
-    /// A puller merges in the epoch in which the records arrive.
+    /// A pull merges records although the epoch changed while they were fetched.
     EpochNotNoted,
-    /// A puller moves its position before it merges the page.
+    /// A pull advances its position before it has merged the page's records.
     PositionStoredFirst,
-    /// A site keeps its positions after it has lost data.
+    /// A site that has lost data resumes its pulls where they were, instead of starting over.
     NoteKeptAfterLoss,
-    /// A copy for another site leaves out deleted keys.
+    /// The initial copy of a bucket for another site leaves out deleted keys.
     CopyWithoutTombstones,
     /// A site purges without asking the others.
     PurgeAlone,
-    /// A site without any record of a key confirms its tombstone.
+    /// A site lets another site purge a tombstone that it has never received.
     AbsentConfirms,
-    /// A site confirms a record that a majority of its replicas holds.
+    /// A site lets another site purge a record once a majority of its replicas holds it, instead of all.
     MajorityConfirms,
     /// A site deletes a husk without asking the others.
     DeleteUnasked,
-    /// A site asks the others about a husk only after its fence.
+    /// A purge asks the other sites about a husk after raising its purge number, instead of before.
     AskedAfterFence,
-    /// A confirmation counts although its list of sites differs.
+    /// A purge accepts the confirmation of a site that shares the bucket with a different set of sites.
     ListsNotCompared,
-    /// A site confirms a purge during its first copy.
+    /// A site confirms a purge before its initial copy of the bucket has finished.
     ConfirmsWhileCopying,
-    /// Every cluster counts as new to a bucket.
+    /// Two sites may begin to share a bucket although both already have data in it.
     JoinsWithData,
-    /// An empty cluster counts as new to a bucket that it has shared.
+    /// A site that has shared a bucket before is treated as if it never had, provided that its bucket is empty.
     JoinsAgain,
 }
 
@@ -415,7 +424,7 @@ pub struct Instruments {
     /// Lists read few records at once, and skip short runs of deleted keys. Exact buckets keep short logs, and are copied
     /// in small pages.
     pub has_short_lists: bool,
-    /// Buckets that list their changes keep deletions only for `gc_grace`.
+    /// Buckets with a change feed keep deletions only for `gc_grace`.
     pub purges_early: bool,
 }
 
@@ -467,12 +476,12 @@ impl Instruments {
         if IS_ON && is_least { TokenRoom::of(0) } else { TokenRoom::default() }
     }
 
-    /// Whether buckets that list their changes keep deletions only for `gc_grace`.
+    /// Whether buckets with a change feed keep deletions only for `gc_grace`.
     pub(crate) const fn purges_early(&self) -> bool {
         IS_ON && self.purges_early
     }
 
-    /// The steps in which lists read.
+    /// How many records a list request reads or skips at a time.
     pub(crate) fn list_steps(&self) -> ListSteps {
         if self.is_short() { ListSteps::SHORT } else { ListSteps::default() }
     }

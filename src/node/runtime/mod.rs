@@ -174,8 +174,8 @@ impl Runtime {
         });
     }
 
-    /// The timeout of a message with records: `usual`, or the time that the largest value takes on the slowest
-    /// supported network if that is longer.
+    /// The timeout of a message that carries records. It is at least `usual`, and long enough to send the largest value
+    /// over the slowest supported network.
     pub fn time_for_records(&self, usual: Duration) -> Duration {
         let largest = self.settings.max_value_bytes as u64;
         usual.max(Duration::from_secs(largest / SLOWEST_LINE))

@@ -16,7 +16,7 @@ pub struct Identity {
     pub incarnation: DataIncarnation,
 }
 
-/// One start of a directory.
+/// One start of a node on this data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
     /// The number and nonce of this start.
@@ -25,7 +25,7 @@ pub struct Boot {
     pub history: Vec<PastBoot>,
     /// The durability setting of this start. It determines what an unclean stop may have lost.
     pub durability: Durability,
-    /// An earlier stop may have lost acknowledged data, and the vnodes are not yet marked.
+    /// An earlier stop may have lost acknowledged data, and the vnodes are not yet marked as incomplete.
     pub may_lack_writes: bool,
 }
 
@@ -34,12 +34,12 @@ pub struct Boot {
 pub struct Lineage {
     /// The source of the keys with which the node proves its address to peers.
     pub secret: u128,
-    /// Where the earlier starts ended, the latest first.
+    /// The final disk position of each earlier boot, the latest first.
     pub ends: Vec<Mark>,
     /// See [`StartReport::restored`](starling_peer::messages::StartReport::restored).
     pub restored: BootNumber,
     pub behind: Option<Behind>,
-    /// The last start stopped before it had compared all vnodes.
+    /// The previous run stopped before it had compared all vnodes with their other replicas.
     pub is_uncompared: bool,
     /// The directory's process was rolled back while it ran.
     pub has_forgotten: bool,
@@ -59,11 +59,11 @@ pub enum Behind {
 pub struct PeerNote {
     pub node: NodeId,
     pub incarnation: DataIncarnation,
-    /// The peer's highest known start, and the highest position seen in it.
+    /// The peer's latest known boot, and the highest disk position seen during it.
     pub mark: Mark,
     /// The peer's start that was known before the one in `mark`.
     pub before: Option<PastBoot>,
-    /// The highest start lacks history that an earlier start had.
+    /// At its latest boot, the peer's directory lacked writes that it had before.
     pub is_lacking: bool,
     /// The last address at which the peer responded, if it differs from the address in the cluster state.
     pub address: Option<PeerAddress>,
@@ -85,7 +85,7 @@ pub struct Upgraded {
     level: FeatureLevel,
     /// The date of the first start in this period.
     pub since_ms: u64,
-    /// The last start. Older releases don't update this field, so a mismatch shows that one has run since.
+    /// The last boot that updated this record. Older releases don't update it, so a gap shows that one has run since.
     boot: BootNumber,
     /// No older release ever opened the directory.
     pub is_first: bool,
@@ -142,7 +142,7 @@ pub struct Opened {
 }
 
 impl Opened {
-    /// The copied folder that this directory contributes to a new cluster, unless it was merged before this start.
+    /// Describes this directory's data from its old cluster, if that data has yet to be merged into the new cluster.
     pub fn copied_folder(&self) -> Option<&CopiedFolder> {
         self.renewal.as_ref()?.folder.as_ref()
     }

@@ -57,9 +57,8 @@ impl Pace {
         self
     }
 
-    /// Sets how many nodes do this at once. A client's request needs several nodes, and the more
-    /// nodes are busy, the more often it meets one. So each node rests longer, and together they
-    /// delay clients as much as one alone would.
+    /// Sets how many nodes do this work at once. Each then rests proportionally longer. A client's request involves
+    /// several nodes, so it would otherwise meet a busy node more often.
     pub const fn together_with(mut self, nodes: u32) -> Self {
         self.together = nodes;
         self

@@ -29,7 +29,7 @@ const DISTRUST: Duration = Duration::from_secs(1);
 /// When this process was last seen to run, by the machine's steady clock.
 #[derive(Debug, Default)]
 pub struct Pulse {
-    /// When the pulse began, by timers and by the steady clock.
+    /// The time of the first heartbeat, on tokio's clock and on the steady clock.
     begun: OnceLock<(Instant, Duration)>,
     last_beat_ms: AtomicU64,
     distrust_until_ms: AtomicU64,

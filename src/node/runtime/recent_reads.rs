@@ -1,4 +1,5 @@
-//! Remembers recent quorum reads. Each proves a bound on the staleness of later reads (correctness, section 17).
+//! Remembers recent quorum reads, called *proofs*. A later read that includes a proof's result is no staler than the
+//! proof's age (correctness, section 17).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub struct RecentReads<T>(Mutex<LruCache<u128, ReadProof<T>>>);
 
 impl<T> Default for RecentReads<T> {
     fn default() -> Self {
-        // A bounded cache would allocate its whole table at once.
+        // `remember` enforces the size limit, because `LruCache::new` would allocate its whole table at once.
         Self(Mutex::new(LruCache::unbounded()))
     }
 }

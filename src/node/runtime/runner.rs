@@ -17,7 +17,7 @@ use crate::view::{TaskState, TaskView};
 /// How long work rests after one of its rounds has panicked.
 const AFTER_PANIC: Duration = Duration::from_secs(10);
 
-/// Work that comes in rounds.
+/// A background task that runs repeatedly. Each run is a *round*.
 pub trait Recurring: Send + 'static {
     /// The name that operators see.
     const NAME: &'static str;

@@ -38,8 +38,8 @@ pub trait AdminFile: Send + Sync + 'static {
     fn renew(&self) -> BoxFuture<'_, std::io::Result<AdminToken>>;
 }
 
-/// The clock that advances while the machine is suspended. Systems without `Boottime` use their monotonic clock, which
-/// does the same on some of them.
+/// The clock that advances while the machine is suspended. Systems without `Boottime` fall back to the monotonic clock,
+/// which may not count suspended time.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const STEADY: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

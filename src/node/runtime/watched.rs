@@ -47,7 +47,7 @@ impl<T> Watched<T> {
         }
     }
 
-    /// Waits until `is_it` is true of the value; returns at once if it is already.
+    /// Waits until the value satisfies the predicate. Returns at once if it already does.
     pub async fn wait_for(&self, mut is_it: impl FnMut(&T) -> bool) {
         loop {
             // Register before the check, so that no update between the check and the wait is missed.

@@ -1,7 +1,7 @@
 //! Checks a site before it is added to the cluster, or to a bucket.
 //!
-//! When two sites begin to share a bucket, one has to be *new* to the bucket. Otherwise one may hold a value whose
-//! deletion the other has purged.
+//! When two sites begin to share a bucket, one has to be *new* to it: that site has no data in the bucket, and has
+//! never shared it. Otherwise one site may hold a value whose deletion the other has purged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,7 +92,8 @@ impl Sharing {
         join_all(asked).await.into_iter().try_for_each(|response| response.map(drop))
     }
 
-    /// Checks the sites of a patch, and asks each added one. `None` if the patch leaves the list alone.
+    /// Validates a patch's list of sites, and checks with each added site that it can share the bucket. `None` if the
+    /// patch has no such list.
     pub async fn check_list(
         &self,
         bucket: &Bucket,

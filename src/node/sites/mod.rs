@@ -29,7 +29,7 @@ use crate::parts::CoreParts;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 
-/// How long this site's replicas have for one step.
+/// The timeout of a call to this site's own replicas.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Sharing {
@@ -64,7 +64,7 @@ impl Sharing {
         runtime.run(SiteUpkeep::new(self));
     }
 
-    /// The terms of a step that moves records between this site's nodes.
+    /// The epoch and deadline for calls that move records between this site's nodes.
     fn record_terms(&self, layout: &Layout) -> CallTerms {
         let deadline = Instant::now() + self.parts.runtime.time_for_records(LOCAL_TIMEOUT);
         CallTerms { at: layout.stamp, deadline, request_id: None }

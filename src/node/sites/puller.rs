@@ -132,7 +132,8 @@ impl Puller {
         let (mut numbers, mut refetches) = (BTreeMap::new(), 0);
         while !lacking.is_empty() {
             let asked = &lacking[..lacking.len().min(self.fetch_size)];
-            // The numbers are taken before the fetch. A record that was fetched earlier may hold a purged value.
+            // Record the purge numbers before the fetch. If a purge happens during it, the merge then rejects the
+            // fetched records, which may hold purged values.
             sharing.coordinator.note_purge_numbers(layout, asked, &mut numbers);
             let fetched = self.fetch(layout, site, asked).await?;
             let paths: Vec<KeyPath> = lacking.drain(..fetched.len()).collect();
@@ -151,7 +152,7 @@ impl Puller {
         Ok(())
     }
 
-    /// The records of the first keys, at least one.
+    /// Fetches the records of as many leading `paths` as fit into one response, at least one.
     async fn fetch(
         &mut self,
         layout: &Layout,
@@ -176,7 +177,8 @@ impl Puller {
         Ok(records)
     }
 
-    /// Fails unless half of the voters are still in this epoch. A cut-off minority may have missed the end of the sharing.
+    /// Fails unless half of the voters are still in this epoch. Otherwise a node that is cut off could keep pulling a
+    /// bucket that is no longer shared.
     async fn confirm_epoch(&self, layout: &Layout) -> Result<(), PullTrouble> {
         let (peers, deadline) = (&self.sharing.parts.peers, Instant::now() + LOCAL_TIMEOUT);
         let mut confirmations = FuturesUnordered::new();
@@ -237,7 +239,8 @@ impl Puller {
                     .into(),
             )),
             Err(SiteFailure::Failed(why)) => Err(PullTrouble::Failing(why)),
-            // Another cluster at the site's address refuses `describe` too.
+            // Find out why: a site that does not share the bucket yet still responds to `Describe`, but a wrong cluster
+            // at that address refuses it.
             Err(SiteFailure::Conflict(_)) => {
                 match links.ask(layout, site, bucket, ReplicationAsk::Describe).await {
                     Err(SiteFailure::Conflict(why)) => Err(PullTrouble::Failing(why)),

@@ -31,11 +31,12 @@ const CHANGES_WAIT: Duration = Duration::from_secs(1);
 /// A response is full once its records total this many bytes.
 const RESPONSE_BYTES: usize = 4 << 20;
 
-/// Records are read in steps, because their sizes are unknown. A step is at most this factor times the number of keys
-/// read so far.
+/// Records are read in growing batches, because their sizes are unknown. A batch has at most this many times the number
+/// of keys read so far.
 const STEP_GROWTH: usize = 4;
 
-/// A site that lags by more than this confirms no purge, because the purge would reset its pull position.
+/// If this site's pull lags by more than this, it does not let other sites purge. A purge would force the pull to start
+/// over.
 const MOST_BEHIND_MS: u64 = 60 * 60 * 1_000;
 
 impl Sharing {
@@ -91,7 +92,8 @@ impl Sharing {
         })
     }
 
-    /// The records of the first keys, read at quorum. A husk is not sent: each site purges for itself.
+    /// Reads the records of `keys` at quorum, until the response is full. Husks are not sent, because each site runs
+    /// its own purges.
     async fn records(
         &self,
         layout: &Layout,
@@ -122,10 +124,10 @@ impl Sharing {
         Ok(records)
     }
 
-    /// For each key, whether every replica holds one of its two records.
+    /// For each key, whether every replica's record has one of the two expected digests.
     async fn held(&self, layout: &Layout, bucket: &Bucket, keys: Vec<ExpectedRecord>) -> Vec<bool> {
         let mut held = vec![false; keys.len()];
-        // During a copy, a key may be absent only because it has not arrived yet.
+        // During the initial copy from another site, a key may be absent only because it has not arrived yet.
         let is_current =
             |note: &PullNote| !note.is_copying() && note.behind_ms < Some(MOST_BEHIND_MS);
         if !self.links.all_notes(layout, bucket, is_current)

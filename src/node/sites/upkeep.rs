@@ -22,7 +22,7 @@ pub(super) struct SiteUpkeep {
     sharing: Arc<Sharing>,
     seen: Option<StateStamp>,
     has_pulls: bool,
-    /// Counts the rounds with pulls.
+    /// How often this task has run while the cluster had pulls.
     rounds: usize,
     pullers: BTreeMap<PullId, JoinHandle<()>>,
 }
@@ -70,7 +70,7 @@ impl SiteUpkeep {
         }
     }
 
-    /// Learns the notes of these pulls, and starts this node's missing pullers.
+    /// Fetches the progress of these pulls from peers, and starts those that are assigned to this node and not running.
     async fn follow(&mut self, layout: &Layout, pulls: BTreeSet<PullId>) {
         self.pullers.retain(|_, task| !task.is_finished());
         let node_of = |id: &PullId| self.sharing.links.puller_of(layout, id).id.clone();

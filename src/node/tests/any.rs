@@ -67,7 +67,7 @@ async fn hints_for_any_replica_do_not_wait_for_those_of_other_keys() {
     }
 }
 
-/// Node 1 keeps hints for node 3, of which some are for keys that node 3 does not hold any more.
+/// Node 1 keeps hints for node 3. Some of their keys now belong to node 2, which is down.
 #[tokio::test(start_paused = true)]
 async fn a_node_gets_its_hints_while_the_new_target_of_some_is_down() {
     let mut world = World::new(3).configure(|settings| {
@@ -112,7 +112,7 @@ async fn a_node_gets_its_hints_while_the_new_target_of_some_is_down() {
     world.within(90, "no hint is left", |world| world.count(1, Space::Hints) == 0).await;
 }
 
-/// Hints for a node that has left go to all current replicas. The full replica rejects them.
+/// Hints for a node that has left go to all current replicas. One replica rejects them, because its disk is full.
 #[tokio::test(start_paused = true)]
 async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_disk_is_full() {
     let world = World::new(3).started().await;

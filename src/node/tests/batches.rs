@@ -230,7 +230,7 @@ async fn a_write_that_waits_for_its_turn_holds_up_no_other() {
     let world = World::new(3).started().await;
     world.settle().await;
     let keys = keys(30);
-    // A lost writer holds the turn of every third key, on all replicas.
+    // On all replicas, give the turn of every third key to a writer that never finishes.
     let lost = RequestId::from_random(1);
     for (i, key) in keys.iter().step_by(3).flat_map(|key| (1..=3).map(move |i| (i, key))) {
         assert!(world.member(i).node.replica.turns.take_now(key, &lost));

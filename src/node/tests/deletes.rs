@@ -138,8 +138,8 @@ async fn a_hint_blocks_purges_of_its_partition_until_it_is_delivered() {
     assert_eq!(world.values(inside, &key).await, ["kept"], "the hinted write was not purged");
 }
 
-/// The message that delivered a hint may arrive again after the key is gone. It would carry the
-/// number of the purge that removed the key.
+/// A duplicate of the hint's message may arrive after the purge. Its purge number would be current, so it would bring
+/// the key back.
 #[tokio::test(start_paused = true)]
 async fn a_hint_sent_under_a_purge_number_blocks_the_purge_with_that_number() {
     let mut world = World::new(4).configure(|settings| settings.gc_grace = GRACE).started().await;
@@ -210,8 +210,7 @@ async fn hold(world: &World, i: usize, key: &KeyPath, record: Bytes) {
     node.replica.merge(&at, &place, carried, &id(2), deadline).await.expect("nothing is newer");
 }
 
-/// Stops the fence of a purge halfway: all three nodes have promised the number, and only the first
-/// one has adopted it.
+/// Imitates an interrupted purge: all three nodes have promised the next purge number, and only node 1 has adopted it.
 async fn fence_halfway(world: &World, key: &KeyPath) -> VnodeId {
     let (vnode, number) = (world.state(1).vnode_of(key), PurgeNumber::new(1));
     for i in 1..=3 {

@@ -131,7 +131,7 @@ async fn a_drop_does_not_begin_without_all_nodes_during_a_transition_or_below_it
     assert!(matches!(ask_to_drop(&old).await, Err(TopologyError::LevelTooLow(_))));
 }
 
-/// Begins a drop, which a backup hold on node `held` delays for a minute.
+/// Begins a drop that can't finish for a minute, because a backup pauses removals on node `held`.
 async fn begin_with_held_node(world: &World, held: usize) {
     world.member(held).node.begin_hold(HOLD).await.expect("it holds");
     let view = ask_to_drop(world).await.expect("it begins");

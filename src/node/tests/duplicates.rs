@@ -10,7 +10,7 @@ use crate::{Duplicate, StartError};
 use starling_storage::{MemoryStore, Space};
 use starling_types::Level;
 
-/// The address index at which copies run.
+/// Copies run at `address(ASIDE)`, which no other node uses.
 const ASIDE: usize = 8;
 
 /// The metadata on a disk.
@@ -128,7 +128,7 @@ async fn only_one_of_two_concurrently_started_copies_continues() {
     let copies = [snapshot(world.member(1)), snapshot(world.member(1))];
     world.crash(1);
     let [one, other] = copies;
-    // One copy runs at the node's listed address. Otherwise neither would be found.
+    // One copy runs at the node's address in the cluster state. Otherwise neither copy could find the other.
     let one = world.open_at(1, 1, one).await.expect("it opens");
     let other = world.open_at(1, ASIDE, other).await.expect("it opens");
     let started = tokio::join!(one.node.start(), other.node.start());

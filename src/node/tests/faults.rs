@@ -53,7 +53,8 @@ async fn no_suspicion_outlasts_a_short_split() {
     let world = World::new(5).started().await;
     world.settle().await;
     let pairs = || (1..=5).flat_map(|seen_by| (1..=5).map(move |node| (seen_by, node)));
-    // The cut-off node suspects others, and hears that it was declared down before its suspicions have ended.
+    // Vary the split's length to hit this race: node 1 still suspects other nodes when it hears that it was declared
+    // down itself.
     for split_ms in (2_600..=4_600).step_by(200) {
         world.network.isolate(&address(1));
         tokio::time::sleep(Duration::from_millis(split_ms)).await;
@@ -285,7 +286,7 @@ async fn a_full_node_forwards_its_writes_to_other_replicas() {
     assert!(matches!(refused, Err(OperationError::DiskFull { .. })), "{refused:?}");
 }
 
-/// Otherwise a full disk could not be freed by deleting keys.
+/// Deletions must work on a full disk, or users could not free any space.
 #[tokio::test(start_paused = true)]
 async fn full_disks_take_deletions_until_their_reserve_is_used_up() {
     let world = World::new(3).started().await;

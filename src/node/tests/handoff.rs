@@ -156,8 +156,7 @@ async fn a_sloppy_read_counts_fallbacks() {
     get.terms.sloppy = Some(true);
     let sloppy = world.read(first, get.clone()).await.expect("others stand in");
     assert_eq!((values_of(&sloppy), sloppy.reached.acks.got), (vec!["v".to_owned()], 3));
-    // One of the fallbacks has nothing. Reads do not repair fallbacks, so a HEAD needs no value for
-    // it.
+    // One fallback lacks the record. Reads do not repair fallbacks, so the HEAD still does not have to fetch the value.
     let head = world.read(first, Get { with_bodies: false, ..get }).await.expect("as before");
     assert_eq!((head.left_out_bytes, head.reached.acks.got), (Some(1), 3));
 }
@@ -308,7 +307,8 @@ async fn no_hint_counts_towards_a_level_when_hints_are_disabled() {
     assert_eq!((1..=4).filter(|i| *i != 3).map(|i| world.count(i, Space::Hints)).sum::<usize>(), 0);
 }
 
-/// Starts four nodes. Node 3 is down, and node 4 has a counted hint of the returned key for it.
+/// Starts four nodes, crashes node 3, and writes the returned key. Node 4 keeps a hint for node 3 that counted towards
+/// the write's consistency level.
 async fn kept_for_an_answer() -> (World, KeyPath) {
     let mut world = World::new(4).started().await;
     world.settle().await;

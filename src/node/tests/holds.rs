@@ -1,4 +1,4 @@
-//! During the hold of a backup, nothing disappears from a node's disk (correctness, section 8).
+//! While a backup pauses removals (a *hold*), nothing disappears from a node's disk (correctness, section 8).
 
 use std::time::Duration;
 

@@ -126,7 +126,7 @@ async fn a_merge_ignores_the_sibling_limit() {
     }
 }
 
-/// A client's value holds memory for as long as the node holds its bytes.
+/// The request's body already uses the whole memory budget, so a second reservation for it would fail.
 #[tokio::test(start_paused = true)]
 async fn a_repeated_write_needs_memory_for_its_value_only_once() {
     let world = world_for(1).await;

@@ -1,4 +1,4 @@
-//! Transitions in which equal roots make key lists unnecessary.
+//! Transitions skip the key-by-key comparison of vnodes whose hash tree roots are equal.
 
 use super::topology::{assert_converged, join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys};
@@ -30,7 +30,7 @@ fn sent_by(world: &World, i: usize, message: &str) -> usize {
     text.lines().filter(is_it).count()
 }
 
-/// Equal roots prove as much as a key list, unless one of the trees is in doubt.
+/// The keys are still listed if the hash tree is marked as possibly wrong.
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_the_same_root_lists_no_keys_during_reconciliation() {
     let keys = keys(50);
@@ -66,7 +66,7 @@ async fn same_roots(node: &Arc<Node>, roots: &[(VnodeId, u64)]) -> Vec<bool> {
     }
 }
 
-/// A past root stays valid after clients' writes, but not after the replica has found data missing.
+/// The replica still confirms its earlier root after clients' writes, but not after it has detected data loss.
 #[tokio::test(start_paused = true)]
 async fn a_replica_knows_the_root_that_a_former_holder_left_with() {
     let keys = keys(50);

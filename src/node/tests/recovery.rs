@@ -99,7 +99,7 @@ async fn a_recovery_that_a_survivor_cannot_store_stops_no_node() {
     world.within(10, "it goes on", |world| world.serves(1)).await;
 }
 
-/// The two recoveries meet at node 2, the first node that both name as a survivor.
+/// The two recoveries conflict at node 2, the first node that both name as a survivor.
 #[tokio::test(start_paused = true)]
 async fn one_of_two_recoveries_wins_if_one_declares_the_others_node_lost() {
     let mut world = World::new(7).started().await;
@@ -199,7 +199,8 @@ async fn a_node_that_was_declared_lost_is_told_so() {
     world.within(30, "it is told", is_told).await;
 }
 
-/// Leaves only node 1 of five nodes. It stores a recovery that node 2, the other survivor, has never received.
+/// Crashes all nodes except node 1. Node 1 then stores a recovery that names node 2 as the other survivor, so it waits
+/// for node 2.
 async fn leave_one_of_two_survivors(world: &mut World, is_restarted: bool) -> RecoverRequest {
     let two = RecoverRequest { survivors: [id(1), id(2)].into(), lost: (3..=5).map(id).collect() };
     let recovery = recovery_of(world, &two);

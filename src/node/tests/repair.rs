@@ -37,7 +37,7 @@ async fn is_quiet(world: &World) {
     world.settle().await;
     let has_hints = |world: &World| (1..=3).any(|i| world.count(i, Space::Hints) > 0);
     world.within(10, "the hints are gone", |world| !has_hints(world)).await;
-    // Peers store the positions of the last writes.
+    // Wait until the nodes have stored one another's latest disk positions.
     world.settle().await;
     let before =
         (repaired(world), (1..=3).map(|i| world.member(i).store.last_sequence()).sum::<u64>());
@@ -394,7 +394,7 @@ async fn a_loss_is_accepted_although_a_later_write_is_damaged_too() {
     assert!(values_of(&world.get(1, &key).await).is_empty());
 }
 
-/// The digests of both records are unchanged, so nothing else would notice.
+/// The stored digests of both records are unchanged, so anti-entropy would not notice the damage.
 #[tokio::test(start_paused = true)]
 async fn records_lost_or_reverted_by_a_damaged_file_are_replaced() {
     let mut world = World::new(3).started().await;

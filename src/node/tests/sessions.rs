@@ -152,7 +152,7 @@ async fn a_session_that_has_read_two_siblings_is_not_shown_one() {
         world.put(1, &key(), "first").seen_nothing().ok().await;
         world.settle().await;
         world.put(3, &key(), "second").seen_nothing().level(Level::One).ok().await;
-        // Only the second sibling crosses the split.
+        // Copy the second sibling to node 1 by hand. Node 3 still lacks the first.
         let mut both = world.stored(1, &key()).unwrap();
         let _ = both.merge(&world.stored(3, &key()).unwrap());
         let (store, space) = (&world.member(1).store, starling_storage::Space::Records);

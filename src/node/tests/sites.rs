@@ -172,7 +172,7 @@ async fn a_context_and_a_session_of_another_site_cover_a_write_that_has_not_arri
         nyc.read(1, get)
     };
     assert!(matches!(read().await, Err(OperationError::SessionAhead(_))));
-    // Within one cluster, a write of this age would count as purged.
+    // Let two days pass. In an unshared bucket, a session would now assume that its missing write was purged.
     [&fra, &nyc]
         .iter()
         .for_each(|site| site.clock(1).suspend(Duration::from_millis(2 * DAY_MS as u64)));

@@ -21,7 +21,7 @@ fn restore(world: &mut World, i: usize, copy: MemoryStore) {
     world.put_disk(i, copy);
 }
 
-/// Lets peers hear and store one another's positions.
+/// Waits until the nodes have stored one another's disk positions.
 async fn spread_positions() {
     sleep(Duration::from_secs(2)).await;
 }

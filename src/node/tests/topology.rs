@@ -84,7 +84,7 @@ async fn a_received_record_is_fsynced_before_a_no_op_merge_is_acknowledged() {
     let key = keys(100).into_iter().find(comes).expect("three quarters of the keys move");
     let place = Place::new(layout.state.next_vnode_of(&key), key.clone());
     let carried = Carried { record, purge: PurgeNumber::default() };
-    // Merges the record as a page of a stream does.
+    // Merge the record without an fsync, as a transition's bulk copy does.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
     let from = (&id(1), Syncing::Later);
     let page = vec![(key.clone(), carried.clone())];
@@ -261,7 +261,8 @@ async fn one_of_two_concurrent_transitions_is_decided_and_its_caller_is_told() {
         ..ChangeRequest::default()
     };
     for round in 0..60 {
-        // Another node may complete the change that it finds accepted.
+        // Vary the second proposer: another node may find the first proposal accepted, and complete that instead of its
+        // own.
         let through = [1, 4, 5][round as usize % 3];
         let late = async {
             tokio::time::sleep(Duration::from_micros(250 * (round % 20))).await;
@@ -300,7 +301,7 @@ async fn a_read_repair_waits_for_a_replica_that_has_just_joined() {
     world.change(1, replace).await.expect("it fits");
     world.crash(2);
     assert!(!world.serves(4), "it is still starting");
-    // The repair needs two of the new set: nodes 1, 2 and 4.
+    // The read repair needs a majority of the new replicas (nodes 1, 2 and 4). Node 2 is down, so it waits for node 4.
     assert_eq!(world.values(1, &key).await, ["w"]);
     world.start(&[2]).await;
     world.settled(60).await;
@@ -377,7 +378,7 @@ async fn a_former_holder_keeps_an_unreadable_record_until_it_can_be_read() {
     let keys = keys(200);
     let mut world = three_and_a_candidate(&keys).await;
     let holder = 3;
-    // The former holder asks the others what they lack before it drops anything.
+    // Slow the former holder's calls, so that it is still handing over its data when the test crashes it.
     for i in [1, 2, 4] {
         let slow = Duration::from_millis(100);
         world.network.delay(&address(holder), &address(i), slow..=slow);
@@ -400,7 +401,8 @@ async fn a_former_holder_keeps_an_unreadable_record_until_it_can_be_read() {
     let Ok(Cached::Hit(Some(stored))) = disk.get_cached(Space::Records, &place) else {
         panic!("{key:?} is no longer held by node-{holder}");
     };
-    // A digest that no other node has, and a record that a later release wrote.
+    // Change the digest, so that the record has to be handed over. Give the record a future format, so that it can't be
+    // read.
     let entries = disk.entries(Space::Trees);
     let is_of_key = |(entry, _): &&(Bytes, Bytes)| {
         parse_tree_key(entry).is_ok_and(|(of, _, path)| (of, &path) == (vnode, key))

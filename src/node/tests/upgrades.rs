@@ -128,7 +128,7 @@ async fn an_upgrade_finishes_although_another_change_is_decided_meanwhile() {
         world.start(&[i]).await;
         world.settle().await;
     }
-    // The other two decide the patch while node-3 is being asked.
+    // Nodes 1 and 2 commit the bucket patch while the upgrade still waits for node 3's response.
     let delay = Duration::from_millis(200);
     world.network.delay(&address(1), &address(3), delay..=delay);
     let patch = serde_json::from_str(r#"{"resolve": "lww"}"#).unwrap();

@@ -462,7 +462,7 @@ impl World {
     }
 }
 
-/// Runs a test on three nodes, without the bug and with it. The test returns whether the rule has held.
+/// Runs the scenario `holds` twice on three nodes. It must return true without the planted bug, and false with it.
 pub(super) async fn needs_rule(bug: PlantedBug, holds: impl AsyncFn(World) -> bool) {
     for bug in [None, Some(bug)] {
         let world = World { bug, ..World::new(3) }.started().await;

@@ -1,12 +1,11 @@
 //! Hands over and drops the data that this node held in an earlier layout (correctness, section 7, rules 15 and 16).
 //!
 //! A former holder accepts no writes. It sends each current replica the records that the replica lacks. Then it drops
-//! the vnode's actor and data in one batch, and reports the drop on request. Until then, the partition is not purged.
+//! the vnode's actor and data in one batch. The partition is not purged until the former holder has reported that drop.
 //!
-//! If all present replicas have the same root of a vnode as this node, or had it when this epoch began
-//! (`past_roots`), they lack nothing. That stays true for the rest of the epoch, as nothing changes here. The
-//! other vnodes are compared key by key: a write during the change of epochs may have reached one node and
-//! not another.
+//! Nothing has to be sent if every current replica has this node's hash tree root of the vnode, or had it when this
+//! epoch began (`past_roots`). Other vnodes are compared key by key: a write during the change of epochs may have
+//! reached one node and not another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +29,8 @@ use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
 
-/// How many vnodes are dropped in one batch. If another epoch comes before the drop, these are compared once
-/// more.
+/// How many vnodes are dropped in one batch. If the epoch changes before the drop, all vnodes of the batch have to be
+/// compared again.
 const DROPPED_TOGETHER: usize = 64;
 
 /// How many records of a bucket are dropped in one batch.
@@ -68,8 +67,8 @@ impl Handover {
         if self.is_slow_to_release() {
             return Some(next());
         }
-        // Drop these vnodes now. The roots only prove that the others have the data at this moment, and comparing the rest
-        // takes long.
+        // First drop the vnodes whose roots match on all replicas. That result could become outdated during the slow
+        // comparison of the other vnodes.
         let everywhere = self.held_by_all(&layout, &former).await;
         for chunk in everywhere.chunks(DROPPED_TOGETHER) {
             if !self.drop_in_foreground(&layout, chunk.to_vec()).await {
@@ -204,8 +203,8 @@ impl Handover {
             return self.drop_quarantined(layout, vnode, bucket).await;
         }
         self.bring_what_is_lacking(layout, vnode, Some(bucket)).await?;
-        // The drop forgets which dots this vnode has minted for these keys. If the keys come back, it must
-        // not mint those dots again.
+        // Retire the actor. Dropping the records forgets which dots it has minted, so it could reuse them if the keys
+        // move back here.
         if !self.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
             self.replica.vnodes.retire_for_good(vnode).await?;
         }
@@ -321,7 +320,8 @@ impl Handover {
         peer: &Arc<Peer>,
     ) -> anyhow::Result<()> {
         if is_elsewhere {
-            // Each vnode has its own purge number. The replica's refusal will carry the right number for its vnode.
+            // The records go to another vnode, whose purge number is unknown here. Send the lowest number: if the
+            // replica refuses it, the refusal has the right number for the retry.
             records.iter_mut().for_each(|(_, carried)| carried.purge = PurgeNumber::default());
         }
         // Nothing is purged while this node holds the vnode.

@@ -75,7 +75,7 @@ pub struct Incoming {
     /// How many nodes receive vnodes, this one included.
     pub receivers: AtomicU32,
     bytes: AtomicU64,
-    /// Two earlier times, with the bytes received by then. The rate is measured from the first.
+    /// Two samples of the time and the total bytes received. The rate is measured from the older sample.
     marks: Mutex<Option<[(Instant, u64); 2]>>,
 }
 

@@ -23,7 +23,7 @@ use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 /// The delay before a failed repair is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
-/// How long to wait if only damaged keys are left, whose other copies may be damaged too.
+/// The retry delay if only damaged keys are left. It is longer, because their other copies may be damaged too.
 const RETRY_KEYS_EVERY: Duration = Duration::from_secs(10);
 
 /// How long it may take to merge the fetched records.
@@ -36,8 +36,8 @@ const PAGE_BYTES: u32 = 1 << 20;
 /// replica that is down.
 #[derive(Debug, Default)]
 struct ReadFrom {
-    /// The count of findings and the cluster state for which `vnodes` is valid. In another state, a replica may still
-    /// be receiving its data.
+    /// The count of detected data losses, and the cluster state, when `vnodes` was filled. If either changes, all
+    /// replicas are read again: they may have received more data since.
     since: Option<(u64, StateStamp)>,
     vnodes: BTreeMap<VnodeId, Vec<(NodeId, DataIncarnation)>>,
 }
@@ -142,7 +142,8 @@ impl Mending {
         (open, left)
     }
 
-    /// Whether the folders of a new cluster still hold records that no replica has (correctness, section 11, rule 7).
+    /// Whether this cluster was formed from copied folders that are still sending their records to the replicas
+    /// (correctness, section 11, rule 7).
     fn waits_for_folders(&self) -> bool {
         let layout = self.layout.get().expect("only a serving node repairs");
         let is_first = layout.state.layout_version.get() == 1;
@@ -161,8 +162,9 @@ impl Mending {
         let others = set.indices().filter(|replica| !set.is_here(*replica));
         let others = others.map(|replica| set.peer(replica));
         let (gone, others): (Vec<&Arc<Peer>>, Vec<_>) = others.partition(|peer| peer.is_gone());
-        // A sole replica has all remaining data. So does a replica whose peers were lost in a forced recovery. Peers
-        // that a transition only declares dead don't count as lost, because an abort brings them back.
+        // With no other replica to read, the vnode is complete only if no other copy can return: it is the sole
+        // replica, or the others were lost in a forced recovery. Nodes that a transition declares dead may return after
+        // an abort.
         let is_lost = |peer: &&Arc<Peer>| {
             layout.state.node(&peer.id).is_some_and(|node| node.role == Role::Lost)
         };

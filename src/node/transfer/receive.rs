@@ -5,8 +5,8 @@
 //! switch    the records that differ, from every old replica (`reconcile`)
 //! ```
 //!
-//! A vnode is received from the nodes that hold its keys now: from their replicas of the same vnode and, if buckets
-//! come from another table, from the vnodes of that table. Each vnode's progress is on disk and belongs to one
+//! A vnode is received from its current replicas. If a bucket's n changes, the bucket's keys come from the vnodes of
+//! its old *table* (the vnodes of one replication factor). Each vnode's progress is on disk and belongs to one
 //! transition. After a crash, `reconcile` finishes the bulk copy by fetching only the missing records. Records are
 //! merged, never overwritten.
 
@@ -38,14 +38,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many vnodes are received at once; while clients are being served, one.
 const VNODES_TOGETHER: usize = 4;
 
-/// The ratio of pause to work at full strain; higher if several nodes receive. It exceeds the default, because a
-/// transition already sends each write to more nodes.
+/// The ratio of pause time to work time when clients are slowed the most. It exceeds the default, because a transition
+/// already sends each write to more nodes.
 const RESTS: u32 = 8;
 
 /// The size limit of a page of records.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The same limit while clients are being served.
+/// The range of page sizes while clients are being served.
 const PAGE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 64 << 10..=256 << 10;
 
 /// How many bytes of a page are merged at once while clients are being served. Clients may wait for each merge.
@@ -55,10 +55,10 @@ const PIECE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 16 << 10..=64 << 10;
 #[derive(Clone, Debug)]
 pub struct Job {
     pub vnode: VnodeId,
-    /// The tables from whose vnodes data is fetched.
+    /// The replication factors (tables) of the vnodes from which data is fetched.
     pub from: Vec<ReplicationFactor>,
-    /// This node already holds the vnode, so it needs no bulk copy from the vnode's own table. It reconciles with the
-    /// other replicas if the set shrinks.
+    /// This node already holds the vnode, so it needs no bulk copy of it. If the replica set shrinks, it still fetches
+    /// any records that it lacks from the other replicas.
     is_retained: bool,
 }
 
@@ -204,8 +204,8 @@ impl Transfer {
         holders.sort_by_key(|peer| !Arc::ptr_eq(peer, layout.this()));
         let mut failure = None;
         for peer in holders.iter().filter(|peer| peer.is_up()) {
-            // On the first try, this node has only clients' recent writes. Fetching those again is cheaper than
-            // comparing digests.
+            // On the first try, copy everything instead of comparing digests. This node has only clients' recent
+            // writes, so little is fetched needlessly.
             let taken = match is_first_try && failure.is_none() {
                 true => self.take_pages(layout, job.vnode, table, peer).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,
@@ -241,7 +241,7 @@ impl Transfer {
         Ok(())
     }
 
-    /// The pace of receiving, which this node shares with all others that receive now.
+    /// Creates the throttle for receiving. The more nodes receive at once, the longer each pauses for clients.
     pub(super) fn receiving_pace(self: &Arc<Self>) -> Pace {
         let streaming = &self.runtime.settings.streaming;
         let receivers = self.incoming.receivers.load(Ordering::Relaxed).max(1);
@@ -329,7 +329,8 @@ impl Transfer {
         self.incoming.moved(bytes);
         let deadline = Instant::now() + CALL_TIMEOUT;
         let transition = layout.state.transition.as_ref();
-        // No read counts these records yet. They are fsynced before the bulk counts as received.
+        // The bulk copy needs no fsync here, because no read relies on it yet. It is fsynced before it is recorded as
+        // finished.
         let syncing = match transition.map(|transition| transition.phase) {
             Some(TransitionPhase::Prepare) => Syncing::Later,
             _ => Syncing::AsConfigured,

@@ -25,11 +25,11 @@ pub enum RolesError {
 
 impl Transfer {
     /// Makes the data on disk fit this node's roles in a layout. Drops unneeded vnodes, and clears the destinations of
-    /// transfers that have not begun yet. The gate has to be closed, or the node must not be serving yet.
+    /// transfers that have not begun yet. If the node is serving, the caller must block all record changes with
+    /// `close_gate`.
     ///
-    /// This does not scan the disk for vnodes to drop. The candidates are the vnodes of the layout `before`,
-    /// those that are known in memory and, until the trees are loaded, those `found` by
-    /// [`Transfer::find_unkept`].
+    /// To find vnodes to drop, this checks the previous layout `before` and the in-memory state, but does not scan the
+    /// disk. Until the trees are loaded, pass the result of [`Transfer::find_unkept`] as `found`.
     pub async fn work_out_roles(
         &self,
         layout: &Layout,
@@ -73,8 +73,8 @@ impl Transfer {
         }
         let begun: Vec<VnodeId> = fresh.iter().map(|(vnode, _)| *vnode).collect();
         self.replica.feeds.adopt(&mut batch, layout, &begun);
-        // Progress entries need no fsync of their own. A vnode's first durable record makes its entry durable too, and
-        // the entry of a vnode without records is simply written again.
+        // Skip the fsync if the batch only records transfer progress. The fsync of a vnode's first record covers its
+        // progress too. If a crash comes earlier, the progress is simply written again.
         let syncing = match dropped.is_empty() && emptied.is_empty() {
             true => Syncing::Later,
             false => Syncing::Always,
@@ -136,7 +136,7 @@ impl Transfer {
         kept
     }
 
-    /// The vnodes that have records here, but whose data does not stay in a layout.
+    /// Scans the disk for vnodes that this node has records of, but should not keep in this layout.
     pub async fn find_unkept(&self, layout: &Layout) -> Result<BTreeSet<VnodeId>, RolesError> {
         let kept = self.kept_vnodes(layout);
         let mut found = BTreeSet::new();
@@ -159,8 +159,8 @@ impl Transfer {
     }
 }
 
-/// The last vnode of the run of adjacent partitions that begins with `first` and lies in the set; `first`
-/// itself if it is not in the set.
+/// Follows consecutive partitions from `first` for as long as they are in `set`, and returns the last one. Returns
+/// `first` if it is not in the set.
 fn end_of_run(set: &BTreeSet<VnodeId>, first: VnodeId) -> VnodeId {
     let run = set.range(first..).zip(first.partition.get()..).take_while(|(vnode, partition)| {
         vnode.table == first.table && vnode.partition.get() == *partition

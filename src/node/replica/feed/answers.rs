@@ -1,4 +1,5 @@
-//! Handles coordinators' requests for the change feed. A vnode's *limit* is the stamp up to which it may lack entries.
+//! Handles coordinators' requests for the change feed. A *stamp* is an entry's sequence number in this node's feed. A
+//! vnode's *limit* is the stamp up to which its entries may be missing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +92,7 @@ impl Replica {
         }
     }
 
-    /// Returns an empty list that ends just before the oldest uncommitted batch.
+    /// Returns a response without entries, whose end position is just before the oldest uncommitted batch.
     async fn horizon(&self, feed: &Feed) -> ListedChanges {
         let (drawn, ended) = feed.with(|state| (state.count, state.ended));
         drop(timeout(OPEN_BATCHES, feed.state.wait_for(|state| state.horizon() >= drawn)).await);
@@ -106,8 +107,8 @@ impl Replica {
         }
     }
 
-    /// Adds the limits that are later than `after`, and the vnodes that don't count towards a majority. Call this after
-    /// the scan: a limit is raised before its entry is removed.
+    /// Tells the reader where entries may be missing: adds the vnode limits later than `after`, and the vnodes that
+    /// don't count towards a majority. Call this after the scan, so that the limits cover entries removed during it.
     fn complete(
         &self,
         feed: &Feed,
@@ -124,8 +125,8 @@ impl Replica {
         if state.is_damaged { Err(Refusal::Incomplete) } else { Ok(listed) }
     }
 
-    /// The starting point of a new reader. Reads don't see the data that new vnodes have received, so the reader starts
-    /// at the limits of those vnodes.
+    /// The starting point of a new reader, normally the end of the feed. Reads don't yet see the data of vnodes that
+    /// are being received, so the reader starts early enough to get those vnodes' entries.
     async fn beginning(
         &self,
         layout: &Layout,
@@ -202,8 +203,8 @@ impl Replica {
         if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(held) }
     }
 
-    /// Reads the record, then its row, then the limit. In this order, a concurrent write can make `since` too late, but
-    /// never too early.
+    /// Describes a key's record, and since when the feed has it. Reads the record, then the key's feed row, then the
+    /// vnode's limit. In this order, a concurrent write can make `since` too late, but never too early.
     async fn held_key(self: &Arc<Self>, feed: &Feed, place: &Place) -> Result<HeldKey, Refusal> {
         let (record, bytes) = self.summary(place).await?;
         let row = self.key_row(feed, place).await?;

@@ -1,4 +1,5 @@
-//! This node's lists of changes, one for each bucket that has `changes` on (correctness, section 13).
+//! This node's change feeds, one for each bucket that has `changes` on (correctness, section 13). A feed is a list with
+//! one entry for each changed key, ordered by a sequence number, the *stamp*.
 //!
 //! `moves` updates a list in the same batch as the record, `answers` reads it for coordinators, and `upkeep` does the
 //! recurring work. This file has the in-memory state of a list.
@@ -26,18 +27,18 @@ use starling_types::{Bucket, Level, VnodeId};
 pub use answers::ANSWER_MARGIN;
 pub use upkeep::FeedUpkeep;
 
-/// Whether the list covers a vnode's records. The discriminants are stored on disk.
+/// Whether the feed covers a vnode's records. The discriminants are stored on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Listing {
     /// Records written before `changes` was enabled may have expiry dates that the list does not track yet.
     #[default]
     ExpiriesUnknown = 0,
-    /// Every record needs a new entry. Until then the vnode counts in no majority.
+    /// Every record needs a new feed entry. Until then the vnode does not count towards a reader's majority.
     Again = 1,
     Done = 2,
 }
 
-/// One bucket's list.
+/// One bucket's change feed on this node.
 pub struct Feed {
     rows: FeedRows,
     /// The node's boot number.
@@ -57,7 +58,7 @@ struct FeedState {
     /// limit is raised here before its batch is queued.
     limits: BTreeMap<VnodeId, ChangeStamp>,
     listings: BTreeMap<VnodeId, Listing>,
-    /// Counts the requests to list vnodes again. A scan that began before the latest request starts over.
+    /// Counts the requests to rebuild a vnode's feed entries. A scan that began before the latest request starts over.
     restarts: u64,
     /// No value expires before this date, in ms since 1970.
     earliest_ms: u64,
@@ -121,7 +122,8 @@ impl Feed {
         });
     }
 
-    /// Gives vnodes a new limit: their lists say nothing about earlier changes. No record may be changing.
+    /// Declares the vnodes' feed entries incomplete up to now, and schedules new entries for all their records. The
+    /// caller must block all record changes.
     fn renew(&self, batch: &mut Batch, vnodes: impl Iterator<Item = VnodeId>) {
         let mut drawn = None;
         for vnode in vnodes {
@@ -136,7 +138,7 @@ impl Feed {
     }
 }
 
-/// All lists of a node.
+/// All change feeds of a node.
 pub struct Feeds {
     start: u64,
     all: Mutex<BTreeMap<FeedId, Arc<Feed>>>,
@@ -145,7 +147,7 @@ pub struct Feeds {
 }
 
 impl Feeds {
-    /// Reads the limits of all lists on disk.
+    /// Loads each stored feed's vnode limits and scan progress.
     pub async fn load(runtime: &Runtime, disk: &Disk) -> Result<Self, ReadError> {
         let counts_on = runtime.instruments.has(PlantedBug::StampsCountedOn);
         let start = if counts_on { 1 } else { runtime.opened.boot.this.number.get() };
@@ -180,7 +182,7 @@ impl Feeds {
         }
     }
 
-    /// A bucket's list; `None` if `changes` is off.
+    /// A bucket's feed; `None` if `changes` is off.
     fn of(&self, layout: &Layout, bucket: &Bucket) -> Option<Arc<Feed>> {
         layout.state.features.feed(bucket).map(|id| self.named(id))
     }
@@ -193,8 +195,8 @@ impl Feeds {
         Arc::clone(self.lock().entry(id).or_insert_with(new))
     }
 
-    /// Adds the list updates that a new layout requires to the batch. `fresh` are the vnodes that begin to receive
-    /// data. No record may be changing.
+    /// Adds the feed updates for a new layout to the batch. `fresh` are the vnodes that begin to receive data. The
+    /// caller must block all record changes.
     pub fn adopt(&self, batch: &mut Batch, layout: &Layout, fresh: &[VnodeId]) {
         let Some(transition) = &layout.state.transition else { return };
         for (bucket, id) in layout.state.features.feeds() {
@@ -205,8 +207,8 @@ impl Feeds {
             };
             feed.renew(batch, fresh.iter().copied().filter(is_new));
             if transition.phase == TransitionPhase::Switch && now == next {
-                // When a replica set shrinks, a record that was on a minority may end up on a majority. Readers that
-                // started after it was written have not seen it.
+                // When a replica set shrinks, a record that only a minority stored may now be on a majority. Readers
+                // may have skipped that record, so add all records to the feed again.
                 let shrinks = |vnode: &VnodeId| {
                     let set = layout.replicas_of(*vnode);
                     let mut groups = set.write_quorums(Level::Quorum).into_iter();
@@ -221,7 +223,8 @@ impl Feeds {
         }
     }
 
-    /// Adds to a batch new limits for vnodes that are emptied and filled again. No record may be changing.
+    /// Restarts the feeds of vnodes that are emptied and filled again, as part of `batch`. The caller must block all
+    /// record changes.
     pub fn renew(&self, batch: &mut Batch, layout: &Layout, vnodes: &BTreeSet<VnodeId>) {
         for (_, id) in layout.state.features.feeds() {
             self.named(id).renew(batch, vnodes.iter().copied());

@@ -1,4 +1,4 @@
-//! Moves a key's entry to the end of its list, in the batch that changes the record.
+//! Moves a key's entry to the end of its bucket's change feed, in the batch that changes the record.
 
 use std::sync::{Arc, PoisonError};
 
@@ -32,7 +32,8 @@ pub(super) enum RowChange {
     Listed(Expiries),
     /// The entry stays, and the next expiry is noted.
     Dated(Option<u64>),
-    /// The record becomes a husk. The limit is raised now, so that all replicas raise it before any removes the entry.
+    /// The record becomes a husk. The vnode's limit (the stamp up to which entries may be missing) is raised now, so
+    /// that all replicas raise it before any removes the entry.
     Stripped,
     /// The record is removed.
     Purged,
@@ -71,12 +72,12 @@ impl Drop for OpenStamps {
     }
 }
 
-/// The list updates of one batch. Their keys have to be locked.
+/// The feed updates of one batch. Their keys have to be locked.
 #[derive(Default)]
 pub(in crate::replica) struct EntryMoves(Vec<EntryMove>);
 
 impl EntryMoves {
-    /// `may_repeat`: the batch may have changed this key already.
+    /// Adds an update. If `may_repeat` is set, it replaces any earlier update of the same key in this batch.
     pub fn push(&mut self, next: EntryMove, may_repeat: bool) {
         let is_same = |earlier: &&mut EntryMove| {
             Arc::ptr_eq(&earlier.feed, &next.feed)
@@ -153,8 +154,8 @@ impl EntryMove {
 }
 
 impl Feeds {
-    /// Lets readers pass the stamps of a batch that has ended. A batch whose outcome is unknown may become visible later,
-    /// so its stamps stay open until the store has synced again.
+    /// Lets readers advance past a finished batch. If the batch's outcome is unknown, it may still become visible, so
+    /// readers stop before it until the next fsync.
     pub(in crate::replica) fn close(
         &self,
         stamps: Vec<OpenStamps>,
@@ -167,7 +168,7 @@ impl Feeds {
 }
 
 impl Replica {
-    /// Computes the list update for a changed record. `stripped` has the expiries of a record that is becoming a husk.
+    /// Computes the feed update for a changed record. `stripped` has the expiries of a record that is becoming a husk.
     pub(in crate::replica) async fn entry_move(
         &self,
         place: &Place,
@@ -191,7 +192,7 @@ impl Replica {
         let before = Box::pin(self.key_row(&feed, place)).await?;
         let change = match (&staged.act, stripped) {
             (Act::Delete, _) => RowChange::Purged,
-            // An expiry that was not listed yet must not vanish with its value.
+            // The feed has not reported this expiry yet. Report it now, because the husk keeps no expiry date.
             (_, Some(expiries)) if expiries.expired_ms > before.expiries.expired_ms => {
                 RowChange::Listed(expiries)
             }

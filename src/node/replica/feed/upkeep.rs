@@ -1,5 +1,5 @@
-//! The recurring work on the lists of changes: it lists expired values, scans vnodes whose records lack rows, and removes
-//! the rows of dropped vnodes and of buckets that no longer have `changes` on.
+//! Maintains the change feeds in the background. Adds entries for expired values, and for records that lack one.
+//! Removes the rows of dropped vnodes, and of buckets that no longer have `changes` on.
 //!
 //! None of this needs its own fsync. Work that a crash undoes is repeated with later stamps.
 
@@ -34,13 +34,13 @@ const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 4 << 20 };
 /// An operation on the rows of some keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Chore {
-    /// List expired values, and record the next expiry.
+    /// Add feed entries for expired values, and record the next expiry.
     Expire,
     ListAgain,
     Forget,
 }
 
-/// One bucket's list in one cluster state.
+/// One bucket's feed in one cluster state.
 struct Followed<'a> {
     layout: &'a Layout,
     bucket: &'a Bucket,
@@ -64,7 +64,7 @@ struct VnodeScan {
 pub struct FeedUpkeep {
     replica: Arc<Replica>,
     scans: BTreeMap<FeedId, VnodeScan>,
-    /// The cluster state in which nothing but expiries was left to do.
+    /// The cluster state for which all scans and removals have finished.
     tidy_at: Option<StateStamp>,
     has_more: bool,
 }
@@ -126,7 +126,8 @@ impl FeedUpkeep {
         Ok(())
     }
 
-    /// Releases the stamps of failed batches. After an fsync, a failed batch is either visible or lost for good.
+    /// Lets readers advance past failed batches. Fsyncs first, so that each such batch is either visible or lost for
+    /// good.
     async fn settle(&self) -> Result<(), CommitError> {
         let Replica { feeds, disk, .. } = &*self.replica;
         let unsettled = || feeds.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
@@ -138,7 +139,7 @@ impl FeedUpkeep {
         Ok(())
     }
 
-    /// Lists some values that have expired. Returns whether more are due.
+    /// Adds feed entries for one page of expired values. Returns whether more are due.
     async fn expire(&self, followed: &Followed<'_>) -> anyhow::Result<bool> {
         let (feed, now_ms) = (&followed.feed, self.replica.runtime.shared_ms());
         if feed.state.borrow().earliest_ms > now_ms {
@@ -181,7 +182,8 @@ impl FeedUpkeep {
         Ok(next_ms)
     }
 
-    /// Scans held vnodes and removes the rows of others, for a limited time. Returns whether all work is done.
+    /// Adds missing feed rows for this node's vnodes, and removes the rows of vnodes that it no longer holds. Runs for
+    /// a limited time. Returns whether all work is done.
     async fn tidy(&mut self, all: &[Followed<'_>]) -> anyhow::Result<bool> {
         let (until, mut pace) = (Instant::now() + EVERY, Pace::new(&self.replica.runtime, 0));
         let held: Vec<_> = all.iter().map(|one| vnodes_of(one.layout, one.bucket)).collect();
@@ -275,10 +277,10 @@ impl FeedUpkeep {
         Ok(true)
     }
 
-    /// Removes the lists of buckets that no longer have `changes` on.
+    /// Removes the feeds of buckets that no longer have `changes` on.
     async fn drop_unused(&mut self, layout: &Layout) -> anyhow::Result<()> {
         let Replica { feeds, disk, locks, .. } = &*self.replica;
-        // Hold the gate open: the next cluster state may add a list that looks unused in this state.
+        // Block the adoption of a new cluster state, which may add a feed that looks unused in this state.
         let _guard = locks.lock_all(std::iter::empty()).await;
         self.replica.layout.refuse_stale(&layout.stamp)?;
         let is_used = |id: &FeedId| layout.state.features.feeds().any(|(_, used)| used == *id);
@@ -347,7 +349,7 @@ impl FeedUpkeep {
 }
 
 impl Replica {
-    /// Empties all lists, after one of their data files was damaged.
+    /// Empties all feeds, after one of their data files was damaged.
     pub async fn empty_feeds(&self, layout: &Layout) -> Result<(), CommitError> {
         for (bucket, id) in layout.state.features.feeds() {
             self.empty_feed(bucket, id).await?;
@@ -355,7 +357,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Empties a damaged list. Its vnodes get new limits, and list their records again.
+    /// Empties a damaged feed, and schedules new entries for all records of its bucket.
     async fn empty_feed(&self, bucket: &Bucket, id: FeedId) -> Result<(), CommitError> {
         let _gate = self.locks.close_gate().await;
         let layout = self.layout.get().expect("a node with change lists has a layout");

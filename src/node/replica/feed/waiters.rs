@@ -1,4 +1,4 @@
-//! The calls that wait for one key of this node to change. They work in any bucket, and need no list.
+//! The calls that wait for one key of this node to change. They also work in buckets without a change feed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

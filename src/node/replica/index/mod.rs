@@ -57,7 +57,7 @@ struct IndexesState {
     emptied: u64,
     /// The number of sweep requests so far.
     sweeps_asked: u64,
-    /// The disk may have the mark that triggers a sweep at the next start.
+    /// The disk may contain `SWEEP_MARK`, which triggers a sweep after a restart.
     has_sweep_mark: bool,
 }
 
@@ -88,7 +88,7 @@ impl Indexes {
         }
     }
 
-    /// Notes the indexes of a layout, before any of them gets a row. No record may be changing.
+    /// Registers the indexes of a layout, before any of them gets a row. The caller must block all record changes.
     pub fn adopt(&self, layout: &Layout) {
         let mut state = self.lock();
         for index in of_ordinary_buckets(layout).flat_map(|(_, indexes)| indexes) {
@@ -96,7 +96,8 @@ impl Indexes {
         }
     }
 
-    /// Requests a sweep, because this batch removes records without reading them. No record may be changing.
+    /// Requests a sweep, because `batch` removes records but leaves their index rows. The caller must block all record
+    /// changes.
     pub fn sweep_after(&self, batch: &mut Batch) {
         if self.sweep_soon() {
             self.lock().has_sweep_mark = true;
@@ -163,8 +164,8 @@ fn percent_before(record_key: &[u8], layout: &Layout, bucket: &Bucket) -> u8 {
     }
 }
 
-/// The index rows of a record. A leftover from an earlier layout in another partition has none, because they would
-/// collide with the rows of the key's real record.
+/// The index rows of a record. A record that an earlier layout left in the wrong partition gets no rows, because they
+/// would collide with the rows of the key's real record.
 fn rows_of(
     layout: &Layout,
     place: &Place,

@@ -19,7 +19,7 @@ const LOOKED_AT: ScanLimit = ScanLimit { entries: 16_384, bytes: 2 << 20 };
 const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 impl Replica {
-    /// This node's first positions in a range, for a read that counts towards a quorum.
+    /// Reads up to `limit` index positions from the start of a range, for a read that counts towards a quorum.
     pub async fn index_rows(
         &self,
         at: &StateStamp,

@@ -160,8 +160,8 @@ impl IndexUpkeep {
         if asked() == self.sweeps_done {
             return Ok(true);
         }
-        // Vnodes are dropped while the gate is closed. So once it is open, every drop that requested a sweep has
-        // finished.
+        // Wait for running drops of vnodes, which block this lock. A drop requests its sweep before its records are
+        // gone.
         let gate = work.lock([].into_iter()).await?;
         let (begun_for, next_row) = self.sweep.get_or_insert_with(|| (asked(), Bytes::new()));
         drop(gate);
@@ -209,7 +209,7 @@ impl IndexWork<'_> {
     /// Removes the rows of the indexes that are no longer declared.
     async fn drop_undeclared(&self, declared: &[(&Bucket, &DeclaredIndex)]) -> anyhow::Result<()> {
         let Replica { indexes, disk, .. } = &**self.replica;
-        // Hold the gate open: the next cluster state may add an index that looks undeclared in this state.
+        // Block the adoption of a new cluster state, which may add an index that looks undeclared in this state.
         let _gate = self.lock([].into_iter()).await?;
         let is_undeclared = |id: &IndexId| declared.iter().all(|(_, index)| index.id != *id);
         let undeclared: Vec<IndexId> =

@@ -110,7 +110,8 @@ impl SizeUpkeep {
         let mut pace = Pace::new(runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
         while !self.is_stopping() {
             let page = disk.store.scan(Space::Records, range.clone(), PAGE).await?;
-            // The page may show a batch whose difference is not counted yet. That batch still holds the key's lock.
+            // Wait for each key's lock. The page may include a write that has yet to report its size change, which
+            // would then be counted twice.
             for (key, _) in &page.entries {
                 drop(locks.lock(key).await);
             }

@@ -19,7 +19,7 @@ fn place(world: &World) -> Place {
     Place::new(vnode, path("b", "k"))
 }
 
-/// The rows of a node, without the progress of the build.
+/// A node's index rows, except the row that stores the build's progress.
 fn rows(world: &World, node: usize) -> Vec<(Bytes, Bytes)> {
     world.member(node).store.entries(Space::Index).split_off(1)
 }
@@ -31,7 +31,7 @@ async fn replace_rows(world: &World, node: usize, others: &[(Bytes, Bytes)]) {
     world.member(node).store.commit(batch, Syncing::Always).await.expect("the disk is sound");
 }
 
-/// Writes the terms 1 and then 2, and returns the record and the rows of the first.
+/// Writes a key twice, with the indexed values 1 and 2. Returns the record and index rows from the first write.
 async fn write_twice(world: &World) -> (Bytes, Vec<(Bytes, Bytes)>) {
     put(world, "k", json!(1)).await;
     world.settle().await;
