@@ -30,7 +30,7 @@ fn end_in_any_case(code: ExitCode) {
         thread::sleep(PATIENCE);
         signal_hook::low_level::exit(code)
     };
-    // If the thread can't start, the process ends when the disk responds.
+    // Ignore a failure to start this watchdog thread. The process then exits normally, once the disk responds.
     drop(thread::Builder::new().spawn(end));
 }
 

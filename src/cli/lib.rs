@@ -151,7 +151,8 @@ impl Cli {
 
 /// Runs the command, and returns the exit code. The reason of a failure is already on stderr then.
 pub fn run(cli: Cli) -> Pin<Box<dyn Future<Output = ExitCode>>> {
-    // Each crate that awaits an `async fn` compiles it. With the box, this crate compiles the commands, and only once.
+    // Box the future to save build time. An `async fn` would be compiled again in each crate that awaits it, along with
+    // all commands.
     Box::pin(run_command(cli))
 }
 

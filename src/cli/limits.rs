@@ -13,7 +13,8 @@ use starling_types::Limit;
 /// The error code of a rate-limited request.
 pub(super) const RATE_LIMITED: &str = "rate-limited";
 
-/// A node allows bursts of one second's rate, so a longer pause would waste capacity.
+/// The default pause after a rate-limited request. A node saves up at most one second of unused rate, so a long pause
+/// would waste capacity.
 const PAUSE: Duration = Duration::from_millis(500);
 
 const UNITS: [(&str, u64); 5] =
@@ -57,7 +58,8 @@ pub(super) fn parse_for_token(text: &str) -> anyhow::Result<LimitArg> {
     Ok((limit, value))
 }
 
-/// Returns `None` without arguments, because older nodes refuse the field.
+/// Builds a request's `limits` field from the `--limit` arguments. Returns `None` if there are none, because older
+/// nodes reject the field.
 pub(super) fn patch(arguments: &[LimitArg]) -> Option<LimitsPatch> {
     (!arguments.is_empty()).then(|| LimitsPatch(arguments.iter().copied().collect()))
 }
@@ -73,8 +75,8 @@ pub(super) fn describe(limits: &LimitValues) -> Option<String> {
     (!limits.is_empty()).then(|| limits.0.iter().map(one).collect::<Vec<_>>().join(","))
 }
 
-/// Pauses after a rate-limited request. It never counts as a failed attempt, because one large page can use up minutes
-/// of the allowed rate.
+/// Pauses after a rate-limited request. Callers retry such requests indefinitely, because one large page can exhaust
+/// the rate limit for minutes.
 pub(super) async fn wait(retry_after: Option<&str>) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| {

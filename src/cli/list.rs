@@ -130,7 +130,8 @@ impl TryFrom<&KeyView> for KeyLine {
         let versions = key.versions.take().map(|versions| {
             let versions = versions.iter().map(|version| {
                 let mut told = serde_json::to_value(version)?;
-                // `null` would mean deleted, so omit the field for live siblings in a list without values.
+                // `"value": null` means a deleted sibling. Omit the field for a live sibling whose value was not
+                // fetched.
                 if let Some(fields) = told.as_object_mut().filter(|_| !version.deleted) {
                     fields.retain(|name, value| name != "value" || !value.is_null());
                 }

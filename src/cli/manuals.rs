@@ -25,7 +25,7 @@ pub(super) struct ManArgs {
 }
 
 pub(super) fn completions(args: &CompletionsArgs, mut cli: Command) -> anyhow::Result<Outcome> {
-    // Not straight to stdout: the generator panics if the reader goes away.
+    // Buffer the script, because the generator would panic if it wrote to a closed stdout.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut cli, "starling", &mut script);
     output::write(&script)?;

@@ -26,7 +26,7 @@ pub(super) struct NodeSignals {
 
 impl NodeSignals {
     pub(super) fn catch() -> std::io::Result<Self> {
-        // Check first, because installing a handler overrides `nohup`.
+        // Check for `nohup` before installing the SIGHUP handler, which erases the "ignored" state that `nohup` sets.
         let ends_with_terminal = has_terminal() && !ignores_hangup();
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -74,7 +74,8 @@ fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// Whether the terminal is gone, or goes in a moment. A shell sends SIGHUP to its jobs before it exits.
+/// Whether the terminal closes within two seconds. The wait is needed because a shell sends SIGHUP to its jobs before
+/// it exits.
 async fn terminal_closes() -> bool {
     let end = Instant::now() + Duration::from_secs(2);
     while has_terminal() {

@@ -33,7 +33,7 @@ pub(super) const WAITS: [Duration; 5] = [
 pub(super) const PASSING: [StatusCode; 3] =
     [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
-/// A list under way.
+/// Fetches a key listing or a query's results, one page at a time.
 pub(super) struct Pages {
     client: Client,
     path: String,
@@ -49,7 +49,7 @@ impl Pages {
         Self { client, path, cursor: None, is_done: false }
     }
 
-    /// The results of a query. It has no consistency level.
+    /// Pages through the results of an index query. Queries take no consistency level.
     pub(super) fn of_index(client: Client, bucket: &Bucket, index: &IndexName) -> Self {
         let path = format!("/v1/index/{bucket}/{index}?timeout=30s");
         Self { client, path, cursor: None, is_done: false }
@@ -87,7 +87,7 @@ impl Pages {
         Ok(Some(page))
     }
 
-    /// Whether the list has a key. True if that is not known. Fails only if no node responds.
+    /// Whether the listing has at least one key. An error response also gives `true`. Fails only if no node responds.
     pub(super) async fn may_have_keys(mut self) -> anyhow::Result<bool> {
         loop {
             match self.next(1).await {

@@ -49,7 +49,7 @@ pub(crate) async fn until<T>(
 pub(crate) async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
     let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
     if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
-        // Without the request id, so that the same reason is printed once.
+        // Strip the request id. Otherwise each poll would seem to fail for a new reason, and print a line.
         let problem = problem(&response).to_string();
         bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
     }

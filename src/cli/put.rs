@@ -114,8 +114,8 @@ fn quoted(etag: &str) -> String {
 }
 
 impl WriteArgs {
-    /// Sends the write, after `complete` has added to the request, and shows its result. `in_doubt` is the advice if
-    /// the write fails but may have been applied.
+    /// Sends the write and prints its result. The callback `complete` adds the command's own headers and body to the
+    /// request. `in_doubt` is the advice to print if the write fails but may have been applied.
     pub(super) async fn send(
         &self,
         method: &str,
@@ -137,15 +137,15 @@ impl WriteArgs {
             }
         }
         let (answer, is_in_doubt) = send_write(request, in_doubt).await?;
-        // Shown for a failed write too: a retry with this context replaces what the write may have
-        // left.
+        // Print the context even if the write failed. The write may have reached some replicas, and a retry with this
+        // context replaces that version.
         if self.show_context {
             show_context(&answer);
         }
         if self.show_etag {
             show_etag(&answer);
         }
-        // Without a condition, a 412 means that an edit violated its bounds.
+        // If the request had no precondition, a 412 means that an edit violated its `at_least` or `at_most` bound.
         let has_condition =
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
         if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {

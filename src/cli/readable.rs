@@ -24,8 +24,8 @@ pub(super) enum ExportFormat {
     Csv,
 }
 
-/// Writes the keys to a file or to stdout, and returns their number: as CSV with `rows`, otherwise as JSON. A file appears
-/// only when it is complete.
+/// Exports the keys to a file or to stdout, and returns how many there were. The format is CSV if `rows` is given,
+/// otherwise JSON. The file appears only when it is complete.
 pub(super) async fn export(
     pages: Pages,
     rows: Option<&mut CsvRows>,
@@ -90,7 +90,8 @@ fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
         |text: &str| text.chars().any(|it| it.is_control() && !it.is_ascii_whitespace());
     let text = entry.body()?.and_then(|body| String::from_utf8(body).ok());
     let Some(text) = text.filter(|text| !is_binary(text)) else { return Ok(entry) };
-    // Tools often store JSON under another type. A text such as `42` is JSON only if its type says so.
+    // Recognize objects and arrays under any content type, because tools often mislabel JSON. Treat a scalar such as
+    // `42` as JSON only if the content type says so.
     let has_json_type = entry.content_type.as_deref().is_some_and(|it| it.contains("json"));
     let may_be_json = has_json_type || text.trim_start().starts_with(['{', '[']);
     entry.value = None;

@@ -19,7 +19,7 @@ impl StopSignals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            // A handler would undo what `nohup` did.
+            // `nohup` makes the process ignore SIGHUP. Installing a handler would undo that.
             hangup: if ignores_hangup() { None } else { Some(signal(SignalKind::hangup())?) },
         })
     }
@@ -44,7 +44,7 @@ async fn next(signal: Option<&mut Signal>) {
     }
 }
 
-/// Whether SIGHUP, the lowest bit of the mask of ignored signals, is ignored: see proc(5).
+/// Whether this process ignores SIGHUP. SIGHUP is the lowest bit of the `SigIgn` mask: see proc(5).
 pub(super) fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -190,7 +190,8 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     };
     let path = format!("/v1/tokens/{}", revoked.id);
     let (answer, is_in_doubt) = send_write(client.request("DELETE", &path), MAYBE_DONE).await?;
-    // An earlier try has revoked it, though not all nodes had confirmed that by then.
+    // A 404 on a retry is a success: an earlier attempt revoked the token, but failed before all nodes had confirmed
+    // it.
     let is_gone = is_in_doubt && answer.status == StatusCode::NOT_FOUND;
     if !answer.status.is_success() && !is_gone {
         return Err(problem(&answer));

@@ -50,7 +50,7 @@ enum TopOrder {
 
 /// A row of buckets, keys or tokens.
 trait RatesRow: Clone {
-    /// The bucket or the token, and the key.
+    /// The row's bucket or token name, and its key if the row is about a key.
     fn name(&self) -> (&str, Option<&str>);
 
     /// Reads, writes, bytes read and bytes written.

@@ -23,7 +23,8 @@ use super::output::{self, tell};
 use super::signals::StopSignals;
 use starling_types::Bucket;
 
-/// Nodes send a page at least every 15 s, also if nothing has changed.
+/// Warn the user after this long without a page. Healthy nodes send one at least every 15 s, even if nothing has
+/// changed.
 const SILENCE: Duration = Duration::from_secs(25);
 
 /// Prints `+ key` for each written key and `- key` for each deleted one, until Ctrl-C. A key may come twice, and states
@@ -70,12 +71,12 @@ pub(super) async fn run(args: FollowArgs) -> anyhow::Result<Outcome> {
             page = next_page(&mut changes, args.values) => page?,
             () = signals.received() => return Ok(Outcome::Done),
         };
-        // The position is not saved if the reader has gone away (`| head`): it may have missed the page.
+        // If stdout is closed (`| head`), exit without saving the position, because this page may not have been read.
         if !output::write_on(args.lines(&page, &mut is_copying)?.as_bytes())? {
             return Ok(Outcome::Done);
         }
-        // Don't save a position during a copy: a resumed run could not tell where the copy ends, so it has to restart
-        // the copy.
+        // After a reset, the feed sends all keys again. Don't save a position until they have all arrived: a run that
+        // resumed midway could not report when the full set is complete.
         let is_news = !is_copying && saved.as_ref() != Some(&page.next);
         if let Some(file) = args.save.as_ref().filter(|_| is_news) {
             save(file, &page.next).with_context(|| format!("can't write {}", file.display()))?;

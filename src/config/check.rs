@@ -31,7 +31,7 @@ const MIN_GC_GRACE: Duration = Duration::from_secs(120);
 pub(super) fn together(settings: &mut Settings, findings: &mut Findings) {
     ports(settings, findings);
     formation(settings, findings);
-    // After `formation`: the list of founding nodes may say where this one is reached.
+    // Must run after `formation`, which may take this node's advertised address from `initial_nodes`.
     advertised(settings, findings);
     limits(settings, findings);
     membership(settings, findings);
@@ -91,7 +91,8 @@ pub(super) fn oddities(settings: &Settings) -> Vec<String> {
     warnings
 }
 
-/// Returns the advertised peer address if it is not local, although the peer port listens only on loopback.
+/// Detects a node that listens for peers only on loopback, but advertises a non-local address. Returns that unreachable
+/// address.
 fn heard_only_here(settings: &Settings) -> Option<&str> {
     let advertised = settings.advertise_peer.as_str();
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
@@ -216,7 +217,8 @@ fn duplicates(settings: &Settings, findings: &mut Findings) {
 fn own_entry(settings: &mut Settings, findings: &mut Findings) {
     let Some(own) = settings.initial_nodes.iter().find(|node| node.id == settings.id).cloned()
     else {
-        // A wrong id or entry, reported already, may be the only reason why this node is not found.
+        // Skip this error if `id` or an entry of `initial_nodes` was already reported as invalid, because that may be
+        // the real cause.
         if findings.errors.iter().all(|e| e.key != "id" && !e.key.starts_with("initial_nodes[")) {
             let message = format!("must list this node, whose id is {}", settings.id);
             findings.clash("initial_nodes", message);
@@ -290,7 +292,7 @@ fn limits(settings: &Settings, findings: &mut Findings) {
         let message = "must be from 1 byte to 256MiB: values pass through memory whole";
         findings.clash("max_value_bytes", message.into());
     }
-    // Clients get half of this budget, and the largest value must fit into that half.
+    // Client requests may use half of `max_in_flight_bytes`, and the largest value must fit into that half.
     let least = 2 * settings.max_value_bytes.min(MAX_VALUE_BYTES);
     if settings.max_in_flight_bytes < least {
         let message = format!(
@@ -331,7 +333,7 @@ fn buckets(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Reports levels that no replica set of this cluster can reach: they would fail each request.
+/// Reports consistency levels that the replication factor can't satisfy, because every request would fail.
 fn levels(path: &str, bucket: BucketSettings, settings: &Settings, findings: &mut Findings) {
     let n = settings.replication_factor.get();
     let wrong = [("r", bucket.r.for_read(n).err()), ("w", bucket.w.for_write(n).err())];

@@ -112,7 +112,8 @@ pub(super) fn overlay(
     warnings
 }
 
-/// The text of a variable. One that is not UTF-8 is kept for the error message, and fails as a value.
+/// Converts an environment variable's value. Non-UTF-8 text becomes `Value::Other`, which every setting rejects and
+/// shows in its error.
 fn word(value: OsString) -> Value {
     value.into_string().map_or_else(|raw| Value::Other(format!("{raw:?}")), Value::Word)
 }

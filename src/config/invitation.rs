@@ -13,7 +13,8 @@ pub const INVITED_FILE: &str = "invited.toml";
 /// Where data is kept unless the settings say otherwise.
 pub(super) const DATA_DIR: &str = "starling-data";
 
-/// Fills in missing settings from the invitation that is being redeemed (`now`), or otherwise from the stored one.
+/// Fills in missing settings from an invitation. `now` is the TOML of an invitation that is being redeemed at this
+/// start. If it is `None`, the file stored by an earlier start is used.
 pub(super) fn underlay(table: &mut Table, now: Option<String>, errors: &mut Vec<SettingError>) {
     let dir = data_dir(table);
     let path = dir.join(INVITED_FILE);

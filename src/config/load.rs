@@ -373,7 +373,7 @@ fn initial_node_of_text(text: &str) -> Option<InitialNode> {
     Some(InitialNode { id, peer, zone: Default::default(), weight: Default::default() })
 }
 
-/// Takes a list out, and reports each of its items that is wrong.
+/// Removes a list setting from `section` and parses its items. Reports each invalid item.
 fn list<T: FromValue>(section: &mut Section<'_>, name: &'static str, expected: &str) -> Vec<T> {
     let items = section.take_list(name, expected);
     let mut values = Vec::with_capacity(items.len());

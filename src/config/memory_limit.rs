@@ -47,8 +47,8 @@ impl MemoryLimit {
 
 /// The smallest memory limit of a process's cgroup and its ancestors.
 ///
-/// `groups` is its `/proc/self/cgroup`, `mounts` its `/proc/self/mountinfo`, and `read` returns the text of a file. The
-/// memory of a process is limited by version 1 or by version 2. Both may be mounted.
+/// `groups` is the text of `/proc/self/cgroup`, and `mounts` the text of `/proc/self/mountinfo`. `read` reads a file.
+/// Both cgroup v1 and v2 are checked, because both may be mounted and either may set the limit.
 fn cgroup_limit(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = mounts.lines().filter_map(Hierarchy::mounted_by).filter_map(|hierarchy| {
         let group = groups.lines().find_map(|line| hierarchy.group_in(line))?;
@@ -91,7 +91,8 @@ impl<'a> Hierarchy<'a> {
         Some(Self { root: place.next()?, mount: place.next()?, files })
     }
 
-    /// The path in a line of `/proc/self/cgroup`, if it is in this tree: `4:memory:/a` or `0::/a`.
+    /// Extracts the cgroup path from a line of `/proc/self/cgroup`, such as `4:memory:/a` or `0::/a`. `None` if the
+    /// line belongs to another hierarchy.
     fn group_in(&self, line: &'a str) -> Option<&'a str> {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let is_here = match self.files {

@@ -13,8 +13,8 @@ const MIB: u64 = 1 << 20;
 /// The memory use of an idle node.
 const IDLE_BYTES: u64 = 64 * MIB;
 
-/// How many maximum-size values may be in memory outside the configured budgets: values that peers send, that are read
-/// for comparison, or that are written to files.
+/// Headroom for values that no configured budget covers, as a multiple of `max_value_bytes`. These are values that
+/// peers send, that are read for comparison, or that are being written to files.
 const UNCOUNTED_VALUES: usize = 16;
 
 /// The share of the memory that is left to the system, for sockets and files.
@@ -70,7 +70,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// The sizes that a node works with, and the memory that it has for them.
+/// A node's memory limit, and the cache and request budgets chosen for that limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemoryPlan {
     /// The node's total memory limit.
@@ -84,8 +84,8 @@ pub struct MemoryPlan {
 }
 
 impl Loaded {
-    /// Lowers the sizes that the operator has not set until the node fits into its memory. Adds a warning if it still does
-    /// not.
+    /// Shrinks the default memory budgets until the node fits into `limit`. Budgets that the operator has set stay
+    /// unchanged. Adds a warning if the node still does not fit.
     pub fn fit_into(&mut self, limit: MemoryLimit) -> MemoryPlan {
         let taken = |parts: &[Part<'_>]| parts.iter().map(Part::taken_bytes).sum::<f64>();
         let uncounted = UNCOUNTED_VALUES * self.settings.max_value_bytes;

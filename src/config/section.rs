@@ -96,8 +96,8 @@ impl<'f> Section<'f> {
         items
     }
 
-    /// Takes a list out, each item with its dotted key; a text from a variable or a flag is split
-    /// at its commas.
+    /// Removes a list setting, and returns each item with its dotted key. Text from an environment variable or a flag
+    /// is split at commas.
     pub(super) fn take_list(
         &mut self,
         name: &'static str,
@@ -131,7 +131,7 @@ impl<'f> Section<'f> {
         self.section_of(path, given)
     }
 
-    /// A value as a table; anything else is reported and reads as empty.
+    /// Opens a table value as a section. Any other type of value is reported, and gives an empty section.
     pub(super) fn section_of(
         &mut self,
         path: String,

@@ -115,7 +115,7 @@ pub struct Settings {
     pub audit: AuditSettings,
     pub traces: TraceSettings,
     pub tls: TlsSettings,
-    /// `default_bucket`: the properties of buckets that are not named.
+    /// `default_bucket`: the properties of buckets that have no `buckets.<name>` section.
     pub default_bucket: BucketSettings,
     /// `buckets.<name>`: properties that override `default_bucket`.
     pub buckets: BTreeMap<Bucket, BucketSettings>,
@@ -200,8 +200,8 @@ pub struct StreamingSettings {
     /// `streaming.max_bytes_per_second`: the rate limit of each vnode that is being received; 0: no limit. Default 64
     /// MiB.
     pub max_bytes_per_second: u64,
-    /// `streaming.min_bytes_per_second`: the minimum combined rate of all receiving nodes while they yield to clients,
-    /// as far as disk and network allow. Default 1 MiB.
+    /// `streaming.min_bytes_per_second`: streaming slows down in favour of client requests, but not below this rate, as
+    /// far as disk and network allow. The rate is the total over all receiving nodes. Default 1 MiB.
     pub min_bytes_per_second: u64,
 }
 
@@ -210,8 +210,8 @@ pub struct StreamingSettings {
 pub struct StorageSettings {
     /// `storage.min_free_bytes`: with less free disk space, writes are refused with 507. Default 256 MiB.
     pub min_free_bytes: u64,
-    /// `storage.block_cache_bytes`: memory for blocks of the store's files, an eighth of it for single
-    /// records. Default 256 MiB, or less where the node has little memory.
+    /// `storage.block_cache_bytes`: memory for caching blocks of the store's files. An eighth of it caches single
+    /// records instead. Default 256 MiB, or less if the node has little memory.
     pub block_cache_bytes: usize,
     /// `storage.memtable_bytes`: memory for data not yet written to files. Default 64 MiB, or less
     /// where the node has little memory.

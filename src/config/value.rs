@@ -17,7 +17,7 @@ use starling_types::{
     Zone, duration,
 };
 
-/// A value whose setting, and so whose type, is not known yet.
+/// A raw value, before it is parsed into the type of its setting.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
     /// Text in quotes.

@@ -151,7 +151,7 @@ fn check_origin(bytes: &[u8], headers: &HeaderMap) {
     let mut answers = [HeaderMap::new(), HeaderMap::new()];
     origins.mark(headers, &mut answers[0]);
     origins.mark_unread(bytes, &mut answers[1]);
-    // For an unparsed request, only the origin matters.
+    // Leave this header out of the comparison: the response to an unparsed request depends only on `Origin`.
     answers[0].remove(ACCESS_CONTROL_ALLOW_HEADERS);
     let begins_late = bytes.starts_with(b"\r") || bytes.starts_with(b"\n");
     assert!(begins_late || answers[0] == answers[1], "{answers:?}");

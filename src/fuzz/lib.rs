@@ -26,7 +26,8 @@ pub use run::{Failure, Fuzzing, Measure, Round, parse_hex, play, read};
 #[doc(hidden)]
 pub use self::ParsedShape as Reading;
 
-/// A coarse hash of a parse result. It approximates coverage: a new shape suggests that the input reached new code.
+/// A coarse hash of a parse result. It stands in for code coverage: a hash that has not been seen before suggests that
+/// the input reached new code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Shape(u64);
 

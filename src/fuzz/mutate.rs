@@ -74,7 +74,7 @@ impl Corpus {
         input
     }
 
-    /// Adds an input to the corpus if its shape is new.
+    /// Adds an input to the corpus if no earlier input had the same kind of parse result.
     pub fn learn(&mut self, input: Vec<u8>, reading: ParsedShape) {
         if !self.known.insert(reading) {
             return;

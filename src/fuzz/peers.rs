@@ -200,7 +200,8 @@ fn read_frame(bytes: &[u8]) -> ParsedShape {
     }
 }
 
-/// Sample records without checksums. `read_record` adds the checksum, which would otherwise reject every mutation.
+/// Sample records without checksums. `read_record` appends the checksum after the mutation, because otherwise every
+/// mutated record would fail the checksum test.
 fn records() -> Vec<Vec<u8>> {
     let requests = sent("request").into_iter().map(|message| read_as::<Envelope>(&message).request);
     let records = requests.filter_map(|request| match request {

@@ -198,7 +198,7 @@ struct Total {
 /// Runs one seed after another. A target is skipped once it has failed.
 fn play_all(totals: Vec<Total>, span: Duration, threads: usize, measure: Measure) -> bool {
     let until = Instant::now() + span;
-    // However short the time is, each target gets its share.
+    // Cap the time per seed, so that every target is fuzzed even in a short run.
     let share = span.mul_f64(threads as f64 / totals.len() as f64);
     let totals = Mutex::new(totals);
     let lock = || totals.lock().unwrap_or_else(PoisonError::into_inner);

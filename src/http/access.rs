@@ -27,11 +27,11 @@ pub enum Need {
     Nothing,
     /// Any authenticated caller.
     Known,
-    /// A caller with this right, in the bucket that the path names if it names one.
+    /// The caller needs this right. If the path names a bucket, the right must apply to that bucket.
     Right(Right),
     /// An authenticated caller with the right for each operation in the body.
     OfOperations,
-    /// A caller with `admin`, whatever `auth` says.
+    /// The caller needs the `admin` right, even if the `auth` setting does not enforce access control.
     AdminAlways,
 }
 
@@ -117,16 +117,16 @@ fn identify(
     })
 }
 
-/// The caller of a streamed list or of a wait for changes. Access is checked again for each part, because the token may
-/// be revoked meanwhile.
+/// The credentials of a long-running read: a streamed key listing or a change feed request. They are checked again for
+/// each part of the response, because the token may be revoked meanwhile.
 #[doc(hidden)]
 pub struct Reader {
     service: Arc<dyn Service>,
     authorization: Option<HeaderValue>,
     shown: Arc<Shown>,
     bucket: Bucket,
-    /// The key prefix under which the request was allowed. A certificate may later map to a token with a different
-    /// prefix.
+    /// The token's key prefix at the start of the request. It is checked again, because a client certificate may be
+    /// reassigned to a token with a different prefix.
     prefix: String,
 }
 
@@ -168,7 +168,8 @@ impl App {
         bucket: &Bucket,
     ) -> Result<(), Failure> {
         let auth = self.service.auth();
-        // Without a caller, the check of the whole request was enough.
+        // An unidentified caller has no rights to check per operation. `judge` has already decided to let the batch
+        // through.
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
         };
@@ -176,7 +177,8 @@ impl App {
         self.enforce(allow(caller, right, || Some(bucket.clone())), auth, asked)
     }
 
-    /// Refuses a key, or the prefix of a list or of changes, that does not begin with the prefix of the caller's token.
+    /// Rejects `begin` unless it starts with the token's key prefix. `begin` is a key, or the prefix of a list or
+    /// changes request.
     pub(super) fn judge_keys(&self, call: &Call<'_>, begin: &[u8]) -> Result<(), Failure> {
         let Some(caller) = &call.caller else { return Ok(()) };
         self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
@@ -195,7 +197,8 @@ impl App {
         })
     }
 
-    /// The caller's grant, if other buckets are hidden from it.
+    /// Returns the caller's permissions if its token is isolated, which means that responses must hide all buckets
+    /// except its own.
     pub(super) fn isolated<'c>(&self, call: &'c Call<'_>) -> Option<&'c Grant> {
         let grant = &call.caller.as_ref()?.entry.grant;
         (grant.tenancy().is_isolated && self.service.auth() == AuthMode::Enforce).then_some(grant)
@@ -277,7 +280,8 @@ fn allow_keys(caller: &Caller, begin: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Denies an isolated caller the status routes, except those whose handlers hide other buckets.
+/// Keeps an isolated token, which may see only its own buckets, away from status routes that would reveal other
+/// buckets.
 fn allow_status(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
     let grant = &caller.entry.grant;
     let is_allowed = match call.route.map_or("", |route| route.template) {

@@ -21,8 +21,8 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How often the requests in flight are counted in each interval.
 const COUNTS: u32 = 10;
-/// The limit never falls below this, which is enough to keep a node busy. Fewer requests in flight
-/// than this are "few".
+/// The lowest concurrency limit, which is still enough to keep a node busy. It is also the threshold of light load: the
+/// baseline latency is measured with fewer requests in flight than this.
 const FEW: usize = 32;
 /// The tolerable latency, as a multiple of the baseline.
 const TOLERABLE: f64 = 2.0;
@@ -30,9 +30,9 @@ const TOLERABLE: f64 = 2.0;
 const UNNOTICED: Duration = Duration::from_millis(8);
 /// The tolerable latency while the baseline is unknown.
 const TOLERABLE_UNKNOWN: Duration = Duration::from_millis(40);
-/// The excess must last for this many intervals; a shorter one is a burst.
+/// Latency must be too high for this many intervals in a row before the limit drops. Shorter bursts are ignored.
 const LASTING: usize = 2;
-/// After this many intervals without successful requests, past excesses are forgotten.
+/// After this many intervals without successful requests, earlier high latencies no longer lower the limit.
 const FORGOTTEN: u32 = 10;
 /// The minimum number of samples for a percentile.
 const ENOUGH: u32 = 5;
@@ -92,8 +92,8 @@ impl Admission {
         }
     }
 
-    /// Admits a key request, or returns the limit that it exceeds. `idle` requests only wait for memory, and don't
-    /// count.
+    /// Admits a key request, or fails with the current concurrency limit. `idle` is the number of admitted requests
+    /// that are waiting for memory. Those requests don't count towards the limit.
     pub(super) fn admit(&self, idle: usize) -> Result<Permit<'_>, usize> {
         self.admit_within(self.limit.load(Ordering::Relaxed), idle)
     }
@@ -111,12 +111,13 @@ impl Admission {
 
     fn admit_within(&self, limit: usize, idle: usize) -> Result<Permit<'_>, usize> {
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
-        // Over the limit, the permit is dropped, which corrects the count.
+        // If the request is rejected, dropping the permit undoes the increment above.
         let permit = Permit { in_flight: &self.in_flight, before };
         if before < limit + idle { Ok(permit) } else { Err(limit) }
     }
 
-    /// Records a successful request; `before` others were in flight when it was admitted.
+    /// Records a successful request's latency. `before` is the number of requests that were in flight when it was
+    /// admitted.
     pub(super) fn succeeded(&self, class: Class, before: usize, took: Duration) {
         self.times[class as usize].add(took);
         if before < FEW {
@@ -176,7 +177,7 @@ impl Judge {
             let tolerable = usual.map_or(TOLERABLE_UNKNOWN.as_secs_f64(), |it| it * TOLERABLE);
             Some(times.take_quickest()? / tolerable.max(UNNOTICED.as_secs_f64()))
         };
-        // Take the smaller excess: if either reads or writes are fast, there is no standing queue.
+        // Judge by reads or by writes, whichever look less overloaded. A persistent queue would slow down both.
         let found = admission.times.iter().zip(&self.usual).filter_map(excess).reduce(f64::min);
         match found {
             Some(excess) => {
@@ -269,8 +270,8 @@ mod tests {
         assert_eq!(next_limit(8, 8, 8, 100.0), 8);
     }
 
-    /// If latency is proportional to the requests in flight, the limit converges from both sides to about the tolerable
-    /// latency.
+    /// Models a latency that is proportional to the requests in flight, and just tolerable at 100 requests. The limit
+    /// must settle near 100, whether it starts low or high.
     #[test]
     fn the_limit_settles_where_it_is_tolerable() {
         for start in [FEW, MAX] {
@@ -324,7 +325,8 @@ mod tests {
         (0..20).for_each(|_| admission.succeeded(class, before, Duration::from_millis(ms)));
     }
 
-    /// The lasting excess after [`LASTING`] intervals of such requests.
+    /// Simulates [`LASTING`] intervals of requests that take `ms` each. Returns the ratio of measured to tolerable
+    /// latency.
     fn excess(judge: &mut Judge, class: Class, before: usize, ms: u64) -> f64 {
         let admission = Admission::new(MAX);
         for _ in 0..LASTING {

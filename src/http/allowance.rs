@@ -1,4 +1,4 @@
-//! How long a transfer may keep memory that others wait for.
+//! Time limits for uploads and downloads that hold memory which other requests are waiting for.
 //!
 //! A slow or malicious client holds memory for its value for as long as the transfer lasts. That is harmless while the
 //! memory budget has space. Once another request waits for memory, a transfer is ended if its average rate is below
@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::limits::HttpLimits;
 use starling_node::memory::{Room, SMALL_BYTES};
 
-/// How often a transfer that has used up its time checks whether others wait.
+/// How often an overdue transfer checks whether other requests are waiting for memory.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The time that one transfer has.
+/// The time limit of one upload or download.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
     until: Instant,
-    /// The time earned per byte, if the length is not known in advance.
+    /// How far each transferred byte extends the deadline. Zero if the length is known in advance.
     per_byte: Duration,
 }
 
@@ -31,7 +31,8 @@ impl Allowance {
         (bytes > SMALL_BYTES as u64).then(|| Self { until: until(), per_byte: Duration::ZERO })
     }
 
-    /// The same for a transfer of unknown length: each byte adds time (see `earn`).
+    /// The time limit for a transfer of unknown length. It starts at `body_timeout`, and each transferred byte extends
+    /// it (see `earn`).
     pub fn of_unknown_length(limits: &HttpLimits) -> Self {
         let per_byte = Duration::from_secs(1) / limits.least_bytes_per_second.max(1);
         Self { until: Instant::now() + limits.body_timeout, per_byte }
@@ -42,7 +43,7 @@ impl Allowance {
         self.until += self.per_byte * u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
-    /// When to check next. If that moment has passed, the transfer has to end.
+    /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
     pub fn look_at(self, room: &Room) -> Instant {
         let now = Instant::now();
         if now < self.until || room.is_wanted() { self.until } else { now + LOOK_EVERY }

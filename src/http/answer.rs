@@ -37,12 +37,12 @@ pub struct Payload {
     first: Piece,
     rest: VecDeque<Piece>,
     more: Option<Body>,
-    /// The share of memory for its large values, held until the last of them is sent.
+    /// The memory budget reserved for the body's large values. It is released when the last value is sent.
     share: Option<Arc<Share>>,
     places: Option<Arc<Vec<TenantPlace>>>,
 }
 
-/// Bytes that hold their request's concurrency slots until the connection has sent them.
+/// Response bytes that keep their request counted towards `requests_at_once` until the connection has sent them.
 struct PlacedBytes {
     bytes: Bytes,
     _places: Arc<Vec<TenantPlace>>,
@@ -117,20 +117,20 @@ impl Payload {
         Self { more: Some(Body::from_stream(pieces)), ..Self::default() }
     }
 
-    /// Keeps a share of memory until all is sent.
+    /// Keeps a memory reservation until the whole body is sent.
     pub fn keep(&mut self, share: Arc<Share>) {
         self.share = Some(share);
     }
 
-    /// Holds a request's concurrency slots until the body is sent. A small body frees them at once, before its client
-    /// can send the next request.
+    /// Keeps the request counted towards `requests_at_once` until the body is sent. A small body releases the slots
+    /// immediately, so that they are free when the client's next request arrives.
     pub(super) fn keep_places(&mut self, places: Vec<TenantPlace>) {
         if self.more.is_some() || self.len() > SMALL_BYTES as u64 {
             self.places = Some(Arc::new(places));
         }
     }
 
-    /// Whether it keeps a share of memory.
+    /// Whether the body has a memory reservation.
     pub fn has_share(&self) -> bool {
         self.share.is_some()
     }
@@ -167,7 +167,7 @@ impl Payload {
             self.first = self.rest.pop_front().unwrap_or_default();
         }
         Some(match &self.share {
-            // The bytes hold the share until the connection has sent them.
+            // Attach the memory reservation to the bytes, so that it lasts until the connection has sent them.
             Some(share) => share.hold(next),
             None => next,
         })
@@ -211,7 +211,7 @@ impl http_body::Body for Payload {
     }
 }
 
-/// Marks a response of unknown length that holds memory for which others may wait.
+/// Marks a streamed response that has a memory reservation, which other requests may be waiting for.
 #[derive(Clone, Copy, Debug)]
 pub struct HoldsMemory;
 
@@ -298,7 +298,7 @@ pub fn protect(headers: &mut HeaderMap) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(VARY, HeaderValue::from_static("Accept"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    // A stored value must not run as a page of the store's own origin.
+    // Keep browsers from running a stored value, such as HTML with scripts, with the rights of this node's origin.
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
 }
 
@@ -340,7 +340,8 @@ pub fn acks(acks: Acks) -> HeaderValue {
     joined(&[got.format(acks.got), "/", required.format(acks.required), "/", n.format(acks.n)])
 }
 
-/// A strong ETag; `form` is empty for a single value.
+/// Formats a strong ETag. `form` is its suffix: empty for a single value, `.j` or `.m` for siblings as JSON or
+/// multipart.
 pub fn etag(set: EtagSet, form: &str) -> HeaderValue {
     joined(&["\"", Hex::new(set.0).last(32), form, "\""])
 }

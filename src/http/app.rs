@@ -44,11 +44,14 @@ use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, RequestId};
 /// The longest request target that is served.
 pub const MAX_TARGET_BYTES: usize = 16 * 1024;
 
-/// The process around the node: its metrics, its logs, and whether it is about to stop.
+/// The API's access to the hosting process: its metrics, its logs, and whether it is about to stop.
 pub trait Observer: Send + Sync + 'static {
-    /// Records a finished request. `level` is the consistency level's name, `count` for a number, `bounded` with
-    /// `max_staleness`, `default` if the client named none, and empty if the request has no level. `outcome` is `ok` or
-    /// the error code. All labels have low cardinality.
+    /// Records a finished request. All labels have low cardinality. `outcome` is `ok` or the error code. `level` is:
+    /// - the name of the requested consistency level;
+    /// - `count` if the client gave a number of replicas;
+    /// - `bounded` if it gave `max_staleness`;
+    /// - `default` if it gave no level;
+    /// - empty if this kind of request has no level.
     fn request_finished(
         &self,
         operation: &'static str,
@@ -184,7 +187,8 @@ pub struct Call<'a> {
     pub subject: Option<String>,
     /// Set for a batch, once its body is read.
     pub batch: Option<Box<BatchSummary>>,
-    /// False if neither its token nor any bucket had limits when it arrived.
+    /// Whether tenant limits need checking. False if neither the caller's token nor any bucket had limits when the
+    /// request arrived.
     pub(super) may_be_limited: bool,
     pub(super) metered: Mutex<Metered>,
 }
@@ -308,7 +312,7 @@ impl App {
         };
         let outcome = trouble.map_or("ok", Code::name);
         if let (Ok(answer), Some(class)) = (&done, class_of(call.kind(), &head.method))
-            // The latency of large values says nothing about other requests.
+            // Don't feed large transfers or long polls into admission control: they are slow even without overload.
             && !answer.body().has_share()
             && !body.was_large()
             && !call.has_waited
@@ -458,8 +462,8 @@ impl App {
         answer
     }
 
-    /// The response to a request whose headers could not be parsed; `came` has the bytes received. The request may have
-    /// been a key write, so the response has all fields of a failed write.
+    /// Builds the error response to a request whose headers could not be parsed. `came` is the raw bytes received. The
+    /// request may have been a key write, so the response has all fields of a failed write.
     pub fn refuse(&self, code: Code, detail: &str, came: &[u8]) -> Answer {
         self.observer.request_finished("unread", "", code.name(), 0.0);
         let signature = Signature {

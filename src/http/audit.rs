@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::app::Call;
 use super::error::Code;
 
-/// The longest subject that is written whole, in bytes.
+/// The size at which a request body's description is truncated in the log.
 const MAX_BYTES: usize = 1_000;
 
 /// This route only plans a transition, so it is not logged.

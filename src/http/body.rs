@@ -1,9 +1,8 @@
 //! Request bodies, with limits on their size, their stalls and their total memory.
 //!
-//! A large body gets its share of memory before it is read, and before the client gets
-//! `100 Continue`. So no request holds half a body while it waits for memory for the rest. A body
-//! of unknown length begins as a small one. Once it is larger, it gets a share for the largest body
-//! allowed.
+//! Memory for a large body is reserved in full before the body is read, and before the client gets `100 Continue`. So
+//! no request holds half a body while it waits for memory for the rest. A body of unknown length starts without a
+//! reservation. Once it outgrows `SMALL_BYTES`, it reserves the maximum body size.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +46,7 @@ pub struct RequestBody<'a> {
     /// When the permit is released, if the body is not complete by then.
     slow_at: Instant,
     share: Option<Share>,
-    /// How long it may keep that share while others wait.
+    /// How long the upload may keep its memory reservation while other requests wait for memory.
     allowance: Option<Allowance>,
 }
 
@@ -93,12 +92,12 @@ impl<'a> RequestBody<'a> {
         self.permit = None;
     }
 
-    /// Whether the body needed a share of memory.
+    /// Whether the body was large enough to need a memory reservation.
     pub(super) fn was_large(&self) -> bool {
         self.allowance.is_some()
     }
 
-    /// Reads the body to its end. The bytes of a large one hold its share of memory.
+    /// Reads the body to its end. A large body's memory stays reserved until the returned bytes are dropped.
     ///
     /// # Errors
     /// `value-too-large`, before reading if `Content-Length` is too large; `overloaded`; `body-timeout`;
@@ -131,8 +130,8 @@ impl<'a> RequestBody<'a> {
         Ok(())
     }
 
-    /// Reserves memory for `bytes`, unless the body is small or already has a share. If others wait for that memory,
-    /// the body must arrive within `allowance`.
+    /// Reserves `bytes` of memory, unless the body is small or already has a reservation. `allowance` is the upload's
+    /// time limit, which applies only while other requests wait for memory.
     async fn make_room(
         &mut self,
         bytes: usize,
@@ -240,8 +239,8 @@ impl<'a> RequestBody<'a> {
         Failure::new(Code::BodyTimeout, detail).closing()
     }
 
-    /// Reads and drops the rest of the body, so that the connection can take the next request.
-    /// Returns false if that is too much: the connection must then close after the response.
+    /// Discards the rest of the body, so that the connection can take the next request. Returns false if it can't, for
+    /// example because the rest is too large or too slow. The connection must then close after the response.
     pub async fn skip(&mut self) -> bool {
         if self.incoming.is_end_stream() || self.state == BodyState::Whole {
             return true;

@@ -11,7 +11,8 @@ use starling_api::checkpoints::{CheckpointView, HoldView, PIECE_BYTES};
 use starling_node::operation::{BoxFuture, OperationError};
 use starling_types::BackupId;
 
-/// The holds and checkpoints of a node, each under the id of its backup.
+/// A node's holds and checkpoints, identified by backup id. A hold pauses purges and other cleanup for a minute. A
+/// checkpoint is a snapshot of the node's data files.
 pub trait Checkpoints: Send + Sync {
     fn begin_hold(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>>;
 
@@ -21,7 +22,7 @@ pub trait Checkpoints: Send + Sync {
     /// Ends a hold, if it exists.
     fn end_hold(&self, id: BackupId);
 
-    /// Makes a checkpoint during the hold with the same id, unless it exists.
+    /// Creates the backup's checkpoint, unless it already exists. The backup's hold must be active.
     fn make(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>>;
 
     /// Describes a checkpoint.

@@ -24,8 +24,8 @@ use starling_types::NodeId;
 pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     if app.isolated(call).is_some() {
-        // An import needs the cluster's id and limits. The verdict, the statuses and the transition would reveal other
-        // buckets.
+        // An isolated token gets a reduced view, because `starling import` needs the cluster's id and limits. Omit the
+        // health verdict, the node statuses and the transition, which would reveal other buckets.
         return Ok(answer::json(&ClusterView { transition: None, ..app.service.cluster()? }));
     }
     Ok(answer::json(&app.service.overview().await?))

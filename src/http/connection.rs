@@ -37,7 +37,8 @@ use super::shown::Shown;
 use super::wire::{Exchanges, Phase, Stream, Wire};
 use starling_tls::{Newcomer, Visitor};
 
-/// Targets of [`MAX_TARGET_BYTES`], 32 KiB of headers, method and version.
+/// The size limit of a request head: [`MAX_TARGET_BYTES`] for the target, 32 KiB for headers, and 64 bytes for the
+/// method and the version.
 const MAX_HEAD_BYTES: usize = MAX_TARGET_BYTES + 32 * 1024 + 64;
 /// The size limit of hyper's buffer in each direction. An idle connection may keep the buffer.
 const MAX_BUFFER_BYTES: usize = 64 * 1024;
@@ -111,12 +112,13 @@ pub async fn drive(
                 continue;
             }
             let (phase, Some(until)) = exchanges.phase(room) else { return Poll::Pending };
-            // When the server stops, idle connections end at once. hyper would wait for the first
-            // request of a new one.
+            // On shutdown, close idle connections here. hyper's graceful shutdown would keep waiting on a connection
+            // that has not sent its first request.
             if is_stopping && phase == Phase::Idle {
                 return Poll::Ready(End::Expired(phase));
             }
-            // Reset the timer only if it must fire earlier, or has fired. Most phases end long before their deadline.
+            // Timer resets cost time, and most deadlines are never reached. So apply an earlier deadline at once, but a
+            // later one only after the timer has fired.
             if until < timer.deadline() {
                 timer.as_mut().reset(until);
             }
@@ -194,7 +196,7 @@ async fn leave(
         (Some(status), _) => Some(cause(status, unread)),
         (None, End::NotHttp) => Some(cause(StatusCode::BAD_REQUEST, unread)),
         (None, End::Expired(Phase::Head)) => Some(HEAD_TIMEOUT),
-        // The start of another request arrived together with the previous one.
+        // The connection only looked idle: part of a pipelined request was already buffered, and the rest never came.
         (None, End::Expired(Phase::Idle)) if !unread.is_empty() => Some(HEAD_TIMEOUT),
         (None, _) => None,
     };

@@ -35,8 +35,8 @@ impl Framing {
             self.behind_head = head_end(bytes).map(|end| len - end as u64);
             self.body = None;
         } else {
-            // Until hyper has read the header block, these bytes may belong to it. Its end is not searched
-            // for again.
+            // More bytes arrived before or during the body. If hyper has not yet reported the body's length, they could
+            // still be headers, so stop tracking the boundary.
             self.behind_head =
                 self.behind_head.filter(|_| self.body.is_some()).map(|had| had + len);
             self.give_up_beyond_body();
@@ -98,9 +98,9 @@ pub(super) enum Extent {
 /// Tracks an outgoing message, to find its end in hyper's output.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outgoing {
-    /// Bytes up to its end, or up to the size of the next chunk.
+    /// The bytes left until the message ends or, in a chunked body, until the next chunk-size line.
     left: u64,
-    /// The size of the next chunk, as far as it was seen; `None`: there is none.
+    /// The next chunk's size, from the hex digits parsed so far. `None` if no chunk follows.
     chunk: Option<u64>,
 }
 
@@ -142,9 +142,8 @@ impl Outgoing {
     }
 }
 
-/// Where a request's headers end: after the first empty line. Lines may end without a carriage
-/// return, as in hyper's parser. `None` if the end is not there, or if empty lines come first,
-/// which that parser skips.
+/// The offset just past the empty line that ends a request's headers. Like hyper, it accepts lines without a carriage
+/// return. `None` if the headers are incomplete, or if empty lines precede the request.
 fn head_end(bytes: &[u8]) -> Option<usize> {
     if matches!(bytes.first(), Some(b'\r' | b'\n')) {
         return None;
@@ -207,7 +206,7 @@ mod tests {
         assert!(!endless.has_ended());
     }
 
-    /// The state after the first bytes of a request, the length of its body, and more bytes.
+    /// Builds a `Framing` that receives `first`, is told the body length `body`, and then receives `more`.
     fn after(first: &[u8], body: Option<u64>, more: &[u8]) -> Framing {
         let mut framing = Framing::new();
         framing.came(first);
@@ -230,7 +229,7 @@ mod tests {
     #[test]
     fn a_lost_request_boundary_is_never_regained() {
         let next = b"PUT / HTTP/1.1\r\n\r\nabc";
-        // Two more while the first is being answered.
+        // Two pipelined requests arrive while the first request is being answered.
         let mut overlapping = after(b"GET / HTTP/1.1\r\n\r\n", Some(0), next);
         overlapping.came(next);
         overlapping.has_body(Some(3));

@@ -30,7 +30,7 @@ pub static REPLAYED: HeaderName = HeaderName::from_static("starling-replayed");
 pub static REVISION: HeaderName = HeaderName::from_static("starling-revision");
 /// The token for a session's next request.
 pub static SESSION: HeaderName = HeaderName::from_static("starling-session");
-/// The proven age of a read with `max_staleness`, in ms.
+/// For a read with `max_staleness`: an upper bound on how stale the result is, in ms.
 pub static STALENESS: HeaderName = HeaderName::from_static("starling-staleness");
 /// `possible`: one member of an exact bucket was read without asking the others.
 pub static STALE: HeaderName = HeaderName::from_static("starling-stale");

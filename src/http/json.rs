@@ -70,7 +70,7 @@ async fn parse_any<T: DeserializeOwned>(
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {
     let bytes = body.read(max_bytes).await?;
-    // serde would accept a list as the object's fields in their order.
+    // Reject arrays here, because serde would accept an array as a struct's fields in declaration order.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
         let detail = "the body is a list, and this call takes an object; see /openapi.json";
         return Err(Failure::new(Code::InvalidRequest, detail));

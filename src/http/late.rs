@@ -1,5 +1,5 @@
-//! A JSON body that base64-encodes large values only while it is sent. Encoded in advance, they could take much more memory
-//! than the rest.
+//! A JSON body that base64-encodes large values lazily, while it is being sent. Encoding them in advance would keep a
+//! second, larger copy of each in memory.
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::answer::{Payload, Piece};
 use starling_types::text::BASE64;
 
-/// A value up to this size is encoded at once: a piece of its own would cost more than it saves.
+/// Values up to this size are encoded immediately, because deferring them would cost more than it saves.
 const ENCODED_AT_ONCE: usize = 8 << 10;
 
 #[derive(Debug, Default)]

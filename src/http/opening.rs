@@ -92,7 +92,8 @@ impl Opening {
         }
     }
 
-    /// The response to a request that begins with `came`. Health checks are short enough to arrive in one piece.
+    /// Builds the response from `came`, the first bytes received. That is enough to recognize a health check, which is
+    /// short and arrives in one read.
     fn answer(&self, came: &[u8]) -> Answer {
         let mut words = came.split(|byte| matches!(byte, b' ' | b'?'));
         let (method, path) = (words.next(), words.next());

@@ -23,8 +23,8 @@ static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// All methods that any path takes.
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
-/// How many seconds a browser may cache a preflight response; this is Chromium's maximum. An origin that is removed
-/// meanwhile gains nothing, because the request itself is still rejected.
+/// How many seconds a browser may cache a preflight response; this is Chromium's maximum. Long caching is safe even if
+/// an origin is removed from `cors.origins`, because each actual request is checked too.
 const PREFLIGHT_SECONDS: u16 = 7_200;
 
 /// The origins whose pages may use the API.
@@ -108,10 +108,11 @@ impl Origins {
         }
     }
 
-    /// Like `mark`, for a request that was not parsed. `came` has the bytes received.
+    /// Adds the CORS headers to the response for a request that was rejected before parsing. Looks for the `Origin`
+    /// header in `came`, the raw bytes received.
     ///
-    /// If those bytes don't reveal the origin, any page may read the response. It says only why the request was
-    /// rejected, which tells the client that nothing was written.
+    /// If the headers are cut off before any `Origin`, every origin may read the response. That is safe, because it
+    /// only gives the reason for the rejection. A web client needs that reason to know that nothing was written.
     #[doc(hidden)]
     pub fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
         match unread::header(came, &ORIGIN) {
@@ -149,7 +150,7 @@ fn foreign(headers: &HeaderMap) -> Failure {
 fn open_to(origin: HeaderValue, answer: &mut HeaderMap) {
     let names = answer.keys().map(HeaderName::as_str);
     let names = names.filter(|name| !name.starts_with("access-control-"));
-    // The date is added later.
+    // Expose `Date` too, although it is added to the response only later.
     let names: Vec<&str> = names.chain([DATE.as_str()]).collect();
     let names = answer::text(&names.join(", "));
     answer.insert(ACCESS_CONTROL_EXPOSE_HEADERS, names);

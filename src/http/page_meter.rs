@@ -1,5 +1,5 @@
-//! Counts and paces the pages of one list, query or reader of changes. A stream outlives its request, so rights and limits are
-//! looked up again for each page.
+//! Usage accounting and rate limiting for the pages of a key listing, an index query or a change feed. A stream can run
+//! for long, so the caller's rights and limits are looked up again for each page.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,8 @@ pub struct PageMeter {
     /// The caller at the start of the request.
     caller: Option<Caller>,
     bucket: Bucket,
-    /// The request was charged when it was admitted, which pays for its first key.
+    /// True until the first page is charged. Each key costs one request of the rate limit, but the first key was
+    /// already paid for at admission.
     is_first: AtomicBool,
 }
 
@@ -42,7 +43,7 @@ impl PageMeter {
         }
     }
 
-    /// The present caller. Fails if it may no longer read.
+    /// Authenticates the caller again, and fails if it has lost read access. `None` if anybody may read.
     pub fn check(&self) -> Result<Option<Caller>, Failure> {
         self.reader.as_ref().map(Reader::caller).transpose()
     }
@@ -59,7 +60,7 @@ impl PageMeter {
         self.note(page.keys.len(), page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum());
     }
 
-    /// Reports a non-empty page of changes like a page of a list.
+    /// Records the usage of a change feed page, in the same way as for a key listing. Empty pages are free.
     pub fn note_changes(&self, page: &ChangesPage, with_values: bool) {
         let bytes = page.changes.iter().map(|change| match &**change {
             KeyChange::Written(listed) if with_values => value_bytes(&listed.shown),

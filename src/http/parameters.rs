@@ -140,7 +140,7 @@ impl<'a> RawParameters<'a> {
         Ok(asked)
     }
 
-    /// The field and both names of an option.
+    /// Looks up an option's field in `self`, and its names as a query parameter and as a header.
     fn slot(&mut self, name: &str) -> Option<(&mut Option<Given<'a>>, [&'static str; 2])> {
         Some(match name {
             "consistency" => (&mut self.consistency, CONSISTENCY),
@@ -297,7 +297,8 @@ impl<'a> RawParameters<'a> {
         }
     }
 
-    /// Parses the options for reads or writes. `n` is called only for the text of an error.
+    /// Parses the options for reads or writes. The callback `n` returns the replica count, which is needed only for
+    /// error messages.
     ///
     /// # Errors
     /// `invalid-parameter`.
@@ -328,7 +329,7 @@ impl<'a> RawParameters<'a> {
                 n()
             )));
         }
-        // Both are parsed, so that a wrong one is refused even if the other wins.
+        // `r` or `w` overrides `consistency`. Parse both anyway, so that an invalid value is always rejected.
         let read = |given: &Option<Given<'_>>, parse: fn(&str) -> Result<Level, LevelError>| {
             let Some(Given { name, text }) = given else { return Ok(None) };
             parse(text)

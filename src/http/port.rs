@@ -42,7 +42,7 @@ impl From<TcpListener> for Port {
 
 /// A connection that can carry requests.
 pub(super) enum Opened {
-    /// Without TLS. A newcomer keeps that status until its first request.
+    /// Without TLS. The `Newcomer` keeps the connection counted as new until its first request.
     Plain(TcpStream, Option<Newcomer>),
     /// With TLS.
     Secured(Stream, Option<Visitor>),

@@ -123,8 +123,8 @@ pub fn of_texts<'a>(
     Ok((read(IF_MATCH, if_match)?, read(IF_NONE_MATCH, if_none_match)?))
 }
 
-/// Explains the failure if a condition failed because its tags can never match, because of a date, or because the key
-/// exists.
+/// Gives a `precondition-failed` error a more specific message in three cases: `If-Unmodified-Since` failed,
+/// `If-None-Match: *` found a value, or `If-Match` has only ETags that can never match.
 pub fn explain(failure: Failure, headers: &HeaderMap) -> Failure {
     if failure.code() != Code::PreconditionFailed {
         return failure;
@@ -238,7 +238,7 @@ mod tests {
         of_write(&headers)
     }
 
-    /// A line that names three sets.
+    /// A header value with three ETags.
     const SETS: &str = "\"00000000000000000000000000000001\", \
         \"00000000000000000000000000000002.j\",,\"00000000000000000000000000000003.m\"";
     const WEAK: &str = "W/\"00000000000000000000000000000001\", \"foreign\"";

@@ -1,15 +1,15 @@
-//! Ends a wait when its client disconnects.
+//! Ends a long poll when its client disconnects.
 //!
-//! Hyper does not read while it handles a request, so it would not notice a disconnect. During a wait, `wire` reads
-//! ahead instead. A half-closed connection looks the same as a closed one, so its wait also ends, with the current
-//! response.
+//! Hyper does not read the socket while it handles a request, so it would not notice a disconnect. During a long poll,
+//! the `wire` module therefore keeps reading. A half-closed connection looks the same as a closed one, so its long poll
+//! also ends early, and responds with the current state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
-/// Whether the request of a connection waits.
+/// Tracks a connection's long poll, so that a disconnect can cancel it.
 #[derive(Debug, Default)]
 pub struct Presence {
     /// Lets requests that don't wait skip the lock.

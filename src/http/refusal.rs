@@ -25,7 +25,8 @@ impl Signature<'_> {
         answer::protect(headers);
         headers.insert(headers::EPOCH.clone(), HeaderValue::from(self.epoch.get()));
         headers.insert(headers::REQUEST_ID.clone(), answer::text(self.request_id.as_str()));
-        // The headers that have not arrived may include an `Idempotency-Key`.
+        // Add `Starling-Replayed` unless the request certainly has no `Idempotency-Key`. With incomplete headers, it
+        // may have one.
         if unread::header(came, &IDEMPOTENCY_KEY) != Ok(None) {
             headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("false"));
         }

@@ -1,9 +1,10 @@
 //! The only table of routes: each path with its methods, access requirements and handlers. axum's router is built from
 //! it, and the description in `openapi` is tested against it.
 //!
-//! A route is one service for all of its methods, because axum's method routing rewrites responses: it reformats
-//! `Allow`, and adds a length to HEAD responses that have none. Handlers read the raw path (`Call::rest`), because a
-//! key can be any bytes, and axum's captures must be UTF-8.
+//! Each route is one service for all of its methods. axum's method routing is avoided because it reformats `Allow`, and
+//! adds a length to HEAD responses that have none.
+//!
+//! Handlers read the raw path (`Call::rest`), because a key can be any bytes, and axum's captures must be UTF-8.
 
 use std::convert::Infallible;
 
@@ -378,14 +379,16 @@ impl Route {
     fn patterns(&self) -> Vec<String> {
         let fixed = self.fixed();
         match self.key_form {
-            // A wildcard does not match an empty rest. Route that path too, so that it gets a specific error.
+            // axum's wildcard needs at least one character. Also route the bare prefix, such as `/v1/kv/`, so that it
+            // gets a more specific error than `no-such-route`.
             Some(_) => vec![fixed.to_owned(), format!("{fixed}{{*key}}")],
             None => vec![self.template.to_owned()],
         }
     }
 }
 
-/// Builds the router. `serve` makes the service of each route, and with `None` the fallback service.
+/// Builds the router. Calls `serve(Some(route))` to make each route's service, and `serve(None)` for the service of
+/// unknown paths.
 pub(super) fn build<S>(serve: impl Fn(Option<&'static Route>) -> S) -> Router
 where
     S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + Sync + 'static,

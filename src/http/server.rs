@@ -30,10 +30,10 @@ use starling_tls::{Credentials, Newcomer, Newcomers, Visitor};
 
 /// Connections that the system queues until they are accepted.
 const BACKLOG: u32 = 4_096;
-/// How many connections beyond the limit are rejected gracefully at a time: the node reads their first request, and
-/// gives them time to read the response. All others get the response and are closed at once.
+/// How many over-limit connections can be rejected gracefully at once. Gracefully means that the node reads the first
+/// request, and gives the client time to read the error. Further connections are closed immediately.
 const MAX_GOODBYES: usize = 64;
-/// How long the node waits for such a client's first request, and again for it to read the refusal.
+/// How long the node waits for an over-limit client's first request, and then for that client to read the error.
 const GOODBYE_LINGER: Duration = Duration::from_millis(500);
 /// How long a connection beyond the limit may last if it asks for health or metrics.
 const MAX_WATCH: Duration = Duration::from_secs(2);
@@ -94,7 +94,8 @@ pub async fn serve(
         server.take_last_requests(listener).await;
     }
     stopped.send_replace(true);
-    // Each connection holds a sender; nothing is ever sent.
+    // Wait for all connections to end. Each holds a sender of this channel, so `recv` returns `None` once the last is
+    // dropped.
     drop(server);
     while all_gone.recv().await.is_some() {}
 }
@@ -117,7 +118,7 @@ struct Place(Arc<AtomicUsize>);
 impl Place {
     fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
         let place = Self(Arc::clone(taken));
-        // Over the limit, the slot is dropped, which corrects the count.
+        // If the limit is exceeded, dropping `place` undoes the increment.
         (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(place)
     }
 
@@ -169,7 +170,7 @@ impl Server {
         const LOOK_EVERY: Duration = Duration::from_millis(10);
         let app = &self.api.app;
         app.is_closing.store(true, Ordering::Relaxed);
-        // Closing the port resets the connections that still wait to be accepted.
+        // Accept the backlog first, because closing the port would reset those connections.
         if let Ok(listener) = listener.into_std() {
             for (stream, address) in
                 std::iter::from_fn(|| listener.accept().ok()).take(BACKLOG as usize)
@@ -218,12 +219,12 @@ impl Server {
         seat.is_served_by(task.abort_handle());
     }
 
-    /// Beyond the limit, only health checks and metrics are answered. If they failed, the node
-    /// might be killed, or its load moved to others, only because it has many clients.
+    /// Handles a connection beyond `max_connections`. Health checks and metrics are still served, so that a node is not
+    /// killed or drained merely for having many clients.
     fn turn_away(&self, stream: TcpStream) {
         let Some(place) = Place::take(&self.goodbyes, MAX_GOODBYES) else {
             let refusal = refuse(&self.api.app, &[]);
-            // With TLS, sending the error would need a handshake.
+            // On a TLS port, close without sending the error, to avoid the cost of a handshake.
             if self.credentials.is_none() {
                 write_at_once(stream, &refusal);
             }

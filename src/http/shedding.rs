@@ -38,7 +38,8 @@ pub(super) struct Refusals([Mutex<Option<Arc<CannedAnswer>>>; 2 * METHODS.len()]
 
 #[derive(Debug)]
 struct CannedAnswer {
-    /// The second, the epoch and the limit for which the response was built.
+    /// The cache key: the time in seconds, the cluster epoch and the concurrency limit. All three appear in the
+    /// response.
     made_for: (u64, Epoch, usize),
     text: Vec<u8>,
     /// The offsets of the request id.
@@ -57,8 +58,8 @@ impl CannedAnswer {
 }
 
 impl App {
-    /// Rejects the bytes from an idle connection if the node is overloaded and they are a simple key request. Returns
-    /// whether it did.
+    /// Sends a 429 directly if the node is overloaded and `came`, the bytes just read from an idle connection, is
+    /// exactly one key request. Returns whether the request was rejected.
     ///
     /// # Errors
     /// `ConnectionAborted` if only part of the refusal was sent: no other response can follow it.
@@ -73,7 +74,8 @@ impl App {
         };
         let Some(kind) = simple_kind(came) else { return Ok(false) };
         let text = self.refusal(kind, limit).with_id(&self.service.new_request_id());
-        // The client does not read its responses, or is gone: hyper deals with either.
+        // If nothing can be written now, the client is not reading or is gone. Leave the request to hyper, which
+        // handles both cases.
         let Poll::Ready(Ok(sent)) = stream.as_mut().poll_write(cx, &text) else { return Ok(false) };
         if sent < text.len() || !matches!(stream.poll_flush(cx), Poll::Ready(Ok(()))) {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -112,8 +114,8 @@ impl App {
     }
 }
 
-/// The index of the cached response in `Refusals`, if the bytes are exactly one key request that the cached response
-/// fits.
+/// Picks the cached rejection for the raw bytes in `came`, as an index into `Refusals`. `None` unless the bytes are
+/// exactly one key request, with no header that would change the response.
 pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut request = httparse::Request::new(&mut headers);
@@ -136,7 +138,7 @@ pub fn simple_kind(came: &[u8]) -> Option<usize> {
                 return None;
             }
         } else if is("connection") {
-            // Connections are kept alive by default.
+            // The cached response keeps the connection open, so it fits only `Connection: keep-alive`.
             if !header.value.eq_ignore_ascii_case(b"keep-alive") {
                 return None;
             }
@@ -165,7 +167,7 @@ pub fn simple_kind(came: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// Adds a host to the request first.
+    /// Adds a `Host` header to the raw request, and returns its method if the request can be shed.
     fn method(came: &str) -> Option<&'static str> {
         let came = came.replace("HTTP/1.1\r\n", "HTTP/1.1\r\nHost: h\r\n");
         simple_kind(came.as_bytes()).map(|kind| METHODS[kind % METHODS.len()].as_str())

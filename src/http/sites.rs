@@ -33,7 +33,7 @@ pub async fn put(
     let change: SiteChange = json::parse(call, body).await?;
     let subject = format!("site {name}: {}", audit::whole(&change.urls));
     app.service.change_site(name, SiteOrder::Put(change)).await?;
-    // Refused URLs are not logged, because they may contain a password.
+    // Add the URLs to the audit log only after they were accepted, because a rejected URL may contain a password.
     call.subject = Some(subject);
     Ok(answer::no_content())
 }

@@ -56,7 +56,7 @@ pub(super) fn note(
     );
 }
 
-/// The time of each kind of step. Of calls to several peers, the longest counts.
+/// Formats the time spent in each phase of a request. If a phase called several peers, shows the slowest call.
 fn phases(receiving: Duration, steps: &[StepTime]) -> String {
     let mut phases = vec![("receive", receiving)];
     for step in steps {
@@ -70,7 +70,8 @@ fn phases(receiving: Duration, steps: &[StepTime]) -> String {
 }
 
 fn slow_replicas(steps: &[StepTime], whole: Duration) -> String {
-    // The wait for a round of other writes does not show which node was slow.
+    // Consider only peer calls and the local commit. Other steps, such as waiting for other writes of the key, can't be
+    // blamed on one node.
     let of_nodes = steps.iter().filter(|step| step.peer.is_some() || step.name == "commit");
     let slow = of_nodes.filter(|step| step.took >= whole / SLOW_PART).map(|step| {
         let node = step.peer.as_ref().map_or("this node", |peer| peer.as_str());

@@ -28,7 +28,7 @@ pub(super) async fn read(
     read
 }
 
-/// Reports a read that has ended; `None` if it has failed.
+/// Reports a finished read to the usage statistics. `read` is `None` if the read failed.
 pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option<&GetAnswer>) {
     let bytes = read.map_or(0, |read| value_bytes(&read.shown));
     app.observer.key_used(&KeyUse {

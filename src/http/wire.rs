@@ -37,7 +37,7 @@ use starling_tls::Newcomer;
 static HEAD_END: LazyLock<memmem::Finder<'static>> =
     LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
 
-/// The most that is read ahead during a wait.
+/// The maximum number of bytes buffered while watching for a disconnect during a long poll.
 const MOST_AHEAD_BYTES: usize = 16 << 10;
 
 /// A byte stream to a client.
@@ -70,22 +70,22 @@ struct WireState {
     phase: Phase,
     /// The deadline of the current phase.
     until: Instant,
-    /// The bodies of our responses that hyper has not begun to write, in order.
+    /// The body lengths of our responses that hyper has not begun to write, in order.
     announced: VecDeque<Extent>,
-    /// The status of hyper's own response, which was swallowed.
+    /// The status of an error response that hyper generated itself, and that the wire discarded.
     refused: Option<StatusCode>,
     framing: Framing,
     line: RequestLine,
-    /// How long the response that is being sent may keep its memory while others wait for it.
+    /// The time limit for sending the current response. It applies only while other requests wait for memory.
     allowance: Option<Allowance>,
-    /// How long that response may send nothing, on top of the usual limit.
+    /// How much longer than `body_timeout` the current response may stall.
     pause: Duration,
     /// Set until the first request arrives. Until then, the connection is closed first when there are too many.
     newcomer: Option<Newcomer>,
 }
 
 impl Exchanges {
-    /// The state of a new connection, which may be silent for as long as a header block may take.
+    /// Creates the state of a new connection, which has `header_timeout` to start its first request.
     pub fn new(limits: HttpLimits, newcomer: Option<Newcomer>) -> Self {
         let until = Instant::now() + limits.header_timeout;
         let state = WireState {
@@ -102,9 +102,8 @@ impl Exchanges {
         Self { limits, state: Mutex::new(state) }
     }
 
-    /// A request's header block is complete. `body_bytes` is the length of its body, if known. Returns the
-    /// line that the request began with, unless it arrived while the last request was being
-    /// answered.
+    /// Records that a request's headers are complete. `body_bytes` is the length of its body, if known. Returns the
+    /// result of scanning the request line for a `#`. Pipelined requests are not scanned.
     pub fn begin(&self, body_bytes: Option<u64>) -> RequestLine {
         let mut state = self.lock();
         state.phase = Phase::Busy;
@@ -113,8 +112,8 @@ impl Exchanges {
         std::mem::take(&mut state.line)
     }
 
-    /// Announces one of our responses. `holds_memory`: it has an unknown length, and holds memory that others may wait
-    /// for. It may stall for `pause` longer than usual.
+    /// Tells the wire that hyper is about to write one of our responses. `holds_memory` is set for a streamed response
+    /// with a memory reservation. `pause` extends the response's stall timeout.
     pub(super) fn announce(&self, body: Extent, holds_memory: bool, pause: Duration) {
         let mut state = self.lock();
         state.pause = pause;
@@ -173,7 +172,7 @@ impl Exchanges {
 
     fn sent(&self, bytes: usize, is_message_done: bool) {
         let mut state = self.lock();
-        // A pipelined request may have begun already: this response must not end its phase.
+        // If the phase already belongs to the next, pipelined request, leave it unchanged.
         if state.phase != Phase::Answering {
             return;
         }
@@ -201,7 +200,7 @@ pub struct Wire<S> {
     /// The message that hyper is writing.
     message: Outgoing,
     presence: Arc<Presence>,
-    /// The bytes of further requests that came during a wait.
+    /// Bytes of pipelined requests that were read during a long poll, and that hyper has not seen yet.
     ahead: Vec<u8>,
 }
 
@@ -216,7 +215,7 @@ impl<S: Stream> Wire<S> {
         Self { io, exchanges, app, message, presence, ahead: Vec::new() }
     }
 
-    /// Reads during a wait, to notice the end of the connection.
+    /// Reads the socket during a long poll, to detect a disconnect.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         while self.presence.is_waiting() && self.ahead.len() < MOST_AHEAD_BYTES {
             let mut bytes = [0; 512];
@@ -265,7 +264,7 @@ impl<S: Stream> Wire<S> {
         begun.is_some()
     }
 
-    /// Notes how many bytes of these were sent.
+    /// Records that the first `bytes` bytes of `bufs` were sent.
     fn wrote<'a>(&mut self, bufs: impl Iterator<Item = &'a [u8]>, bytes: usize) {
         let mut left = bytes;
         for buf in bufs {
@@ -375,7 +374,7 @@ impl<S: Stream> Write for Wire<S> {
         self.io.is_write_vectored()
     }
 
-    /// Also reads ahead: hyper flushes after each poll of a request, so this runs during a wait too.
+    /// Also checks for a disconnect. Hyper flushes after each poll of a handler, so this runs even during a long poll.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.read_ahead(cx);
         Pin::new(&mut self.io).poll_flush(cx)

@@ -129,8 +129,8 @@ impl Keys {
         self.inserted.store(inserted, Ordering::Relaxed);
     }
 
-    /// Lowers `key` if necessary, so that a range of `in_a_row` existing keys starts at it. Never goes below the first
-    /// key.
+    /// Lowers `key` if necessary, so that the `in_a_row` consecutive keys starting there all exist. Never goes below
+    /// the first key.
     pub(super) fn with_room(&self, key: u64, in_a_row: u64) -> u64 {
         key.min(self.end().saturating_sub(in_a_row)).max(self.first)
     }
@@ -236,7 +236,8 @@ mod tests {
         let first = [6_284_781_860_667_377_211, 8_517_097_267_634_966_620];
         assert_eq!([0, 1].map(scrambled), first);
         let found = frequencies("scrambled");
-        // Add the shares of the first ranks to their keys; several ranks can map to one key. Spread the rest evenly.
+        // Compute each key's expected frequency: sum the probabilities of the top ranks that hash to it, and spread the
+        // remaining probability evenly.
         let zeta = 26.469;
         let mut expected = vec![0.0; 100];
         let mut left = 1.0;

@@ -100,7 +100,8 @@ impl Pacer {
     /// Stops handing out requests. Returns the number of unsent requests that were due at or after `from`.
     pub fn end(&self, from: Instant) -> u64 {
         self.due.close();
-        // Count by the schedule, because the timer lags behind on a busy machine.
+        // Compute the due requests from the schedule instead of counting those that the timer has released, because the
+        // timer lags on a busy machine.
         let due = self.schedule.due_by(Instant::now()).clamp(self.taken.get(), self.count);
         due.saturating_sub(self.taken.get().max(self.schedule.due_before(from)))
     }

@@ -187,7 +187,7 @@ struct Collector {
     /// Incomplete intervals by number, each with the count of threads that have reported it.
     open: BTreeMap<usize, (usize, Second)>,
     measured: Measured,
-    /// The latest end of a measured second.
+    /// The end time of the latest measured interval.
     last: Instant,
 }
 

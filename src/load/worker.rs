@@ -117,7 +117,8 @@ impl Worker {
             unsent = async { tokio::join!(clients, self.drive(pacer, period)).1 } => unsent,
             never = ticker.tick() => never,
         };
-        // Operations that ended after the last boundary are in an interval of their own.
+        // Report twice, to flush both the current interval and the next. The next has the operations that finished
+        // after the current one's end.
         ticker.tell();
         ticker.tell();
         self.tell(Event::Ended { unsent });
@@ -176,7 +177,8 @@ impl Worker {
 async fn drive_to_the_end(pacer: &Pacer, period: Period) {
     pacer.drive().await.expect("the system timer works");
     if period.end.is_some() {
-        // The last requests may still wait for a connection when the end comes.
+        // In a timed run, never return. The caller waits for the end time, and then counts the requests that never got
+        // a connection.
         std::future::pending().await
     }
 }

@@ -27,7 +27,7 @@ impl Node {
         if !self.replica.holds.begin(id, at).await {
             return Err(OperationError::Overloaded);
         }
-        // A removal that was permitted before may still be in the store's queue.
+        // Flush the store, because a removal that began before the hold may still be queued.
         let synced = self.disk.store.sync().await;
         synced.map_err(|error| OperationError::NotReady(format!("its disk fails: {error}")))
     }
@@ -77,7 +77,8 @@ impl Node {
         Ok(tables.collect())
     }
 
-    /// All exact buckets that are not being dropped, each with its group, and with this node's member if that has a complete copy.
+    /// Lists the exact buckets that are not being dropped. Each result has the bucket's Raft group, and this node's
+    /// member id if this node has a complete copy of the bucket.
     ///
     /// # Errors
     /// The node does not serve.

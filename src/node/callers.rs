@@ -13,7 +13,8 @@ pub(super) fn is_stranger(layout: &CurrentLayout, caller: &Caller) -> bool {
     }
 }
 
-/// Rejects a sender that does not match its certificate, and members-only requests from other nodes.
+/// Rejects a request whose claimed sender differs from the name in the certificate. Also rejects members-only requests
+/// from nodes outside the cluster.
 ///
 /// # Errors
 /// [`Refusal::Stranger`].

@@ -26,7 +26,8 @@ const GROUPS_AT_ONCE: usize = 32;
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
 
-/// The sample size per bucket. Beyond it, a node only checks which other vnodes contain the bucket, and extrapolates.
+/// The sample size per bucket. Once a node has counted this much, it only counts the further vnodes that contain the
+/// bucket, and extrapolates the totals.
 const ENOUGH: BucketCount = BucketCount { keys: 20_000, bytes: 32 << 20, is_estimated: false };
 
 /// A node's running count for one bucket.
@@ -94,7 +95,7 @@ impl Node {
         Ok(all.into_iter().map(view).collect())
     }
 
-    /// The members of an exact bucket keep count of its keys.
+    /// Fetches the sizes of the exact buckets. Their Raft groups keep running totals, so no scan is needed.
     async fn count_exact(
         &self,
         layout: &Layout,
@@ -105,7 +106,7 @@ impl Node {
         for buckets in exact.chunks(GROUPS_AT_ONCE) {
             let groups = join_all(buckets.iter().map(|bucket| self.exact.group_view(bucket))).await;
             for (bucket, group) in buckets.iter().zip(groups) {
-                // The caller may be isolated from this bucket, so the error does not name it.
+                // Don't name the bucket in the error, because the caller's token may not be allowed to see it.
                 let silent = "no member of some exact bucket responds; try again later";
                 let group = group.ok_or_else(|| OperationError::NotReady(silent.into()))?;
                 let count =
@@ -153,7 +154,8 @@ impl Node {
                 let Ok((_, path)) = parse_record_key(&key) else { continue };
                 let sample = samples.entry(path.bucket.clone()).or_default();
                 if last.as_ref().is_none_or(|(bucket, _)| *bucket != path.bucket) {
-                    // While a bucket's n changes, its keys are in two tables.
+                    // While a bucket's replication factor changes, its keys are stored under both factors. Count only
+                    // those under the current one.
                     let is_present = layout.state.factor_of(&path.bucket) == vnode.table;
                     last = Some((path.bucket.clone(), is_present && sample.enter_vnode()));
                 }

@@ -16,26 +16,27 @@ const MOST_KEYS: usize = 10_000_000;
 pub(super) struct Tally {
     /// Hashes of the keys.
     keys: HashSet<u64>,
-    /// How many entries have the key of an earlier one, and the first of them.
+    /// The number of entries that repeat an earlier entry's key. The next field locates the first such entry.
     repeated: u64,
     first_repeated: Option<(Place, String)>,
-    /// How many rows had spaces around cells, and the first of them.
+    /// The number of rows that had spaces around cells. The next field locates the first such row.
     trimmed: u64,
     first_trimmed: Option<Place>,
     /// The entries come from `starling export`, and are not hand-written.
     is_export: bool,
-    /// The last line was the export's end mark.
+    /// The last line so far was `{"next":null}`, which ends a complete export.
     is_whole: bool,
 }
 
 impl Tally {
-    /// Adds an entry. Returns false if it is only a mark of an export.
+    /// Counts an entry. Returns false for an export's `{"next":…}` line, which has a cursor instead of a key.
     pub(super) fn add(&mut self, found: &FoundEntry) -> anyhow::Result<bool> {
         if let Some(next) = &found.entry.next {
             self.is_whole = next.is_none();
             return Ok(false);
         }
-        // The array of `--format json` needs no end mark: it has a closing bracket.
+        // Only a line-based export must end with `{"next":null}`. With `--format json`, the array's closing bracket
+        // shows that the file is complete.
         self.is_export |= found.entry.is_exported() && matches!(found.place, Place::Line(_));
         self.is_whole = false;
         if found.is_trimmed {

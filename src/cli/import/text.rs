@@ -103,7 +103,7 @@ struct Decoded {
 }
 
 impl Decoded {
-    /// Decodes the next part. It is empty at the end of the file.
+    /// Decodes the next chunk into `self.text`. At the end of the file, `self.text` is left empty.
     fn decode(&mut self) -> io::Result<()> {
         self.given = 0;
         loop {

@@ -18,12 +18,12 @@ use starling_types::{Bucket, Key, Ttl};
 /// The `ttl` of values that never expire.
 const ENDLESS: &str = "none";
 
-/// A version of a key.
+/// The write that imports one version of a key.
 #[derive(Debug)]
 pub(super) struct Write {
     /// The entry's position in the file.
     pub(super) place: Place,
-    /// The number of its entry in the file.
+    /// The sequence number of the file entry that this write imports.
     number: u64,
     /// The index among the entry's versions. The first replaces the key's value, and the others become its siblings.
     version_number: usize,
@@ -66,7 +66,7 @@ struct Operation<'a> {
 }
 
 impl Write {
-    /// The writes of an entry with this number, in their order. Versions that have expired are left out.
+    /// Converts the file's `number`th entry into one write per version, in order. Skips expired versions.
     pub(super) fn all_of(
         found: FoundEntry,
         number: u64,
@@ -98,7 +98,8 @@ impl Write {
                 });
             }
         }
-        // All values have expired. A deletion that was their sibling must not delete what the key holds now.
+        // If all of the entry's values have expired, write nothing. Otherwise a deletion among its siblings would be
+        // imported alone, and delete the key's current value.
         if had_value && !writes.iter().any(|write| write.version.has_value()) {
             writes.clear();
         }

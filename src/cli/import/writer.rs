@@ -53,21 +53,22 @@ impl Writer {
         })
     }
 
-    /// Checks whether the node supports batches. Single writes need this too, because older nodes take different
-    /// requests.
+    /// Checks whether the node supports batches. The result also matters for single writes: a node without batches is
+    /// too old to accept `ttl`.
     pub(super) async fn look_at_node(&self) {
         let answer = send(self.client.request("HEAD", "/v1/batch")).await;
         let is_old = answer.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND);
         self.takes_batches.store(!is_old, Ordering::Relaxed);
     }
 
-    /// Waits for the earlier batches that write keys of this one.
+    /// Waits until the earlier batches that share keys with `batch` have finished.
     pub(super) async fn wait_for_turn(&self, batch: &Batch) -> anyhow::Result<()> {
         self.ended.clone().wait_for(|ended| *ended >= batch.after).await?;
         Ok(())
     }
 
-    /// Writes a batch when it is its turn. Returns how many keys were left alone because their conditions failed.
+    /// Writes a batch, after any earlier batches that share keys with it. Returns how many keys were skipped because
+    /// their conditions failed.
     ///
     /// # Errors
     /// Names the position of the entry that failed. Other entries may be written by then.
@@ -155,8 +156,8 @@ impl Writer {
     }
 }
 
-/// Removes the finished writes. Returns their number, and the reason why others need a retry, unless a rate limit is
-/// the only cause.
+/// Removes the finished writes from `left`. Returns how many succeeded, and the error of a write that needs a retry, if
+/// any. Rate-limited writes also stay in `left`, but produce no error.
 ///
 /// # Errors
 /// Names the position of an entry that has failed permanently.

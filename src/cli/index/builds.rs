@@ -15,7 +15,8 @@ use starling_types::{Bucket, IndexName};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long a node that was down may still show the declarations of an older cluster state.
+/// How long to tolerate a missing or different index declaration. A node that was down may briefly respond from an
+/// outdated cluster state.
 const CATCHING_UP: Duration = Duration::from_secs(3);
 
 pub(crate) enum BuildEnd {
@@ -65,7 +66,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// Queries the failed index, because only that error names the two conflicting keys.
+/// Gets the reason for a failed build by querying the index. Only a query's error names the two conflicting keys.
 async fn why_failed(client: &Client, bucket: &Bucket, name: &IndexName) -> anyhow::Error {
     let path = format!("/v1/index/{bucket}/{name}?limit=1");
     match client.send_patiently(|| client.request("GET", &path)).await {

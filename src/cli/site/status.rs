@@ -36,7 +36,8 @@ pub(super) async fn run(args: &SiteStatusArgs) -> anyhow::Result<()> {
     if args.json || view.sites.is_empty() {
         return Ok(());
     }
-    // Listing all buckets may fail while nodes are down. Only warn, because the status matters most then.
+    // Listing all buckets may fail while nodes are down. Warn instead of failing, because operators need this command
+    // most during an outage.
     match unshared(&client, &view).await {
         Ok(buckets) if buckets.is_empty() => {}
         Ok(buckets) => output::write_line(&format!("not shared: {}", list::join(buckets)))?,

@@ -34,13 +34,14 @@ pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
     Ok(output::write_line(&format!("caught up with {name} in {buckets}"))?)
 }
 
-/// Checks that this site has all writes that the other one had acknowledged at `begun`.
+/// Checks that this site has pulled all writes that site `name` had acknowledged by the time `begun`.
 pub(crate) async fn check(
     client: &Client,
     name: &SiteName,
     begun: Instant,
 ) -> anyhow::Result<SiteView> {
-    // Taken before the request: the time that a response spends on its way must not count as progress.
+    // A pull has caught up once its lag is at most `waited`. Measure `waited` before the request, so that a slow
+    // response can't make a lagging pull pass.
     let waited = begun.elapsed();
     let response = match polling::fetch(client, SITES_PATH).await {
         Err(error) if error.is::<NotYet>() => return Err(error),
@@ -54,10 +55,12 @@ pub(crate) async fn check(
     Ok(site)
 }
 
-/// Waits for the other sites' writes to a bucket, where a restore or an import depends on the present values.
+/// Waits until this site has the other sites' writes to `bucket`, if the outcome of a restore or an import depends on
+/// the bucket's current values.
 ///
-/// `keeps_values` is set if present values decide what is written. In a document bucket they always do: a restored counter
-/// includes increments that would count again when they arrive.
+/// The caller sets `keeps_values` if it looks at current values to decide what to write. Document buckets always need
+/// the wait: a restored counter already includes other sites' increments, so increments that arrive afterwards would
+/// count twice.
 pub(crate) async fn before_bulk_writes(
     client: &Client,
     bucket: &Bucket,
@@ -89,7 +92,7 @@ pub(crate) async fn before_bulk_writes(
     })
 }
 
-/// Describes a pull that is more than `waited` behind. A pull that is stuck comes first.
+/// Describes one pull whose lag exceeds `waited`, preferring a stuck one. `None` if all pulls have caught up.
 fn missing(name: &SiteName, site: &SiteView, waited: Duration) -> Option<String> {
     let is_late = |pull: &PullView| pull.behind_seconds.is_none_or(|it| it > waited.as_secs_f64());
     let is_stuck = |pull: &PullView| matches!(pull.state, PullState::Waiting | PullState::Failing);

@@ -250,8 +250,9 @@ async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the workloads at the first signal, and returns at the second. If they have not started, there is nothing to
-/// clean up, so it returns at the first.
+/// Handles stop signals, and returns when the process must exit at once. The first signal stops the workloads and
+/// allows the cleanup; the second returns. Before the workloads start there is nothing to clean up, so the first signal
+/// returns.
 async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
     signals.received().await;
     if progress.begun.is_cancelled() {

@@ -6,7 +6,7 @@ use starling_verify::Report;
 use starling_verify::history::{Guarantee, Item, Kind, Operation, Outcome, QueryPage};
 use starling_verify::report::{Finding, Verdict};
 
-/// Only the end of a longer value is shown, because a set's newest element is last.
+/// Values with more characters than this are shortened. The end is kept, because a set's newest element is last.
 const LONGEST_VALUE: usize = 40;
 
 /// How many keys of an operation are shown.
@@ -17,7 +17,8 @@ pub(super) fn render(report: &Report) -> String {
     for finding in &report.findings {
         text += &format!("\n{}", render_finding(finding));
     }
-    // The summary has the first doubt already.
+    // `doubts` are the reasons for a "not proved" verdict. With that verdict, the summary already shows the first
+    // reason.
     let doubts = report.doubts.iter().skip(usize::from(report.verdict == Verdict::NotProved));
     let doubts = doubts.map(|doubt| format!("Not proved: {doubt}.\n"));
     let remarks: String =

@@ -42,7 +42,7 @@ pub async fn run(
         prepared.push(prepare(requested, first, operation, &mut terms).map_err(with_place)?);
     }
     let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
-    // A batch without writes is a read, and a read has no receipt.
+    // Ignore the idempotency key of a read-only batch: only writes store a result for retries.
     let has_writes = prepared.iter().any(|it| !matches!(it, AtomicOperation::Read(..)));
     let intent = kv::intent_of_batch(
         &call.head.headers,
@@ -108,11 +108,12 @@ fn refusal_of(refusals: Vec<Failure>) -> Failure {
     failure.with_results(refusals)
 }
 
-/// The parts of the body around its session tokens. The tokens are left out because a retry may carry newer ones.
+/// Cuts the session tokens out of the body, and returns the remaining slices. These are hashed to recognize a retry,
+/// which may carry newer tokens.
 fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec<&'b [u8]> {
     let mut parts = Vec::new();
     for token in operations.iter().filter_map(|operation| operation.said.session.as_deref()) {
-        // A token without escapes is a slice of the body.
+        // The parser borrows a token from the body unless it has JSON escapes, so its address gives its offset.
         if body.as_ptr_range().contains(&token.as_ptr()) {
             let at = token.as_ptr().addr() - body.as_ptr().addr();
             parts.push(&body[..at]);
@@ -123,7 +124,8 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
     parts
 }
 
-/// Converts an operation for the node. Copies its session into `terms` if that session is newer.
+/// Converts an operation into the node's type. `terms` has the options of the whole batch, and keeps the newest session
+/// of all operations.
 fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,

@@ -34,14 +34,16 @@ use starling_types::KeyPath;
 /// The largest body, and the largest response.
 const MAX_BYTES: usize = 16 << 20;
 
-/// How many keys are read ahead of the response, which is built in order.
+/// The maximum number of reads that have started, but whose results are not yet in the response. Results are appended
+/// in request order.
 const READS_AT_ONCE: usize = 128;
 
-/// The read-ahead under a byte rate limit. Reads are charged afterwards, so this many can exceed the limit.
+/// Replaces `READS_AT_ONCE` under a `bytes_per_second` limit. Bytes are charged only after a read, so a batch can
+/// overshoot the limit by this many values.
 const LIMITED_READS_AT_ONCE: usize = 8;
 
-/// The maximum number of writes with an `idempotency_key` to one document. Half of its receipts are left for other
-/// clients.
+/// The maximum number of writes with an `idempotency_key` that a batch may send to one document. A document remembers
+/// only `MOST_RECEIPTS` idempotency keys, and half of those are left for other clients.
 const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 
 /// Carries out a batch.
@@ -78,7 +80,8 @@ pub async fn run(
     carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
 }
 
-/// Rejects a batch whose writes would evict one another's receipts, because a retry would then apply edits twice.
+/// Rejects a batch with too many idempotency keys for one document. The document could forget the earliest keys, and a
+/// retry would then apply those edits twice.
 fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure> {
     if operations.iter().all(|operation| operation.said.method != BatchMethod::Post) {
         return Ok(());
@@ -143,7 +146,8 @@ async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<EndedOperat
     ended
 }
 
-/// Maps each session token sent for a key to the token returned by the last operation that used it.
+/// Carries sessions forward between a batch's operations on one key. Maps the token that the client sent to that
+/// session's latest token.
 type RenewedSessions = BTreeMap<String, String>;
 
 /// Consecutive operations that run together: either all reads or all writes.
@@ -151,7 +155,8 @@ struct Run<'a> {
     operations: Vec<&'a Operation<'a>>,
     /// Waits for the previous operation on the same key. Set only in a run of one operation.
     before: Option<oneshot::Receiver<RenewedSessions>>,
-    /// Signals the next operation on the same key. Such an operation runs alone, so that others can't delay the signal.
+    /// Tells the next operation on the same key that it may start. Set only in a run of one operation, so that
+    /// unrelated operations can't delay the signal.
     own: Option<oneshot::Sender<RenewedSessions>>,
 }
 
@@ -182,8 +187,8 @@ fn runs<'a>(operations: &'a [Operation<'a>], reads_at_once: usize) -> Vec<Run<'a
     runs
 }
 
-/// Keeps the order of operations on one key: each holds one end of a channel until it has ended, and the next one
-/// waits at the other.
+/// The channels that order a batch's operations on one key. An operation waits on `before` for its predecessor, and
+/// sends on `own` when it has finished.
 #[derive(Debug, Default)]
 struct KeyOrder {
     before: Option<oneshot::Receiver<RenewedSessions>>,

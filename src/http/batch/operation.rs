@@ -107,7 +107,8 @@ impl<'a> Requested<'a> {
         Ok(Self { app, terms, call })
     }
 
-    /// The options of a non-empty atomic batch. Prefers a level other than quorum, so that it gets rejected.
+    /// Picks either the read or the write options for a whole, non-empty atomic batch. Exact writes allow only
+    /// quorum. So if either has another level, picks those options, and the node rejects the batch.
     pub(super) fn atomic_terms(&self) -> RequestOptions {
         let is_usual =
             |terms: &&RequestOptions| terms.level.is_none_or(|level| level == Level::Quorum);
@@ -115,8 +116,8 @@ impl<'a> Requested<'a> {
         terms.cloned().expect("there are terms for each kind of operation in the batch")
     }
 
-    /// Runs operations together. They must be all reads or all writes, on distinct keys. `session` overrides a single
-    /// operation's token.
+    /// Runs operations together. They must be all reads or all writes, on distinct keys. `session` is given only with a
+    /// single operation, and replaces that operation's session token.
     pub async fn perform<'o>(
         &self,
         operations: Vec<&'o Operation<'o>>,
@@ -191,7 +192,8 @@ impl<'a> Requested<'a> {
             })
     }
 
-    /// Checks the limits for operations of one bucket together, and charges them.
+    /// Checks and charges the token's and the bucket's limits for these operations as one unit. They must all be in one
+    /// bucket.
     pub(super) fn admit(&self, operations: &[Operation<'_>]) -> Result<(), Failure> {
         let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
             return Ok(());
@@ -211,7 +213,7 @@ impl<'a> Requested<'a> {
         )
     }
 
-    /// Turns an operation into a read or a write. `session` takes the place of its own token.
+    /// Converts an operation into a read or a write. If `session` is given, it replaces the operation's session token.
     pub(super) fn wanted(
         &self,
         operation: &Operation<'_>,

@@ -52,7 +52,7 @@ impl Form {
         }
     }
 
-    /// The error for an operation, by its index or the number of its line.
+    /// The error for a malformed operation. `place` is its index in the array, or its line number in NDJSON.
     fn wrong(self, place: usize, error: &dyn Display) -> Failure {
         match self {
             Self::Whole => unreadable(&at_index(place, error)),

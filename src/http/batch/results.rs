@@ -144,14 +144,14 @@ impl<'a> Results<'a> {
         } else {
             put_found(&mut json, operation, etag, &versions, &got);
         }
-        // The response reserves its own memory for the values.
+        // Release the read's memory reservation first. `make_room` reserves memory for the same values again.
         drop(got.share.take());
         self.make_room(json.len())?;
         if self.call.may_be_limited && !is_known {
             usage::charge_bytes(self.app, self.call, &path(operation)?.bucket, bytes as u64);
         }
         if self.json.len() == 0 {
-            // The other results often have a similar size.
+            // Size the buffer from the first result, because the others are often about as large.
             self.json.reserve((json.len() * self.count).min(SMALL_BYTES * 4));
         }
         self.json.append(json);
@@ -160,7 +160,8 @@ impl<'a> Results<'a> {
 
     /// Reserves `bytes` of memory for a result.
     fn make_room(&mut self, bytes: usize) -> Result<(), Failure> {
-        // The value would not fit even if all other results were errors, so a retry can't help.
+        // The value would not fit even if all other results were short. Return a permanent error, because retrying this
+        // batch can't help.
         if bytes + (self.count - 1) * RESULT_BYTES > MAX_BYTES {
             let detail =
                 "this value is too large for the response to a batch; read it with GET /v1/kv";
@@ -186,7 +187,8 @@ impl<'a> Results<'a> {
     /// The response, once all operations have ended.
     ///
     /// # Errors
-    /// `not-ready` if all operations got it. Proxies see only the status, and then try another node.
+    /// `not-ready` if every operation failed with that error. The whole request fails so that proxies, which see only
+    /// the HTTP status, try another node.
     pub fn into_answer(mut self) -> Result<Answer, Failure> {
         if self.unready.len() == self.count
             && let Some(failure) = self.unready.pop()

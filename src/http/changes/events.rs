@@ -19,11 +19,11 @@ use crate::parameters::MAX_TIMEOUT;
 use starling_node::operation::{ChangesPage, Follower, Service};
 use starling_types::RequestId;
 
-/// After this time without a change the client gets its position. That keeps proxies from closing the connection, and
-/// shows whether the client is still there.
+/// After this time without a change, the stream sends the client's current feed position as a keep-alive. That stops
+/// proxies from closing the connection, and detects a client that has gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Marks a response that may send nothing for this long, on top of the usual limit.
+/// Extends a response's stall timeout, `body_timeout`, by this duration.
 #[derive(Clone, Copy, Debug)]
 pub struct LongPauses(pub Duration);
 

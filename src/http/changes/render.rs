@@ -26,7 +26,7 @@ pub fn event(page: &ChangesPage, with_values: bool) -> Payload {
 }
 
 fn put_page(json: &mut LateJson, page: &ChangesPage, with_values: bool) {
-    // The list is not the last field, so the object is put together here.
+    // Assemble the object by hand. `put_with_list` requires the array to be the last field, but `changes` is the first.
     const START: &str = "{\"changes\":[";
     json.put_text(START);
     for (index, change) in page.changes.iter().enumerate() {

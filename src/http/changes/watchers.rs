@@ -76,7 +76,7 @@ impl Watchers {
         Self { places, stop: CancellationToken::new(), followers: Arc::default() }
     }
 
-    /// The number of requests that follow each bucket. Waits for one key don't count.
+    /// The number of requests waiting on each bucket's change feed. Long polls of a single key are not included.
     pub fn followers(&self) -> BTreeMap<String, u64> {
         self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -100,7 +100,7 @@ impl Watcher {
 }
 
 impl App {
-    /// Counts a request as a watcher, and no longer as a request in flight.
+    /// Turns a request into a long poll: from now on it counts towards `max_watchers` instead of `max_requests`.
     ///
     /// # Errors
     /// `too-many-watchers`.

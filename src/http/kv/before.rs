@@ -1,7 +1,7 @@
 //! Reads a key before a write that depends on its current value.
 //!
-//! The read alone guarantees nothing. The write gets the condition that the key still has the versions that were read.
-//! The minter checks that condition, as it does for `If-Match`.
+//! The key may change between the read and the write. So the write is made conditional on the key still having the
+//! versions that were read. The minter checks that condition, as it does for `If-Match`.
 
 use crate::app::App;
 use starling_node::operation::{
@@ -54,8 +54,9 @@ pub(super) async fn read(
 /// The condition for `If-Unmodified-Since`, with the date in seconds since 1970. An unknown key counts as unmodified.
 pub(super) fn unchanged_since(date_s: u64, found: &GetAnswer, seen: &Seen) -> Condition {
     let is_unchanged = found.modified.is_none_or(|modified| modified.dated_s <= date_s);
-    // A date can't say which of several siblings the client has seen. A context can.
+    // With siblings, also require a context: a date alone does not prove that the client has seen all of them.
     let are_seen = found.siblings < 2 || seen.is_told();
-    // An empty list never matches, so the write gets the normal 412, or the replayed result of an earlier attempt.
+    // If a check failed, return a condition that never matches, instead of an error. The write then gets the normal 412
+    // or, if it retries a successful write, that write's stored result.
     Condition::SetIsOneOf(if is_unchanged && are_seen { vec![found.set] } else { Vec::new() })
 }

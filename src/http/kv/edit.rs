@@ -43,7 +43,7 @@ pub async fn edit(
     Ok(answer)
 }
 
-/// Turns a write of a value into the edit with this JSON.
+/// Turns a plain write into a document edit. `source` is the edit's JSON.
 ///
 /// # Errors
 /// `invalid-request` and `value-too-large`.

@@ -98,7 +98,8 @@ async fn wait_for_change(
     }
 }
 
-/// Reads at the request's level. If the wait needs a quorum, tries that first, and falls back to the request's level.
+/// Does one read of a long poll. With `needs_quorum`, tries a quorum read first, and falls back to the request's
+/// consistency level if that fails.
 async fn read_in_wait(
     app: &App,
     call: &Call<'_>,

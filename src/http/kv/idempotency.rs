@@ -26,8 +26,8 @@ pub fn intent(
     key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
 }
 
-/// The intent of an atomic batch, from the parts of its body; `None` without the header. It includes the token's
-/// prefix, because tenants with different prefixes may choose the same idempotency key.
+/// Hashes an atomic batch's `Idempotency-Key` and the `parts` of its body; `None` without the header. The token's key
+/// prefix is mixed in, so that tenants who choose the same idempotency key don't collide.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
@@ -60,7 +60,8 @@ fn hashed(name: &str, key: &[u8]) -> Result<u128, Failure> {
     is_usable.then(|| xxh3_128(key)).ok_or_else(|| unusable(name))
 }
 
-/// Like `intent`, for a given idempotency key. `name` is its header or field, for errors.
+/// Like `intent`, but takes the idempotency key directly. `name` is the header or JSON field that the key came from,
+/// for error messages.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
@@ -76,7 +77,8 @@ pub fn named(
     Ok(Intent { key: hashed(name, key)?, request: request.digest() })
 }
 
-/// Hashes a sender's name. `field` is its header or field, for errors.
+/// Hashes the sender name that a client gave. `field` is the header or JSON field that it came from, for error
+/// messages.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].

@@ -23,7 +23,8 @@ pub use siblings::{describe, put_into, type_of};
 pub use touch::touch;
 pub use write::{delete, put, seen, value};
 
-/// Reads level, timeout and the like, and notes the level for the metrics. A list has no key.
+/// Parses a request's consistency level, timeout and other options, and records the level for the metrics. `key` is
+/// `None` for a key listing.
 pub fn terms(
     app: &App,
     call: &mut Call<'_>,

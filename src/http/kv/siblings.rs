@@ -1,4 +1,4 @@
-//! The two forms of 300: JSON, and `multipart/mixed` (RFC 2046, section 5.1).
+//! The two formats of a 300 response with siblings: JSON, and `multipart/mixed` (RFC 2046, section 5.1).
 
 use std::fmt::Write;
 
@@ -30,7 +30,7 @@ pub fn negotiate(headers: &HeaderMap) -> Option<Form> {
     accept::preferred(headers, &types).map(|at| [Form::Json, Form::Multipart][at])
 }
 
-/// A sibling as JSON shows it, with an empty value in place of its own.
+/// A sibling's metadata for JSON. The `value` field is an empty placeholder, which the caller fills in.
 pub fn describe(version: &Version) -> Sibling {
     let value = version.value();
     let meta = value.map(|value| &value.meta[..]).unwrap_or_default();
@@ -60,7 +60,7 @@ pub fn as_json(versions: &[Version], context: &str) -> Answer {
     answer
 }
 
-/// Appends an object whose last field is an empty list, with these versions in it.
+/// Appends `object` to `json`, with `versions` inserted into its last field. That field must be an empty array.
 pub fn put_into(json: &mut LateJson, object: &impl Serialize, versions: &[Version]) {
     json.put_with_list(object, versions, |json, version| match version.value() {
         Some(value) => json.put_with_value(&describe(version), &value.body),
@@ -68,8 +68,8 @@ pub fn put_into(json: &mut LateJson, object: &impl Serialize, versions: &[Versio
     });
 }
 
-/// The multipart form; the caller sets the status. `draw` returns random names. The first that
-/// occurs in no value becomes the boundary, so that no writer of values can foresee it.
+/// Builds the multipart response; the caller sets the status. The boundary is random, so that clients can't plant it in
+/// a value. `draw` generates candidates until one occurs in no value.
 pub fn as_multipart(versions: &[Version], draw: impl Fn() -> RequestId) -> Answer {
     let boundary = loop {
         let random = draw();

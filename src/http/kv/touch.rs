@@ -24,7 +24,7 @@ use starling_node::operation::{
 };
 use starling_protocol::causality::{Content, Shown, Value};
 
-/// How long to wait after another write came first, times the number of tries.
+/// The backoff after losing a race with another write. It is multiplied by the number of attempts so far.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// After this many attempts, suspect a stale replica, and read from all replicas.
@@ -47,7 +47,7 @@ pub async fn touch(
         let detail = "PATCH of a key takes no body, as it keeps the value; PUT stores another one";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
-    // The intent excludes the value, which may differ on a retry.
+    // Compute the idempotency hash before the stored value is filled in, because a retry may read a different value.
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     let date_s = preconditions::unmodified_since(&head.headers);
     let bucket = app.service.bucket(&write.mutation.path.bucket)?;
@@ -76,7 +76,8 @@ pub async fn touch(
 
 /// An exact bucket sets the expiry in a single log entry.
 async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<WriteAnswer, Failure> {
-    // With a tombstone here, the statistics and the audit log would record a deletion.
+    // Replace the placeholder tombstone with an empty value. Otherwise the statistics and the audit log would record a
+    // deletion.
     write.mutation.content = Content::Value(Value::default());
     let begun = BegunWrite::new(app, call, &write);
     let answer = app.service.atomic(Atomic::of(AtomicOperation::Touch, write.clone())).await;
@@ -101,7 +102,7 @@ async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<Wri
     Err(failure)
 }
 
-/// The minter of a document sets the expiry in one step, so that concurrent edits can't starve the request.
+/// Sets a document's expiry in one step at the minter. A separate read and write could keep losing to concurrent edits.
 async fn touch_document(
     app: &App,
     call: &Call<'_>,
@@ -142,7 +143,8 @@ async fn write_again(
     mutation.conditions.extend(date);
     mutation.conditions.push(Condition::SetIsOneOf(vec![found.set]));
     mutation.content = value;
-    // The client's context may cover a newer write that has not arrived here. The old value must not replace that.
+    // Ignore the client's context. It may cover a newer write that this read missed, and writing the old value back
+    // must not replace that write.
     mutation.seen = Seen::OwnRead;
     match usage::write(app, call, write).await {
         Err(OperationError::PreconditionFailed { set, .. }) if set != Some(found.set) => Ok(None),
@@ -160,7 +162,7 @@ async fn done_before(
     if write.intent.is_none() {
         return Err(failure);
     }
-    // An empty list never matches, so nothing is written.
+    // Send the write only to look up its idempotency key. This condition never matches, so nothing is stored.
     write.mutation.conditions = vec![Condition::SetIsOneOf(Vec::new())];
     match app.service.write(write).await {
         Err(OperationError::PreconditionFailed { .. }) => Err(failure),

@@ -147,7 +147,7 @@ pub fn value(
     meta: Vec<(&str, &str)>,
     body: Bytes,
 ) -> Result<Value, Failure> {
-    // The default is not stored, so that naming it and leaving it out are the same value.
+    // Don't store the default content type, so that a value is identical whether the client sends that type or none.
     let content_type = content_type.filter(|text| !text.is_empty() && *text != DEFAULT_TYPE);
     Ok(Value {
         content_type: content_type.map(Text::from),

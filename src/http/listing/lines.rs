@@ -112,7 +112,7 @@ impl Lines {
 
     /// Renders a page, and starts reading the next one or ends the list.
     fn lines_of(&mut self, page: ListAnswer) -> Payload {
-        // Don't charge for the empty last page, which needed no read.
+        // Don't charge for empty pages, such as the dummy page that is queued below to end the stream.
         if !page.keys.is_empty() {
             self.meter.note_page(&page);
         }
@@ -122,7 +122,7 @@ impl Lines {
         drop(page.shares);
         if self.listing.list.cursor.is_some() {
             self.next = Next::Read(self.read());
-            // All keys of this page may have been deleted.
+            // A page can be empty if all its keys were deleted. Send a keep-alive instead.
             return if lines.is_empty() { sign_of_life() } else { self.counted(lines) };
         }
         let mut all = Vec::new();

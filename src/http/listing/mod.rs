@@ -22,7 +22,7 @@ use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, Service}
 /// The supported media types.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("application", "x-ndjson")];
 
-/// A page of a list, or of a query of an index.
+/// The request for one page of a key listing or of an index query.
 #[derive(Clone)]
 struct Listing {
     list: List,
@@ -41,7 +41,8 @@ impl Listing {
     }
 }
 
-/// The failure of a query whose token has a prefix. It must not reveal keys outside that prefix.
+/// Converts a query error for a caller whose token is restricted to a key prefix. The message must not reveal keys
+/// outside that prefix.
 fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
     if let FindError::Failed(index, ..) = error {
         let detail = format!(

@@ -1,4 +1,4 @@
-//! The options of a list of keys and of a query, beside level and deadline.
+//! Parses the options of key listings and index queries, except the consistency level and the timeout.
 
 use std::borrow::Cow;
 
@@ -80,7 +80,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The options of a query of an index, not parsed yet. Its bounds are those of a field, not of the key.
+/// The unparsed options of an index query. Here `prefix`, `start` and `end` apply to an indexed field instead of the
+/// key.
 #[derive(Debug, Default)]
 pub struct QueryOptions<'a> {
     equal: Option<Given<'a>>,

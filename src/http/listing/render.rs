@@ -17,7 +17,7 @@ use starling_protocol::causality::{Shown, Version};
 /// A page as one document.
 pub fn page(page: &ListAnswer, with_values: bool) -> Payload {
     let mut json = LateJson::default();
-    // The list is not the last field, so the object is put together here.
+    // Assemble the object by hand. `put_with_list` requires the array to be the last field, but `keys` is the first.
     json.put_text("{\"keys\":[");
     for (index, key) in page.keys.iter().enumerate() {
         json.put_text(if index == 0 { "" } else { "," });
@@ -43,7 +43,8 @@ fn put_key(json: &mut LateJson, key: &ListedKey, with_values: bool) {
     put_key_as(json, key, with_values, |view| view);
 }
 
-/// Appends a key, wrapped by `wrap`. The key's own fields must come last in the resulting object.
+/// Appends a key's JSON. `wrap` may embed the key's view in a larger object. The view's fields must come last there,
+/// because the value is spliced in at the end.
 pub fn put_key_as<T: Serialize>(
     json: &mut LateJson,
     key: &ListedKey,

@@ -57,7 +57,8 @@ pub fn schemas() -> Value {
     all.into()
 }
 
-/// Describes a struct with a flattened enum as one object with optional fields. Generators drop the fields beside a `oneOf`.
+/// Rewrites the schema of a struct with a flattened enum as one object with optional fields. With a `oneOf`, client
+/// generators would drop the struct's other fields.
 fn join_variants(schema: &mut Value, tag: &str) {
     let variants = schema.as_object_mut().and_then(|schema| schema.remove("oneOf"));
     let mut names = Vec::new();
@@ -73,8 +74,10 @@ fn join_variants(schema: &mut Value, tag: &str) {
     }
 }
 
-/// Simplifies a schema for client generators: an enum becomes a list of values, and an untyped element `{}`. Removes
-/// defaults, and allows additional fields, because later releases add some.
+/// Simplifies a schema for client generators:
+/// - a `oneOf` of constants becomes an `enum`, and `items: true` becomes `items: {}`;
+/// - defaults are removed;
+/// - unknown fields are allowed, because later releases add fields.
 fn simplify(schema: &mut Schema) {
     schema.remove("default");
     if schema.get("additionalProperties") == Some(&false.into()) {

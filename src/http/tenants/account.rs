@@ -8,7 +8,7 @@ use starling_types::{Limit, Limits};
 
 const RATES: [Limit; 2] = [Limit::RequestsPerSecond, Limit::BytesPerSecond];
 
-/// The amounts that count towards the two rates.
+/// The amounts charged against `requests_per_second` and `bytes_per_second`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestCost {
     pub requests: u64,
@@ -18,8 +18,8 @@ pub struct RequestCost {
 #[derive(Debug)]
 pub(super) struct TenantAccount {
     limits: Limits,
-    /// A balance for each of [`RATES`]. It may go negative, because otherwise a value larger than the rate could never
-    /// pass.
+    /// The remaining allowance for each of [`RATES`], as in a token bucket. It may go negative, because otherwise a
+    /// value larger than one second's allowance could never pass.
     balances: [f64; 2],
     refilled: Instant,
     pub open_requests: u64,
@@ -50,7 +50,8 @@ impl TenantAccount {
         self.balances[1] -= cost.bytes as f64;
     }
 
-    /// The rate whose balance takes longest to become positive, and that time. `None` if both are positive.
+    /// The exhausted rate limit, and the time until it allows requests again. If both are exhausted, returns the one
+    /// with the longer wait. `None` if neither is.
     pub fn debt(&self) -> Option<(Limit, Duration)> {
         let spent = RATES.into_iter().zip(self.balances).filter(|(_, balance)| *balance <= 0.0);
         let time = |(limit, balance): (Limit, f64)| {

@@ -1,4 +1,5 @@
-//! Delays refusals. A client that retries at once costs almost as much as one that is served.
+//! Delays the responses to rate-limited requests. Otherwise a client that retries in a tight loop would load the node
+//! almost as much as if it were served.
 
 use std::time::Duration;
 

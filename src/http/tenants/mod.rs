@@ -78,13 +78,14 @@ impl Drop for TenantPlace {
     }
 }
 
-/// The slots that a request holds, and whether a limit has rejected it or one of its operations.
+/// A request's state in the limiter: its `requests_at_once` slots, and any delay after a rejection.
 #[derive(Debug, Default)]
 pub struct Metered {
     places: Vec<TenantPlace>,
-    /// Set by a refusal: the response waits until then.
+    /// When the response may be sent. Set if a limit rejected the request or one of its operations.
     held_until: Option<Instant>,
-    /// The batch was charged to the token on admission. That covers its first operation.
+    /// The token was already charged one request when the batch was admitted, so the batch's first operation is not
+    /// charged a request again.
     is_prepaid: bool,
 }
 
@@ -94,7 +95,8 @@ impl Metered {
         self.held_until.is_some() || !self.places.is_empty()
     }
 
-    /// Delays a rejection, and moves the slots to the response body until it is sent.
+    /// Hands the request's concurrency slots to the response body, which frees them once it is sent. Then delays the
+    /// response if a limit rejected the request.
     pub async fn finish(self, body: &mut Payload) {
         body.keep_places(self.places);
         if let Some(release) = self.held_until {
@@ -122,7 +124,8 @@ impl Limiter {
         }
     }
 
-    /// Admits a request by its header block, and charges it as one request. The buckets of a batch are not known yet.
+    /// Checks the limits before the body is read, and charges one request. For a batch, only the token is checked here,
+    /// because the buckets are named in the body.
     pub(super) fn admit_request(
         &self,
         call: &mut Call<'_>,
@@ -140,8 +143,8 @@ impl Limiter {
         bucket.filter(|_| stores).map_or(Ok(()), |bucket| self.check_quota(&bucket))
     }
 
-    /// Charges a cost, unless the token or the bucket is at a limit. A request takes one slot per tenant, however many
-    /// operations it has.
+    /// Charges `cost` to the token and the bucket, or fails if either has reached a limit. A request takes one
+    /// `requests_at_once` slot from each, however many operations it has.
     pub fn admit(
         &self,
         call: &Call<'_>,
@@ -196,7 +199,7 @@ impl Limiter {
         }
     }
 
-    /// Refuses a long content type or encoding where bytes are limited.
+    /// Rejects an overlong content type or encoding, if a `bytes_per_second` or `stored_bytes` limit applies.
     pub fn check_type(
         &self,
         call: &Call<'_>,
@@ -217,7 +220,8 @@ impl Limiter {
         Ok(())
     }
 
-    /// Shortens a page to one second's worth of keys. Otherwise the client would wait for the next page beyond its timeout.
+    /// Caps the requested page size at `requests_per_second`. Each key costs one request, so a larger page could delay
+    /// the next page beyond the client's timeout.
     pub fn page_keys(&self, call: &Call<'_>, bucket: &Bucket, asked: usize) -> usize {
         let rate = self.lowest(call, bucket, Limit::RequestsPerSecond);
         rate.map_or(asked, |rate| rate.min(asked as u64) as usize)

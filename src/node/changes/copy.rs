@@ -1,4 +1,5 @@
-//! Starts a reader: fetches the stamps of all nodes, and then optionally copies all keys, page by page.
+//! Starts a change feed reader. Fetches the current end of each node's change list, and then optionally sends all
+//! existing keys, page by page (the *initial copy*).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use starling_protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
 use starling_protocol::listing::CopyPoint;
 
 impl Asking<'_> {
-    /// The stamps after which a new reader gets changes.
+    /// The current end of each node's change list. A new reader gets the changes after these stamps.
     pub async fn present_stamps(&self) -> Result<Stamps, FollowError> {
         if self.is_exact() {
             return Ok(Stamps::at_revision(self.revision().await?));
@@ -25,7 +26,8 @@ impl Asking<'_> {
         Ok(Stamps(lists.into_iter().map(|(disk, list)| (disk, list.until)).collect()))
     }
 
-    /// The next keys of a copy; moves the position past them. `None` if the position's cursor can no longer be used.
+    /// Reads the next page of the initial copy, and advances `position` past it. `None` if the position's cursor is no
+    /// longer valid.
     pub async fn copy(
         &self,
         follow: &Follow,
@@ -59,7 +61,8 @@ impl Asking<'_> {
         ))
     }
 
-    /// Like [`Self::copy`], for another site. An expiry does not modify a record, so expiry marks are ignored.
+    /// Like [`Self::copy`], but returns record digests for another site's pull. Expiries need no special care here,
+    /// because an expiry does not change a record's digest.
     pub async fn copy_digests(
         &self,
         limit: usize,
@@ -79,8 +82,9 @@ impl Asking<'_> {
         Ok(Some(digests))
     }
 
-    /// Moves the stamps back to before the expiry marks of copied values. A replica whose clock is ahead may have
-    /// listed the expiry of a value that the copy still shows, and the reader has to get that entry.
+    /// Rewinds the reader's stamps so that it can't miss the expiry of a value in the initial copy. A replica with a
+    /// fast clock may already have put that expiry in its change list, while the copy still shows the value as live.
+    /// The reader must then resume before that entry.
     async fn go_back_before_marks(
         &self,
         shown: &[ListedKey],

@@ -1,7 +1,7 @@
 //! Runs the rounds of one bucket for all its readers on this node, and wakes the readers when there are new changes.
 //!
-//! A reader only gets a round that began after its request. An earlier round could return older data than the reader
-//! has seen through another node.
+//! A reader never joins a round that began before its request. Such a round could return older data than the reader has
+//! already seen through another node.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,8 +29,8 @@ use starling_types::{Bucket, PartitionId};
 /// The minimum interval between rounds.
 const APART: Duration = Duration::from_millis(25);
 
-/// How long the next round waits for each reader of the last one to come back. Readers that miss a round need its keys
-/// read again.
+/// The next round waits for the previous round's readers to ask again, for this long per reader. A reader that misses
+/// the shared round causes its keys to be read a second time.
 const FOR_EACH_READER: Duration = Duration::from_micros(500);
 
 /// The longest that a round waits for readers, or for the round before it.
@@ -39,7 +39,7 @@ const LONGEST_DELAY: Duration = Duration::from_millis(400);
 /// How many keys a round reads at most.
 pub(super) const MOST_KEYS: usize = 1_000;
 
-/// Readers share a round if their stamps differ by at most this many changes.
+/// Readers share a round if their positions in each node's change list are at most this many changes apart.
 const NEAR: u64 = 400;
 
 /// The long-poll timeout. After this time without a change, the call returns and is repeated.
@@ -48,7 +48,8 @@ const LONGEST_CALL: Duration = Duration::from_secs(30);
 /// The retry delay for a node that is down or has rejected the call.
 const CALL_AGAIN: Duration = Duration::from_millis(250);
 
-/// How long the other replicas get to commit a write that the first one has reported.
+/// The delay before waking readers after one replica reports a write. It gives the other replicas time to commit the
+/// write too.
 const SETTLE: Duration = Duration::from_millis(5);
 
 /// How long a hub lives without readers, so that a paging client finds it again on its next request.
@@ -80,7 +81,7 @@ pub(super) struct Hub {
     /// Incremented whenever a round might find new changes.
     pub news: Watched<u64>,
     partitions: Mutex<Option<(StateStamp, Arc<[Holders]>)>>,
-    /// The last round, for a planted bug.
+    /// The previous round's result. Only `PlantedBug::EarlierReadReused` uses it.
     earlier: Mutex<Option<(Stamps, RoundOutcome)>>,
 }
 
@@ -139,7 +140,7 @@ impl Hub {
             if timeout(LINGER, self.waiting.wait_for(|waiting| !waiting.is_empty())).await.is_err()
             {
                 let mut hubs = changes.hubs();
-                // The two references are the table of hubs and this task, so no reader is left.
+                // Only the map of hubs and this task still refer to the hub, so no reader is left.
                 if Arc::strong_count(self) == 2 {
                     hubs.remove(&self.bucket);
                     return;
@@ -247,7 +248,7 @@ impl Hub {
                 () = calls => {}
             }
             self.announce();
-            // The layout is set a moment before its stamp.
+            // Pause to avoid spinning: a new layout is published a moment before `layout.present` is updated to match.
             sleep(SETTLE).await;
         }
     }
@@ -280,7 +281,8 @@ impl Hub {
                 Some(Answer::Changes(answer)) if let ChangesAnswer::Reached(stamp) = *answer => {
                     stamp
                 }
-                // Rounds may miss this node's entries meanwhile, so its next response must always wake the readers.
+                // The call failed, so rounds may be missing this node's changes. Forget its last stamp, so that its
+                // next successful response wakes the readers.
                 _ => ChangeStamp::default(),
             };
             if std::mem::replace(&mut heard, reached) != reached {

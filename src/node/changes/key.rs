@@ -1,7 +1,9 @@
 //! Waits for one key to change, by long-polling each of its live replicas.
 //!
-//! Each call carries the versions that the replica last had, so a change between the read and the call is not missed.
-//! In an exact bucket, the wait follows the bucket's changes instead, and shares rounds with the other readers.
+//! Each long poll names the versions that the replica was last known to have. So a change is noticed even if it
+//! happened between the last read and the start of the poll.
+//!
+//! In an exact bucket, the wait follows the bucket's change feed instead, and shares rounds with the other readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ pub(super) struct KeyWait {
     reported: BTreeMap<DiskId, u128>,
     /// The replica whose report has caused the last read.
     reporter: Option<DiskId>,
-    /// Set in an exact bucket. The reader was started before the last read.
+    /// The change feed reader, in an exact bucket only. It is started before the key is read, so that no change after
+    /// the read is missed.
     reader: Option<FeedReader>,
 }
 
@@ -99,7 +102,8 @@ impl KeyWait {
         }
     }
 
-    /// Resolves when the key changes. Also resolves after starting a new reader, which can't see earlier changes.
+    /// Resolves when the key appears in the exact bucket's change feed. Also resolves right after starting a new feed
+    /// reader: that reader can't see earlier changes, so the caller must read the key again.
     async fn follow_log(&mut self, patience: &Patience) {
         let Some(reader) = &mut self.reader else {
             self.reader = self.new_reader(patience).await.ok();
@@ -166,8 +170,9 @@ impl KeyWait {
         }
     }
 
-    /// Reads the key, including a replica that the last read may have missed. Afterwards a majority has that replica's
-    /// record. If this fails, the other replicas report the record once they get it.
+    /// Reads the key with a quorum that includes the replica on `disk`, which reported a change that the last read may
+    /// have missed. Read repair then spreads that record to a majority. A failure is harmless: the other replicas
+    /// report the record when they get it.
     async fn read_with(&self, layout: &Layout, set: &ReplicaSet, disk: DiskId) {
         let mut included = Places::default();
         let is_it = |replica: &ReplicaIndex| DiskId::from(set.peer(*replica).incarnation) == disk;

@@ -15,7 +15,7 @@ use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, Round
 use starling_protocol::quorum::majority;
 use starling_types::{Bucket, Key, KeyPath};
 
-/// How long to wait for silent nodes if a majority of each partition has responded.
+/// How long to wait for the remaining nodes, provided that a majority of each partition's replicas has responded.
 const SILENCE: Duration = Duration::from_millis(250);
 
 /// Converts a replica set to the form that rounds use.
@@ -118,7 +118,8 @@ impl Asking<'_> {
         calls
     }
 
-    /// The next response, or a node whose call has failed. `None` when no call is worth waiting for.
+    /// Waits for the next node's response, which is `None` if the call failed. Gives up at `silent_at` if `is_enough`
+    /// says that the responses so far suffice, and otherwise at the deadline.
     async fn next(
         &self,
         calls: &mut Calls<DiskId>,

@@ -1,4 +1,5 @@
-//! The changes of an exact bucket. It has one list, in the order of its log, and a revision is a stamp in that list.
+//! The change feed of an exact bucket. Instead of a change list per node, there is a single list in Raft log order. A
+//! reader's position in that list is a revision.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ pub(super) struct LogPage {
 }
 
 impl LogRound {
-    /// The changes after a revision. `None` if deletions after it have left the list.
+    /// Returns a page of the changes after revision `after`. `None` if that revision is too old: later deletions have
+    /// already been pruned from the change list.
     pub fn page(&self, after: u64, prefix: &[u8], limit: usize) -> Option<LogPage> {
         if after < self.complete_after {
             return None;
@@ -48,7 +50,8 @@ impl LogRound {
             *revision > after && change.key().as_bytes().starts_with(prefix)
         });
         let changes = news.by_ref().take(limit).map(|(_, change)| Arc::clone(change)).collect();
-        // A key that has changed while the list was read has a revision after `read_to`.
+        // Advance to just before the first change that did not fit, but never past `self.read_to`. A key that was
+        // written during the round can have a later revision than that.
         let left_out = news.next().map(|(revision, _)| *revision);
         let read_to = left_out.map_or(self.read_to, |revision| self.read_to.min(revision - 1));
         let has_more = self.has_more || left_out.is_some();
@@ -72,7 +75,8 @@ impl Asking<'_> {
         let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
         let ExactChanges { keys, has_more, read_to, complete_after, share, .. } =
             self.changes.exact.changes(&list, plan.after.revision()).await?;
-        // The Raft group that responded may be newer than the one in the layout.
+        // Use the latest cluster state instead of `self.layout`, because the bucket's Raft group may have been replaced
+        // during the call.
         let origin = FeedOrigin::of(&self.changes.layout.serving()?.state, self.bucket);
         self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
         let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();
@@ -80,7 +84,7 @@ impl Asking<'_> {
         Ok(LogRound { origin, news, changes, read_to, has_more, complete_after, _share: share })
     }
 
-    /// The first page of the bucket's keys with a prefix, at quorum.
+    /// Builds the request for the first page of a quorum listing of the keys with `prefix`.
     pub fn list_of(
         &self,
         prefix: Bytes,

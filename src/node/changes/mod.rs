@@ -1,15 +1,16 @@
 //! Serves readers that follow a bucket or wait for a key (correctness, section 13).
 //!
 //! ```text
-//! reader   one request: begins, copies, takes pages of rounds, and waits in between
+//! reader   one per request: optionally sends all existing keys, then pages of changes as they happen
 //!   ▼
-//! hub      one for each watched bucket: joins readers into rounds, and keeps a call open at each node
+//! hub      one per watched bucket: lets readers share rounds, and long-polls each node for new changes
 //!   ▼
-//! round    asks all nodes for their lists, and reads the listed keys
+//! round    asks all nodes which keys have changed, and reads those keys
 //! ```
 //!
-//! The lists themselves belong to the replica (`replica/feed/`), and the decisions are in `protocol/changes/`.
-//! The rounds of an exact bucket ask its group instead (`log`).
+//! Each node keeps a *change list* of its changed keys (`replica/feed/`), and a *stamp* is a position in one such list.
+//! The logic that merges the lists is in `protocol/changes/`. In an exact bucket, a round asks the Raft group instead
+//! of all nodes (`log`).
 
 mod copy;
 mod hub;
@@ -66,7 +67,7 @@ impl Changes {
         Ok(Box::new(FeedReader::new(self, follow)?))
     }
 
-    /// One page for another site.
+    /// Returns one page of changed keys and their digests, for another site's pull.
     pub async fn page_for_site(
         self: &Arc<Self>,
         follow: Follow,

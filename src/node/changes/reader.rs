@@ -17,35 +17,35 @@ use crate::operation::{
 use starling_api::replication::{Base64Key, DigestsPage, HexDigest, KeyDigest};
 use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Witnesses};
 
-/// The retry delay after a round that could not read all lists.
+/// The retry delay after a round that could not fetch every node's change list.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
 
-/// How long after its deadline a round may report why it has failed.
+/// How long a reader waits past a round's deadline, to get the round's own error instead of a generic one.
 const REPORT_MARGIN: Duration = Duration::from_millis(100);
 
 /// A reader's place in the change feed.
 enum Standpoint {
     Now,
-    /// A copy begins, with a reset.
+    /// The reader starts over: it gets a page with `reset`, and then all existing keys.
     Beginning,
     At(FeedPosition),
 }
 
-/// When the next step is worth taking.
+/// When the reader should next check for changes.
 #[derive(Clone, Copy)]
 enum Resume {
     AtOnce,
     /// When the hub's `news` counter differs from this value.
     OnNews(u64),
-    /// Like `OnNews`, but after a short delay at the latest.
+    /// Like `OnNews`, but also after `TRY_AGAIN` if nothing is announced.
     Soon(u64),
 }
 
-/// The result of one step.
+/// The result of one check for changes: a page, which may be empty, and the new position.
 struct Stride {
     position: FeedPosition,
     changes: Vec<Arc<KeyChange>>,
-    /// Only for another site.
+    /// The digests of the changed keys. Empty unless the reader is another site.
     digests: KeyDigests,
     reset: bool,
     /// The reader gets this page even if it is empty.
@@ -71,7 +71,7 @@ enum Audience {
     Client,
     /// A wait for a key in an exact bucket. It works even if the bucket's `changes` setting is off.
     KeyWait,
-    /// Another site. It gets digests, and its copy includes deleted keys.
+    /// Another site's pull. It gets record digests, and its initial copy of all keys includes the deleted ones.
     Site,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct FeedReader {
     follow: Follow,
     standpoint: Standpoint,
     resume: Resume,
-    /// A round that has more for this reader than the last page took.
+    /// The previous round, if not all of its changes fit on the last page. The next page continues from it.
     rest: Option<SharedRound>,
     /// Whether the request has already returned a page. If so, it is a stream, and uses larger rounds.
     is_stream: bool,
@@ -136,7 +136,8 @@ impl FeedReader {
         self.audience = Audience::Site;
         let mut stride = self.next_stride(patience).await?;
         while is_blocked(&stride) {
-            // This node may be cut off from its cluster. The error sends the puller to another one.
+            // Too few nodes respond, so this node may be cut off from its cluster. Fail instead of returning an empty
+            // page, so that the pulling site tries another node.
             if patience.is_over() {
                 return Err(FollowError::NoMajority);
             }
@@ -156,7 +157,7 @@ impl FeedReader {
         })
     }
 
-    /// Takes steps until one yields a page, or the reader's wait time is over.
+    /// Checks for changes repeatedly, until there is a page to return or the long poll ends.
     async fn next_stride(&mut self, patience: &Patience) -> Result<Stride, FollowError> {
         loop {
             if let (false, Standpoint::At(position)) = (self.wait(patience).await, &self.standpoint)
@@ -173,7 +174,7 @@ impl FeedReader {
         }
     }
 
-    /// Waits until the next step is worth taking. False if the reader's wait time is over first.
+    /// Waits until there may be new changes. Returns false if the long poll ends first.
     async fn wait(&self, patience: &Patience) -> bool {
         let (Resume::OnNews(seen) | Resume::Soon(seen)) = self.resume else { return true };
         tokio::select! {
@@ -184,7 +185,8 @@ impl FeedReader {
         }
     }
 
-    /// Takes one step. Starts over if the epoch changes, or if the position turns out to be lost.
+    /// Checks for changes once, but retries if an epoch change got in the way. If the reader's position is no longer
+    /// valid, restarts the feed from the beginning.
     async fn step(&mut self) -> Result<Stride, FollowError> {
         let deadline = Instant::now() + self.follow.timeout;
         loop {
@@ -195,14 +197,15 @@ impl FeedReader {
             match stride {
                 Ok(Some(stride)) if !(may_start_over && is_blocked(&stride)) => return Ok(stride),
                 Err(error) if !may_start_over => return Err(error),
-                // A node in an older epoch may not know the position's origin yet.
+                // Retry in the new epoch before resetting the reader. The position may have seemed invalid only because
+                // this node's cluster state was outdated.
                 _ if may_start_over => {}
                 _ => self.standpoint = Standpoint::Beginning,
             }
         }
     }
 
-    /// `None` if the position is lost.
+    /// Checks for changes under one layout. `None` if the reader's position is no longer valid.
     async fn step_in(
         &mut self,
         layout: &Layout,
@@ -255,7 +258,8 @@ impl FeedReader {
         Ok(copied.map(|changes| Stride { changes, ..stride }))
     }
 
-    /// Takes a page of a round. `None` if the position is lost.
+    /// Takes the reader's next page from the previous round's leftovers, or from a new round. `None` if the position is
+    /// no longer valid.
     async fn read_on(
         &mut self,
         layout: &Layout,
@@ -286,7 +290,7 @@ impl FeedReader {
         let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
             return Ok(None);
         };
-        // Keys that can be read are delivered first.
+        // Return a key's read error only once there are no readable keys left to deliver.
         if let Some(key) = page.unread.as_ref().filter(|_| page.keys.is_empty() && !page.has_more) {
             finished.reads[key].clone()?;
         }
@@ -312,7 +316,7 @@ impl FeedReader {
         Ok(Some(Stride { position, changes, digests, reset: false, is_due, resume }))
     }
 
-    /// `None` if the position is lost.
+    /// Takes the reader's next page from a round of an exact bucket. `None` if the position is no longer valid.
     fn stride_in_log(&mut self, round: Arc<LogRound>, from: FeedPosition) -> Option<Stride> {
         let page = round.page(from.stamps.revision(), &self.follow.prefix, self.follow.limit);
         let LogPage { changes, read_to, has_more, is_full } =

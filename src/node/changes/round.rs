@@ -29,7 +29,7 @@ const SECOND_READ: Duration = Duration::from_millis(400);
 
 /// The combined requests of a round's readers.
 pub(super) struct RoundPlan {
-    /// For each node, the earliest stamp of any reader.
+    /// Where to start in each node's change list: the position of the reader that is furthest behind.
     pub after: Stamps,
     /// The prefixes that the readers follow.
     pub prefixes: BTreeSet<Bytes>,
@@ -59,7 +59,7 @@ pub(super) struct FinishedRound {
     pub reads: BTreeMap<Key, Result<Arc<KeyChange>, OperationError>>,
     /// The hub's `news` counter before the round began.
     pub news: u64,
-    /// Whether every node that is up has sent its list.
+    /// Whether every live node has sent its change list.
     pub has_all_lists: bool,
     /// Keeps the memory for the values reserved.
     _records: Vec<ChangedRecord>,
@@ -67,7 +67,7 @@ pub(super) struct FinishedRound {
 
 impl Asking<'_> {
     pub async fn round(&self, plan: &RoundPlan, origin: FeedOrigin, news: u64) -> FinishedRound {
-        // Fetch long lists even for a small page, because most entries may be filtered out.
+        // Fetch many change list entries even for a small page, because most may be filtered out.
         let most =
             plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;
         let (bucket, prefix) = (self.bucket, plan.common_prefix());
@@ -105,8 +105,8 @@ impl Asking<'_> {
         FinishedRound { origin, round, reads, news, has_all_lists, _records: records }
     }
 
-    /// Reads keys at quorum. Where a read lacks the record of a replica that has listed the key, the key is read again with
-    /// that replica.
+    /// Reads changed keys at quorum. `listers` maps each key to the replicas that reported its change. If the result
+    /// lacks such a replica's record, reads the key again, including that replica.
     async fn read(
         &self,
         keys: &mut BTreeMap<Key, RoundKey>,
@@ -140,8 +140,9 @@ impl Asking<'_> {
     }
 }
 
-/// The keys that are new to some reader, each with the replicas that have listed it. Always includes the first such key
-/// of each list, so that every list makes progress.
+/// Chooses the keys to read: those whose state some reader has not seen. Maps each to the replicas that reported its
+/// change. The first such key in each node's change list is exempt from the size limits, so that readers advance in
+/// every list.
 fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
     let (mut chosen, mut served, mut bytes) = (BTreeMap::<Key, Places>::new(), BTreeSet::new(), 0);
     for (disk, entry) in round.entries(&plan.after) {
@@ -164,8 +165,8 @@ fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
     chosen
 }
 
-/// Records a read of a key that queried the replicas in `included`. Returns the replicas whose records the result does
-/// not cover.
+/// Stores the result of a read in `key`. `included` has the replicas that the read is known to have queried. Returns
+/// the replicas that have data which the result lacks.
 fn note_read(
     key: &mut RoundKey,
     read: &Result<ChangedRecord, OperationError>,

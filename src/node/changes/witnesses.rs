@@ -1,5 +1,7 @@
 //! Detects a reader's position that is ahead of the data, because all disks were restored to an earlier time
 //! (correctness, section 13, rule 21).
+//!
+//! For this, a position has a *witness* for each node: the node's boot and disk position when the reader last read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +29,15 @@ impl Changes {
         let mut ends = opened.lineage.ends.iter().map(|end| end.to_witness());
         let is_whole = match ends.find(|end| end.is_of_same_start(&seen)) {
             Some(end) => end.sequence >= seen.sequence,
-            // A directory remembers only its last starts.
+            // The data directory records only its most recent boots. Accept a witness from the current boot, or from
+            // one too old to be recorded.
             None => {
                 let oldest = opened.lineage.ends.last().map_or(own, |end| end.to_witness());
                 own.is_of_same_start(&seen) || seen.start < oldest.start
             }
         };
-        // A directory that was found to be behind has received the present data since.
+        // Also accept the witness if the rollback was detected at a later boot, because the node has then received the
+        // current data from its peers.
         (is_whole || opened.lineage.restored.get() > seen.start).then_some(own)
     }
 }
@@ -49,8 +53,8 @@ impl Asking<'_> {
         mark.map(Mark::to_witness)
     }
 
-    /// Asks each restarted node to confirm the reader's witness, and stores the node's new one. False if a disk was
-    /// rolled back.
+    /// Asks each node that has restarted since the reader's witness whether its disk still reaches that position. If
+    /// so, stores the node's new witness. Returns false if a disk was rolled back.
     pub async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
         let has_started = |peer: &&Arc<Peer>| {
             let seen = witnesses.get(&peer.incarnation.into());
@@ -86,7 +90,8 @@ impl Asking<'_> {
         true
     }
 
-    /// Advances the witnesses past everything read so far, except those that their nodes have not confirmed yet.
+    /// Advances each witness to its node's latest known disk position. A witness from an earlier boot stays unchanged
+    /// until `confirm` has checked it.
     pub fn renew(&self, witnesses: &mut Witnesses) {
         if self.layout.state.features.level() < WITNESSES_SINCE {
             return;

@@ -44,7 +44,7 @@ pub struct Access {
     register: Arc<Register>,
 }
 
-/// Nodes that seem to be up, but did not confirm an update in time. The update was still decided.
+/// Nodes that seem to be up, but did not confirm an update in time. The update is committed regardless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "these nodes may still authorize callers with the previous state"]
 pub struct Unconfirmed(Vec<NodeId>);
@@ -62,8 +62,9 @@ impl Access {
         Self { runtime, layout, peers, register: Arc::clone(register) }
     }
 
-    /// Proposes an edit of the features, and returns once every live node has adopted it. An edit that changes nothing
-    /// succeeds. `what` begins the error message if the cluster's upgrade is not finished, as in "tokens can be made".
+    /// Applies `edit` to the cluster state's `Features` by consensus, and waits for every live node to adopt the
+    /// result. An edit that changes nothing succeeds. `what` describes the action, such as "tokens can be made", for
+    /// the error about an unfinished upgrade.
     pub async fn decide(
         self: &Arc<Self>,
         what: &str,
@@ -113,7 +114,8 @@ impl Access {
         if new.limits.sets_any() || new.grant.tenancy().is_isolated {
             self.require_tenancies()?;
         }
-        // A node of an earlier release could read no token at all if one had this right.
+        // Nodes of earlier releases don't know the `replicate` right. One token with it would keep them from decoding
+        // any token.
         if new.grant.rights().iter().any(|right| right == Right::Replicate)
             && self.layout.serving()?.state.features.level() < SITES_SINCE
         {
@@ -132,7 +134,7 @@ impl Access {
         let added = self.decide("tokens can be made", |features| {
             let level = features.level();
             features.change_tokens(|tokens| match tokens.get(token.id()) {
-                // An earlier attempt was decided after all.
+                // The token is already there: an earlier proposal that seemed to fail was committed.
                 Some(known) if known.hash == entry.hash => Ok(()),
                 _ => {
                     tokens.add(token.id(), entry.clone(), level)?;
@@ -168,7 +170,8 @@ impl Access {
         self.tokens()?.get(id).cloned()
     }
 
-    /// A node of an earlier release would ignore a tenancy, and give the token all keys.
+    /// Fails unless all nodes support token limits, prefixes and isolation. A node of an earlier release would ignore
+    /// these restrictions, and let the token access all keys.
     fn require_tenancies(&self) -> Result<(), TopologyError> {
         match self.layout.serving()?.state.features.level() >= LIMITS_SINCE {
             true => Ok(()),
@@ -258,7 +261,8 @@ impl OwnToken {
             self.known = present;
             return Ok(());
         }
-        // A revoked token must not be added again.
+        // The missing token may have been revoked, so generate a new one. Only a freshly created token that was never
+        // seen in the cluster state is safe to add.
         if !file.is_new() || self.known == Some(token) {
             token = file.renew().await.map_err(|error| error.to_string())?;
             tracing::warn!(id = %token.id, "this node has a new admin-token");

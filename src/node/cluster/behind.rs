@@ -1,10 +1,10 @@
-//! Recovers a data directory that is *behind*: an older copy of the one that the peers knew (correctness, section 11,
-//! rule 4).
+//! Recovers a node whose data directory is *behind*: it was replaced by an older copy, such as a disk snapshot
+//! (correctness, section 11, rule 4).
 //!
 //! ```text
-//! found    a peer has seen more; the node starts again, under a greater number and with new actors
-//!   ▼      a majority that is not behind tells the newest state and its purge numbers
-//! sorted   vnodes that missed a purge are emptied, all are incomplete; the node serves, and does not vote
+//! found    a peer remembers a later state of this disk; the node restarts with a higher boot number and new actors
+//!   ▼      an up-to-date majority reports the newest cluster state, and how far each vnode was purged
+//! sorted   vnodes that missed a purge are emptied, all are marked incomplete; the node serves, but does not vote
 //!   ▼      the others decide the next epoch
 //! done     the incomplete vnodes are filled as usual
 //! ```
@@ -32,7 +32,7 @@ use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
 use starling_types::{NodeId, PurgeNumber, VnodeId};
 
-/// Why no node serves.
+/// The status message when too many nodes are behind for any node to serve.
 pub(super) const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \
     no node serves. To merge all folders, start every node with `--new-cluster NAME`. Otherwise stop the copies, and put \
     the right directories back";
@@ -62,7 +62,8 @@ fn voting_peers(layout: &Layout) -> impl Iterator<Item = &Arc<Peer>> {
     })
 }
 
-/// Whether a node must not vote in this state, because its directory may have lost a promise or an accepted value.
+/// Whether this node must abstain from voting on the successor of `state`. A rolled-back directory may have forgotten a
+/// consensus promise or an accepted proposal.
 pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
     match behind {
         None => false,
@@ -71,7 +72,7 @@ pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
     }
 }
 
-/// The purge numbers of the peers that have answered in one state.
+/// The purge numbers reported by the peers that have the same cluster state as this node.
 struct ToldPurges<'a> {
     layout: &'a Layout,
     by_node: BTreeMap<NodeId, PurgeNumbers>,
@@ -89,7 +90,8 @@ impl ToldPurges<'_> {
         holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(numbers).collect()
     }
 
-    /// Whether all other replicas have greater purge numbers. `None` if that depends on one that has not answered.
+    /// Whether this node has missed a purge of `vnode`: all other replicas have a higher purge number than `own`.
+    /// `None` if the result depends on a replica that has not responded.
     fn is_overtaken(&self, vnode: VnodeId, own: PurgeNumber) -> Option<bool> {
         let others = self.of(vnode);
         if others.is_empty() || others.iter().flatten().any(|(purge, _)| *purge <= own) {
@@ -117,7 +119,8 @@ impl Restoration {
         Self { parts: parts.clone(), greetings, epochs, register: Arc::clone(register) }
     }
 
-    /// Waits until this node may serve: enough nodes are not behind, and this node's unsafe data is dropped.
+    /// Waits until this node may serve. A majority of the voters must not be behind. If this node is behind, it must
+    /// first drop the data that could resurrect purged keys.
     ///
     /// # Errors
     /// [`StartError`].
@@ -149,7 +152,8 @@ impl Restoration {
         Ok(Answer::PurgeNumbers(Box::new(PurgeNumbers { stamp, is_behind, vnodes })))
     }
 
-    /// Runs `sort` if enough nodes respond. Returns whether it has finished.
+    /// Drops this node's unsafe data (see `sort`) if an up-to-date majority responds. Returns false if the caller must
+    /// try again.
     async fn try_to_sort(&self) -> Result<bool, StartError> {
         let layout = self.parts.layout.get().expect("the layout is set before greetings begin");
         let told = self.ask_all(&layout).await;
@@ -157,7 +161,7 @@ impl Restoration {
             |peer: &&Arc<Peer>| told.by_node.get(&peer.id).is_some_and(|told| !told.is_behind);
         let has_majority =
             voting_peers(&layout).filter(is_sound).count() > layout.state.voters().count() / 2;
-        // No state is adopted meanwhile.
+        // Hold this lock so that the node can't adopt another cluster state meanwhile.
         let _kept = self.epochs.kept.lock().await;
         if self.parts.layout.is_past(&layout.stamp) || self.parts.runtime.phase.borrow().is_over() {
             return Ok(false);
@@ -176,7 +180,8 @@ impl Restoration {
         Ok(false)
     }
 
-    /// Fetches the purge numbers of the peers that have stored this start. Adopts a later state if a peer has one.
+    /// Fetches purge numbers from the peers that have recorded this node's current boot. If a peer has a newer cluster
+    /// state, adopts that state.
     async fn ask_all<'a>(&self, layout: &'a Layout) -> ToldPurges<'a> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let mut asked = Vec::new();
@@ -241,7 +246,8 @@ impl Restoration {
             )
             .await?;
         for vnode in &held {
-            // The directory has forgotten its promises. A purge number above them would raise an alarm.
+            // The older directory has forgotten which purges this node agreed to. Adopt the peers' highest promised
+            // purge number, or those purges would raise a false alarm.
             let promised =
                 told.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
             vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;
@@ -297,7 +303,7 @@ impl Recurring for NextEpoch {
         if abstains(behind, &parts.layout.get().expect("a node proposes in a layout").stamp) {
             return Stand::Waiting("the other nodes to decide the next epoch".into());
         }
-        // The directory may have been found behind once more meanwhile.
+        // Clear `behind` only if it is unchanged, because another rollback may have been detected meanwhile.
         let ended = greetings
             .past
             .change(|lineage| lineage.behind = lineage.behind.filter(|now| Some(*now) != behind));

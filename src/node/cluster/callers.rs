@@ -16,7 +16,7 @@ impl Access {
     /// [`CallerError`].
     pub fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError> {
         let Some(tokens) = self.tokens() else {
-            // Until the cluster has tokens, each node knows its own.
+            // Until the cluster state has tokens, accept only this node's own admin token.
             return self.identify_own(proof);
         };
         let (id, entry, by_certificate) = match proof {

@@ -11,7 +11,7 @@ use crate::exit::WrongUsage;
 use crate::import::source::Input;
 use crate::output::tell;
 
-/// The maximum size of a piece that is examined at once. A line end also ends a piece.
+/// The text is examined line by line. Longer lines are split into pieces of about this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// The size of the non-UTF-8 sample on which the guess is based.
@@ -91,7 +91,8 @@ impl Survey {
     /// encodings.
     pub(super) fn encoding(&self) -> anyhow::Result<&'static Encoding> {
         let Some((line, text)) = &self.first else { return Ok(UTF_8) };
-        // A few character pairs of Windows-1252 happen to be valid UTF-8, as in NESTLÉ®.
+        // Treat the file as damaged UTF-8 only if valid characters far outnumber invalid bytes. Windows-1252 text can
+        // contain a little valid UTF-8 by chance, such as the É® of NESTLÉ®.
         if self.valid > 4 * self.invalid {
             bail!(
                 "line {line}: some bytes are not valid UTF-8, though the file is UTF-8 elsewhere"
@@ -126,7 +127,7 @@ impl Survey {
     }
 }
 
-/// The first line of a piece that is not UTF-8, with its number.
+/// Finds the first non-UTF-8 line in `piece`. Returns its line number and an excerpt.
 fn first_line(piece: &[u8], mut lines: Lines) -> (u64, Vec<u8>) {
     let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
     let at = std::str::from_utf8(piece).map_or_else(|error| error.valid_up_to(), str::len);
@@ -174,7 +175,7 @@ fn likely(sample: &[u8]) -> Vec<&'static Encoding> {
 /// and old Mac encodings, which Excel still writes.
 #[derive(Debug, Default)]
 struct Letters {
-    /// There are only standalone symbols such as £ and °, which say nothing about the language.
+    /// True if all non-ASCII bytes are standalone symbols such as £ and °, which say nothing about the language.
     are_none: bool,
     /// Symbols inside words, and undefined bytes.
     misplaced: u64,
@@ -206,7 +207,8 @@ impl Letters {
                 u64::from(matches!(byte, 0x8a | 0x8c | 0x8e | 0x9a | 0x9c | 0x9e | 0x9f));
             letters.usual += u64::from(*byte >= 0xc0);
             let touches = |byte: Option<&u8>| byte.is_some_and(|byte| !byte.is_ascii());
-            // ° has the same byte in most encodings, as in 20 °C.
+            // Don't take the ° of "20 °C" for a letter. It has the same byte in most encodings, so it does not help to
+            // tell them apart.
             let touches_letter = follows || (precedes && *byte != 0xb0);
             let is_letter = *byte >= 0xc0 || touches_letter || touches(before) || touches(after);
             letters.are_none &= !is_letter;

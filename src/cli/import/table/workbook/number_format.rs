@@ -31,9 +31,9 @@ struct Section {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FormatPart {
-    /// A digit, which is 0 if the number is too short.
+    /// The placeholder `0`: shows a digit, or a leading zero if the number is too short.
     Zero,
-    /// A digit, if the number has one.
+    /// A placeholder such as `#`: shows a digit, or nothing if the number is too short.
     Digit,
     Literal(char),
 }
@@ -108,7 +108,8 @@ impl Section {
         })
     }
 
-    /// A code has leading zeros, or a prefix such as `INV-`. Other texts may be units or currencies.
+    /// Whether the section displays a code rather than an amount. A code has leading zeros, or a prefix such as `INV-`.
+    /// Other literal text is not enough, because it may be a unit or a currency.
     fn is_code(&self) -> bool {
         let is_digit = |part: &FormatPart| !matches!(part, FormatPart::Literal(_));
         let (Some(first), Some(last)) =
