@@ -1,4 +1,4 @@
-//! Links the check of the processor (`src/processor.c`) into the programs.
+//! Links `src/processor.c` into the binaries. It checks at startup that the CPU has the features that the build uses.
 
 use std::env;
 

@@ -12,7 +12,7 @@ use starling::peer::{Caller, Handler, Lane, PeerAddress, Transport, Written};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-/// Calls of one measured round.
+/// The number of calls in one measured iteration.
 const CALLS: usize = 1024;
 const BYTES: usize = 1024;
 

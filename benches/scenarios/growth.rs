@@ -1,9 +1,9 @@
-//! How a cluster's speed and size change with more keys, nodes and connections, and with larger
-//! values. One thing grows at a time. Each line also has the machine's limit in the same run, which
-//! shows how fast the machine itself was meanwhile.
+//! How a cluster's speed and size change with more keys, nodes and connections, and with larger values. One parameter
+//! grows at a time. The column `limit/s` is the request rate of an HTTP server that stores nothing. It shows how fast
+//! the machine itself was during the run.
 //!
-//! `cargo bench --bench growth -- keys` (or `nodes`, `connections`, `values`) does one part;
-//! `STARLING_BENCH_KEYS` replaces the largest number of keys, 10,000,000.
+//! `cargo bench --bench growth -- keys` (or `nodes`, `connections`, `values`) runs one part. `STARLING_BENCH_KEYS` sets
+//! the largest number of keys (default: 10,000,000).
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -207,7 +207,7 @@ async fn run(plan: Plan) -> anyhow::Result<Measured> {
     Ok(measured)
 }
 
-/// Measures the machine's limit for one HTTP hop, with half reads and half writes.
+/// Measures the request rate of an HTTP server that stores nothing, with half reads and half writes.
 async fn limit(connections: u32) -> anyhow::Result<f64> {
     let server = Server::start()?;
     let workload = Workload { name: "limit", mix: Mix::Half, query: "" };

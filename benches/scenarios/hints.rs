@@ -1,6 +1,6 @@
-//! The cost of hinted handoff: three nodes, one of them down while 100,000 values are written.
-//! Shows how long it takes to deliver all hints, on an idle cluster and beside clients, and what
-//! the clients notice. `STARLING_BENCH_HINTS` replaces 100,000.
+//! The cost of hinted handoff: three nodes, one of them down while 100,000 values are written. Shows how long it takes
+//! to deliver all hints, with and without client load, and the effect on client latency. `STARLING_BENCH_HINTS`
+//! overrides the number of values.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::nodes::{Cluster, metric};
 use super::paced::{Pacing, clients};
 use super::{number_or, show};
 
-/// How long the clients are measured alone.
+/// How long the clients' baseline latency is measured, while no hints are delivered.
 const ALONE: Duration = Duration::from_secs(15);
 /// Long enough for the peers to declare a node dead, and for the writes to settle.
 const SETTLE: Duration = Duration::from_secs(6);

@@ -1,6 +1,7 @@
 //! A fourth node joins: without clients, with clients at a fixed rate, and with clients at full speed.
 //!
-//! `STARLING_BENCH_KEYS` replaces 150,000 keys of 1 KiB, and `STARLING_BENCH_RATE` 1,500 requests a second.
+//! `STARLING_BENCH_KEYS` sets the number of 1 KiB keys (default: 150,000). `STARLING_BENCH_RATE` sets the requests per
+//! second (default: 1,500).
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::paced::{Pacing, clients};
 use super::ring_change::{change, join, leave};
 use super::{number_or, show};
 
-/// How long the clients are measured alone.
+/// How long the clients' baseline latency is measured, before the node joins.
 const ALONE: Duration = Duration::from_secs(15);
 /// How long compactions get to end before each measurement.
 const SETTLES: Duration = Duration::from_secs(8);

@@ -24,7 +24,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(600);
 /// A node promises to end within 10 s of SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Measures the machine's limit, and then the workloads on a new cluster.
+/// Measures a server that stores nothing as the baseline, and then the workloads on a new cluster.
 ///
 /// # Errors
 /// If a node can't run, or a request fails.
@@ -197,7 +197,7 @@ pub async fn metric(nodes: &[SocketAddr], name: &str) -> anyhow::Result<f64> {
     Ok(sum)
 }
 
-/// Ports that nobody listens on. All are held until all are found, so that they differ.
+/// Finds unused ports. Each stays bound until all are found, so that no port is returned twice.
 fn free_ports(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
     let listeners: Vec<_> = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))

@@ -26,8 +26,8 @@ pub fn of_one_node() -> anyhow::Result<()> {
     load::run(nodes::bench("one node, 1 KiB, 10,000 keys, synced", 1, &WITHOUT_PEERS))
 }
 
-/// The machine's limit: one HTTP hop where nothing is stored. With the argument `serve`, only its server runs, for other
-/// load generators.
+/// Measures the baseline: an HTTP server that stores nothing. With the argument `serve`, only runs that server, for use
+/// with other load generators.
 pub fn of_a_bare_hop() -> anyhow::Result<()> {
     if std::env::args().any(|argument| argument == "serve") {
         let server = Server::start()?;

@@ -128,7 +128,7 @@ async fn equal(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The limit of a store alone: 128 commits at once, of one record each, synced.
+/// Measures a bare store's records per second, as a baseline. Runs 128 synced commits at once, of one record each.
 async fn merge_limit() -> anyhow::Result<f64> {
     let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
     let store = RocksStore::open(folder.path(), &RocksOptions::default())?;

@@ -30,7 +30,7 @@ pub struct Running {
 
 /// Nodes of one cluster, running or not.
 pub struct Cluster {
-    /// One place for each node.
+    /// The folder and addresses of each node.
     pub places: Vec<Place>,
     _folder: TempDir,
 }

@@ -2,8 +2,8 @@
 //! capacity. The capacity is measured just before each transition, because it falls as more nodes share the same
 //! processors.
 //!
-//! Nodes are processes of their own, on loopback, with RocksDB. `STARLING_BENCH_KEYS` replaces
-//! 1,000,000 keys of 1 KiB.
+//! Nodes are separate processes, on loopback, with RocksDB. `STARLING_BENCH_KEYS` sets the number of 1 KiB keys
+//! (default: 1,000,000).
 
 use std::net::SocketAddr;
 use std::time::Duration;

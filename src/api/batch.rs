@@ -265,7 +265,7 @@ pub struct FailedOperation<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub session: Option<Cow<'a, str>>,
-    /// With `max_staleness`: the proven age of the read, in ms.
+    /// With `max_staleness`: an upper bound on how stale the result is, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
@@ -295,7 +295,7 @@ pub struct DoneOperation<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub session: Option<Cow<'a, str>>,
-    /// With `max_staleness`: the proven age of the read, in ms.
+    /// With `max_staleness`: an upper bound on how stale the result is, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
@@ -337,7 +337,7 @@ pub struct FoundValue<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub session: Option<Cow<'a, str>>,
-    /// With `max_staleness`: the proven age of the read, in ms.
+    /// With `max_staleness`: an upper bound on how stale the result is, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
@@ -385,7 +385,7 @@ pub struct FoundSiblings<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub session: Option<Cow<'a, str>>,
-    /// With `max_staleness`: the proven age of the read, in ms.
+    /// With `max_staleness`: an upper bound on how stale the result is, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,

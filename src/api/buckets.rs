@@ -14,7 +14,7 @@ use super::limits::{LimitValues, LimitsPatch};
 pub use starling_protocol::causality::Resolve;
 use starling_types::{Bucket, IndexName, Level, NodeId, Separator, SiteName, Ttl};
 
-/// The buckets with properties of their own, and with `all` also those that hold keys.
+/// The buckets whose properties were set. With the parameter `all`, also every other bucket that holds keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Buckets")]
 pub struct BucketsView<Policy = Resolve> {
@@ -45,7 +45,7 @@ pub struct ListedBucket<Policy = Resolve> {
     /// The bucket's properties.
     #[serde(flatten)]
     pub properties: BucketView<Policy>,
-    /// Only with `all`.
+    /// The bucket's size. Present only with the parameter `all`.
     #[serde(flatten)]
     pub contents: Option<BucketContents>,
 }
@@ -108,7 +108,8 @@ pub struct BucketView<Policy = Resolve> {
     /// The bucket's limits. Absent if there are none.
     #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
     pub limits: LimitValues,
-    /// The size that counts towards `stored_bytes`, up to 20 s old. Absent without that limit, and until the size is known.
+    /// The bytes that count towards the `stored_bytes` quota, measured up to 20 s ago. Absent if there is no quota, or
+    /// the size is not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub used_bytes: Option<u64>,
@@ -119,7 +120,8 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DroppingView")]
     pub dropping: Option<DroppingView>,
-    /// The number of its last finished drop. Absent if it is not among the last 1,000 dropped buckets.
+    /// The sequence number of the bucket's last finished drop. Absent if the bucket is not among the last 1,000 dropped
+    /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub last_drop: Option<u64>,
@@ -133,9 +135,10 @@ pub struct BucketView<Policy = Resolve> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct DroppingView {
-    /// The drop has ended once the cluster's `finished_drops` has reached this number.
+    /// The drop's sequence number. The drop has ended once the cluster's `finished_drops` reaches it.
     pub number: u64,
-    /// The nodes that have not removed the bucket yet. Empty while the drop waits for a transition, or for the vote on its end.
+    /// The nodes that have not removed the bucket yet. Empty while the drop waits for a transition, or for the nodes to
+    /// agree that it has ended.
     pub waiting_for: Vec<NodeId>,
 }
 
@@ -176,7 +179,7 @@ pub struct GroupMemberView {
 pub enum MemberRole {
     /// It counts towards the majority.
     Voter,
-    /// It receives the bucket, and does not count yet.
+    /// The member is still receiving the bucket, and does not count towards the majority yet.
     Learner,
 }
 
@@ -274,7 +277,7 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "IndexesShape")]
     pub indexes: Option<Value>,
-    /// Ignored, so that properties can be sent back as a GET has shown them.
+    /// Accepted but ignored, so that the response of a GET can be sent back unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: Option<BTreeMap<IndexName, IndexState>>,
@@ -282,7 +285,7 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
     pub limits: Option<Option<LimitsPatch>>,
-    /// All other sites that share it. A removed site can't return. Unchanged if omitted.
+    /// All other sites that share the bucket. A removed site can't be added again. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<SiteName>")]
     pub sites: Option<BTreeSet<SiteName>>,
@@ -351,11 +354,11 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
     pub limits: Option<Option<LimitsPatch>>,
-    /// All other sites that share it. A removed site can't return.
+    /// All other sites that share the bucket. A removed site can't be added again.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Vec<SiteName>>")]
     pub sites: Option<Option<BTreeSet<SiteName>>>,
-    /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
+    /// In an exact bucket: makes later writes get revisions above this value. At most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
 }

@@ -8,7 +8,7 @@ use starling_types::{Bucket, NodeId};
 /// The maximum number of file bytes in one response.
 pub const PIECE_BYTES: u64 = 4 << 20;
 
-/// A hold that has not been interrupted.
+/// A hold that is still in effect. A backup takes a hold on each node while it makes its checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Hold")]
 pub struct HoldView {
@@ -26,7 +26,7 @@ pub struct HoldView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Checkpoint")]
 pub struct CheckpointView {
-    /// The replicas in it, for each number of replicas that is in use.
+    /// The partition replicas in the checkpoint, with one item for each replication factor in use.
     pub tables: Vec<SavedTable>,
     /// All exact buckets of the cluster.
     pub groups: Vec<SavedGroup>,
@@ -34,11 +34,11 @@ pub struct CheckpointView {
     pub manifest: Option<Manifest>,
 }
 
-/// The replicas of one table of the ring in a checkpoint.
+/// A checkpoint's partition replicas for one replication factor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct SavedTable {
-    /// The `n` of its buckets.
+    /// The replication factor.
     pub n: u8,
     /// How many replicas a partition has: `n`, or fewer in a small cluster.
     pub replicas: u8,
@@ -64,7 +64,8 @@ pub struct SavedGroup {
 pub struct SavedMember {
     /// The member's id.
     pub id: String,
-    /// The generation of the group, and the term and index of the log's last entry. A greater one is later.
+    /// How recent the copy is: the group's generation, then the Raft term and index of the last log entry. Compare them
+    /// in this order.
     pub position: Vec<u64>,
     /// The ids of the voters. There are several sets while the members change.
     pub voters: Vec<Vec<String>>,

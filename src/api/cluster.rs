@@ -19,7 +19,7 @@ pub struct ClusterView {
     pub recovery: u64,
     /// The version of the cluster state.
     pub epoch: u64,
-    /// The version of the tables.
+    /// The version of the layout, which assigns partitions to nodes.
     pub layout_version: u64,
     /// The default number of replicas.
     pub replication_factor: u8,
@@ -42,10 +42,10 @@ pub struct ClusterView {
     /// Whether all data is safe, and what to do.
     #[serde(default)]
     pub verdict: Option<VerdictView>,
-    /// The live copies of partitions, in the table of the cluster's N.
+    /// How many live copies the partitions have, for the cluster's default replication factor.
     #[serde(default)]
     pub copies: Option<CopiesView>,
-    /// The same for each other N that some bucket has.
+    /// Like `copies`, for each other replication factor that some bucket uses.
     #[serde(default)]
     pub bucket_copies: Vec<CopiesView>,
     /// The size limits of the responding node; null if it did not report them.
@@ -129,7 +129,7 @@ pub struct NodeView {
     pub state: NodeState,
     /// A node's role in the layout.
     pub role: NodeRole,
-    /// How many replicas of partitions it holds, over all tables.
+    /// How many partition replicas the node holds, summed over all replication factors.
     #[schemars(with = "u64")]
     pub vnodes: usize,
     /// The release that it runs, if known.
@@ -203,9 +203,9 @@ pub enum NodeRole {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct TransitionView {
-    /// The version of the tables before it.
+    /// The layout version before the transition.
     pub from_layout: u64,
-    /// The version of the tables after it.
+    /// The layout version after the transition.
     pub to_layout: u64,
     /// The phase of a transition.
     pub phase: PhaseView,
@@ -249,11 +249,11 @@ impl From<TransitionPhase> for PhaseView {
 
 display_as_in_json!(NodeState, NodeRole, PhaseView);
 
-/// A table of the ring.
+/// The assignment of partitions to nodes, for one replication factor.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Ring")]
 pub struct RingView {
-    /// The version of the tables.
+    /// The version of the layout, which assigns partitions to nodes.
     pub layout_version: u64,
     /// In ring order.
     pub partitions: Vec<PartitionView>,

@@ -21,7 +21,7 @@ pub enum Code {
     InvalidSession,
     /// The cursor can't be used for this list.
     InvalidCursor,
-    /// The position can't be used for these changes.
+    /// The change feed position is malformed, or belongs to another bucket or prefix.
     InvalidPosition,
     /// An atomic batch names a bucket that is not exact, or several buckets.
     NotExact,
@@ -77,7 +77,7 @@ pub enum Code {
     SiteConflict,
     /// The cluster's feature level is too low, or can't rise yet.
     UpgradeUnfinished,
-    /// The bucket does not list its changes.
+    /// The bucket's change feed is turned off.
     ChangesOff,
     /// The bucket takes no edits.
     DocumentsOff,
@@ -87,7 +87,7 @@ pub enum Code {
     NotUnique,
     /// The build of a unique index has found duplicates.
     IndexFailed,
-    /// The cluster state is not the one that the call names.
+    /// The cluster's epoch differs from the one that the request expects.
     EpochChanged,
     /// There is no transition to act on.
     NoTransition,
@@ -109,7 +109,7 @@ pub enum Code {
     HeadersTooLarge,
     /// Too many requests at once.
     Overloaded,
-    /// A limit is reached.
+    /// The token or the bucket has reached a rate or concurrency limit.
     RateLimited,
     /// Too many requests wait for changes.
     TooManyWatchers,
@@ -123,13 +123,13 @@ pub enum Code {
     IndexBuilding,
     /// Another site could not be asked.
     SiteUnreachable,
-    /// The session is ahead of the replicas.
+    /// No reachable replica has all versions that the session has seen.
     SessionAhead,
     /// Too many connections at once.
     TooManyConnections,
-    /// The level was not reached in time.
+    /// Too few replicas responded in time for the consistency level.
     Timeout,
-    /// The level can no longer be reached.
+    /// So many replicas have failed that the consistency level can't be reached.
     LevelNotReached,
     /// The disk is nearly full.
     DiskFull,

@@ -32,6 +32,7 @@ pub struct EditBody {
 /// The response to an edit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Edited {
-    /// The incremented numbers as the replica saw them, by path. They are unique only in an exact bucket.
+    /// The incremented numbers as the replica saw them, by path. Concurrent increments may return the same number,
+    /// except in an exact bucket.
     pub counters: BTreeMap<String, i64>,
 }

@@ -13,7 +13,8 @@ pub struct ChangesView {
     pub changes: Vec<ChangeView>,
     /// The position after this page: `since` of the next request, on any node.
     pub next: String,
-    /// This page begins a copy of all keys that have values. The copy ends with `caught_up`.
+    /// Whether the feed starts over with this page, and sends all keys that have values. All have been sent once
+    /// `caught_up` is true.
     pub reset: bool,
     /// There are no further changes at the moment.
     pub caught_up: bool,

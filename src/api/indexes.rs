@@ -61,7 +61,8 @@ impl From<&BuildState> for IndexState {
 /// The shape of the property `indexes` in a request.
 pub(super) type IndexesShape = Option<BTreeMap<String, Option<IndexView>>>;
 
-/// Checks the property `indexes` of a request. `drops_others`: the indexes that it does not name are dropped.
+/// Parses the `indexes` property of a request. If `drops_others` is set, the result also drops every index that the
+/// request omits.
 ///
 /// # Errors
 /// A sentence that says what is wrong.

@@ -34,7 +34,7 @@ impl From<Limits> for LimitValues {
 pub struct LimitsPatch(pub BTreeMap<Limit, Option<NonZeroU64>>);
 
 impl LimitsPatch {
-    /// The change that a field of a merge patch stands for. An absent field changes nothing, and `null` removes all limits.
+    /// Converts the `limits` field of a merge patch. An absent field changes nothing, and `null` removes all limits.
     pub fn of_field(field: Option<Option<Self>>) -> Self {
         field.map_or_else(Self::default, |it| {
             it.unwrap_or_else(|| Self::default().removing_others())

@@ -1,6 +1,6 @@
 //! `POST /v1/replication/{bucket}`, the route by which sites read from each other.
 //!
-//! Sites are upgraded one by one, so requests too are read leniently.
+//! Unlike other requests, these may have unknown fields, because the other site may run a newer release.
 
 use std::collections::BTreeSet;
 
@@ -34,11 +34,11 @@ pub struct ReplicationRequest {
 #[serde(tag = "ask", rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum ReplicationAsk {
-    /// Is this cluster new to the bucket?
+    /// Asks whether this cluster holds nothing of the bucket and has never shared it.
     Describe,
     /// Which keys have changed? The response waits up to a second for a change.
     Changes {
-        /// The field `next` of the last page. Without it, a copy of all keys begins.
+        /// The `next` field of the previous page. If absent, the feed starts with a full copy of all keys.
         #[serde(default)]
         since: Option<String>,
     },
@@ -69,7 +69,8 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DigestsPage")]
     pub page: Option<DigestsPage>,
-    /// For `records`: the records of the first keys, at least one. `null` for a key without versions.
+    /// For `records`: the records of the requested keys, in order. The list may stop early, but has at least one item.
+    /// `null` for a key without versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Option<Base64Record>>,
     /// For `holds`: one result for each key.
@@ -77,7 +78,7 @@ pub struct ReplicationResponse {
     pub held: Vec<bool>,
 }
 
-/// A page of changes, or of a copy. It includes deleted keys.
+/// A page of changed keys, or of a full copy of all keys. It includes deleted keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct DigestsPage {
@@ -87,7 +88,7 @@ pub struct DigestsPage {
     pub next: String,
     /// This page begins a copy of all keys.
     pub reset: bool,
-    /// The next page belongs to a copy.
+    /// Whether a full copy of all keys continues on the next page.
     pub copying: bool,
     /// The pages up to this one cover all writes that were acknowledged before the request.
     pub caught_up: bool,

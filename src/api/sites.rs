@@ -55,7 +55,7 @@ pub struct SiteView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Pull")]
 pub struct PullView {
-    /// The first state that applies.
+    /// The state of the pull. If several states apply, the first in the list of states is shown.
     pub state: PullState,
     /// The replication lag: this site has all writes that the other site had acknowledged at `quorum` this long ago.
     /// `null` until the first copy ends.
@@ -71,11 +71,11 @@ pub struct PullView {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum PullState {
-    /// The bucket at the other site does not name this one.
+    /// The other site has not added this site to the bucket's `sites`.
     Waiting,
     /// The last attempt has failed.
     Failing,
-    /// The two lists of sites differ. Changes flow, and purges wait.
+    /// The two sites disagree on which sites share the bucket. Changes are replicated, but purges wait.
     Differs,
     /// All keys are being compared. Later changes wait.
     Copying,

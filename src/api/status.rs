@@ -43,7 +43,7 @@ pub struct StatusView {
     /// If its disk is slow: how long a sync takes.
     #[serde(default)]
     pub slow_sync_ms: Option<u64>,
-    /// The exact buckets that it should hold, and in which it has not caught up.
+    /// The exact buckets that this node should hold, but whose writes it has not caught up with.
     #[serde(default)]
     pub behind_in: Vec<Bucket>,
     /// The buckets in which it is building an index.
@@ -93,7 +93,7 @@ pub struct LatencyView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct CopiesView {
-    /// How many copies each partition should have: the `n` of these tables.
+    /// How many copies each partition should have: the replication factor.
     pub wanted: u8,
     /// How many partitions have 0, 1, 2, … live copies.
     pub partitions: Vec<u32>,

@@ -38,7 +38,7 @@ pub struct TokenRequest {
     pub isolated: bool,
 }
 
-/// A change of all tokens that have one name.
+/// An update that applies to all tokens with the same name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TokenPatch {

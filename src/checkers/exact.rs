@@ -50,8 +50,8 @@ pub enum ExactResponse {
     Contradicted(String),
     /// The request had no effect.
     NotDone,
-    /// The request may have taken effect. Its last step must write a unique key under `done/`, so that the final list
-    /// shows whether and when it did.
+    /// The request may have taken effect. Its last step must write a unique key under `done/`. The final listing of the
+    /// bucket then shows whether the request took effect, and at which revision.
     Unknown,
 }
 
@@ -62,7 +62,7 @@ pub struct ExactCall {
     pub begun: u64,
     /// The time of the response. Later than `begun`.
     pub ended: u64,
-    /// Empty for a list.
+    /// Empty for a request that lists keys.
     pub steps: Vec<ExactStep>,
     pub response: ExactResponse,
 }
@@ -131,7 +131,7 @@ impl Contradiction {
     }
 }
 
-/// Says whether the values of a key have a `ttl` that ends before the last list.
+/// Says whether a key's values have a `ttl` that ends before the final listing of the bucket.
 pub type Expires = fn(&str) -> bool;
 
 /// The last write of each key.
@@ -346,7 +346,8 @@ impl<'a> BucketHistory<'a> {
         Contradiction::new(ExactFault::WriteDoesNotFit, None, writers.take(2).chain([at]))
     }
 
-    /// Finds the calls that contradict call number `at`, which matches neither the state `reached` nor a later one.
+    /// Builds the report for the call at index `at`, whose response fits no state from `reached` on. `reached` is the
+    /// latest state that an earlier call, `reached_by`, had seen.
     fn explain(&self, at: usize, reached: usize, reached_by: Option<usize>) -> Contradiction {
         let call = &self.calls[at];
         if self.states.contains_key(&at) {

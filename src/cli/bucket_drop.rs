@@ -18,7 +18,7 @@ use starling_types::{Bucket, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long the command looks for a key before the drop.
+/// The timeout for checking whether the bucket has any keys before the drop.
 const LOOKING: Duration = Duration::from_secs(1);
 
 /// The maximum number of attempts while the node is not ready, or is dropping another bucket. Such failed attempts
@@ -86,8 +86,8 @@ async fn is_unused(client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
     Ok(!named.buckets.contains_key(bucket) && matches!(has_keys.await, Ok(Ok(false))))
 }
 
-/// Waits for the end of a drop. Compares drop numbers, because `dropping` is also absent on a node that has not heard
-/// of the drop yet.
+/// Waits until the cluster's count of finished drops reaches this drop's sequence number. A missing `dropping` field is
+/// no proof of the end, because the node may not have heard of the drop yet.
 async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyhow::Result<()> {
     let (number, mut running, mut told) = (dropping.number, Some(dropping), String::new());
     loop {
@@ -116,7 +116,7 @@ async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
     Ok(cluster["finished_drops"].as_u64().unwrap_or_default())
 }
 
-/// The number of a bucket's running or last drop; 0 if there is none.
+/// The sequence number of the bucket's running or latest drop; 0 if there is none.
 pub(super) async fn last_drop(client: &Client, bucket: &Bucket) -> anyhow::Result<u64> {
     let view: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
     Ok(view["dropping"]["number"].as_u64().or(view["last_drop"].as_u64()).unwrap_or_default())

@@ -20,8 +20,8 @@ use starling_api::cluster::{ClusterView, NodeView};
 use starling_api::problem::Problem;
 use starling_types::{Bucket, Key};
 
-/// The total timeout of a request. Each attempt gets a third, which exceeds any deadline that a node accepts, because
-/// the node's error is more useful than a local timeout.
+/// The total timeout of a request: three attempts of 65 s. A node gives up after 60 s at most, so the user sees the
+/// node's error instead of a less useful local timeout.
 pub(super) const LONGEST: Duration = Duration::from_secs(3 * 65);
 /// The total timeout of quick requests, if there are other nodes to try.
 const SHORT: Duration = Duration::from_secs(3 * 15);
@@ -30,7 +30,8 @@ const SHORT: Duration = Duration::from_secs(3 * 15);
 const PATIENCE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The nodes' default deadline for key requests. The library would otherwise send a different one.
+/// The query parameter for key requests, set to the nodes' default timeout. Without it, the client library would send a
+/// longer timeout, derived from its own.
 pub(super) const USUAL_DEADLINE: &str = "timeout=5s";
 
 /// The start of the response that a TLS port sends to a plain HTTP request.
@@ -92,7 +93,7 @@ impl NodeArgs {
         urls
     }
 
-    /// The nodes for requests that are never repeated, and never sent to another node.
+    /// Builds the client for `starling verify`. It sends each request once to one node, without retries or failover.
     pub(super) fn each_alone(&self) -> anyhow::Result<starling_verify::Nodes> {
         let urls = self.urls();
         let tls = if has_tls(&urls) { self.access.tls()? } else { starling_tls::trust::nobody() };
@@ -257,8 +258,10 @@ pub(super) async fn send(request: Request) -> anyhow::Result<Answer> {
     Ok(send_write(request, MAYBE_DONE).await?.0)
 }
 
-/// Like [`send`], but also returns whether an earlier attempt may have applied a failed write. `in_doubt` is the advice
-/// if no response came.
+/// Like [`send`], but also returns a flag: true if the write may have been applied even though the response is an
+/// error.
+///
+/// If no node responds and the write may have been applied, the error message ends with the text `in_doubt`.
 pub(super) async fn send_write(request: Request, in_doubt: &str) -> anyhow::Result<(Answer, bool)> {
     match request.await {
         Ok(answer) => Ok((answer, false)),

@@ -15,8 +15,9 @@ pub(super) const HEADER: &str = "key,value,content_type,modified,expires,base64"
 /// Makes a spreadsheet treat a cell as text.
 const ESCAPE: char = '\'';
 
-/// Marks a row with escaped cells, in its last column. Without the mark, an escaped `=1` could not be told from the value
-/// `'=1` in a raw export. A column of its own would change the exports that have no formulas.
+/// The word in a row's last column that says its cells are escaped. Without it, an import could not tell an escaped
+/// `=1` from the literal value `'=1`. It shares the `base64` column, so that exports without formulas keep their
+/// format.
 const ESCAPED: &str = "escaped";
 
 /// Writes rows, and counts how they differ from the stored keys.
@@ -68,7 +69,8 @@ impl CsvRows {
         if !cells.iter().any(|cell| could_run(cell)) {
             return false;
         }
-        // An import removes one apostrophe from each cell of a marked row.
+        // Also escape cells that already begin with an apostrophe, because an import strips one from every cell of an
+        // escaped row.
         for cell in cells.iter_mut().filter(|cell| could_run(cell) || cell.starts_with(ESCAPE)) {
             cell.insert(0, ESCAPE);
             self.escaped_cells += 1;

@@ -1,5 +1,5 @@
-//! The lines of an export file: keys with their values or siblings, and occasional marks from which the export can
-//! resume.
+//! The lines of an export file. Most hold a key with its value or siblings. An occasional *mark* line holds the cursor
+//! from which an interrupted export can resume.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,8 @@ use super::readable::{self, ExportFormat};
 use crate::output::tell;
 use starling_types::{Bucket, Level};
 
-/// After this many bytes or this much time, the file is synced and gets a mark to resume from.
+/// After this many bytes or this much time, the file is synced and gets a *mark*: a line with the cursor to resume
+/// from.
 const MARK_EVERY_BYTES: u64 = 16 << 20;
 const MARK_EVERY: Duration = Duration::from_secs(2);
 
@@ -230,7 +231,7 @@ struct ExportFile {
     file: File,
     /// The cursor of the last mark, if there is a mark.
     next: Option<Option<String>>,
-    /// Where that mark ends.
+    /// The file offset just after the last mark.
     end: u64,
 }
 

@@ -47,7 +47,8 @@ pub(super) struct FindArgs {
     node: NodeArgs,
 }
 
-/// The end of the help. It is set on the subcommand, because [`NodeArgs`] would replace it.
+/// The closing text of `--help`. It is set on the subcommand, because the closing text of [`NodeArgs`] would override
+/// one on `FindArgs`.
 pub(super) fn after_help() -> String {
     format!("{VALUES}\n\n{CODES}")
 }

@@ -1,4 +1,5 @@
-//! The machine's limit for one HTTP hop: an axum server that accepts and returns 1 KiB, and stores nothing.
+//! Measures the machine's *limit*, the baseline of the benchmarks: the speed of an axum server that accepts and returns
+//! 1 KiB, and stores nothing.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

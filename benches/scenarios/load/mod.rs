@@ -1,6 +1,6 @@
-//! Shared parts of the HTTP benchmarks: the load generator of `starling bench`, the machine's limit measured in the
-//! same run, and the table that shows both. Absolute figures differ between machines, so compare the ratios to the
-//! limit.
+//! Shared parts of the HTTP benchmarks: the load generator of `starling bench`, a baseline, and the table of results.
+//! The baseline, called the *limit*, is the speed of an HTTP server that stores nothing. Absolute figures differ
+//! between machines, so compare the ratios to the limit.
 
 pub mod generator;
 pub mod limit;

@@ -89,7 +89,8 @@ fn seconds(variable: &str, default: f64) -> anyhow::Result<Duration> {
     duration.with_context(|| format!("{variable} is not a number of seconds: {text:?}"))
 }
 
-/// The rows of these workloads that the plan selects.
+/// Returns one row for each combination of workload and connection count. Skips workloads that don't match the plan's
+/// filter.
 pub fn rows(workloads: &[Workload], plan: &Plan) -> Vec<Row> {
     let wanted = |workload: &&Workload| {
         plan.filter.as_ref().is_none_or(|filter| workload.name.contains(filter.as_str()))

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Error;
 
-/// Error codes after which the client pauses the node.
+/// Error codes after which the client prefers other nodes for a while.
 const BUSY: [&str; 3] = ["overloaded", "not-ready", "too-many-connections"];
 
 pub(crate) const NOT_UNIQUE: &str = "not-unique";
@@ -83,7 +83,7 @@ impl Answer {
         self.status.is_success() || is_done || self.is_missing()
     }
 
-    /// Whether the client should pause the node.
+    /// Whether the node is overloaded or not ready, so that the client should prefer other nodes for a while.
     pub(crate) fn is_busy(&self) -> bool {
         let code = self.header("starling-error").map(str::to_owned);
         let code = || code.or_else(|| self.problem()?.code);

@@ -74,7 +74,7 @@ impl<F: Format> Bucket<F> {
     /// Edits fields of a JSON value on the server, and returns the incremented numbers. The bucket must hold documents,
     /// or be exact. An edit is an object such as `json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}})`.
     ///
-    /// If the result is outside `at_least` or `at_most`, it fails with [`Error::Conflict`].
+    /// Fails with [`Error::Conflict`] if a number would end up outside the edit's `at_least` or `at_most` bound.
     pub fn edit(&self, key: impl Into<Key>, edit: &impl Serialize) -> Edit {
         Edit::new(self.scope.clone(), key.into(), edit)
     }
@@ -131,7 +131,8 @@ impl<F: Format> Bucket<F> {
         WriteMany::deletes(self.scope.clone(), keys)
     }
 
-    /// Follows the keys that begin with `prefix`, by [`Changes::next`]. The bucket needs the property `changes`.
+    /// Follows the changes to keys that begin with `prefix`. Call [`Changes::next`] for each page. The bucket needs the
+    /// property `changes`.
     pub fn changes(&self, prefix: impl Into<Key>) -> Changes<F> {
         Changes::new(self.scope.clone(), self.values.clone(), prefix.into())
     }
@@ -146,8 +147,9 @@ impl<F: Format> Bucket<F> {
         Atomic::new(self.scope.clone(), self.values.clone())
     }
 
-    /// Changes properties of the bucket in the cluster, such as `json!({"exact": true})`, and keeps the others. The
-    /// response has all of them. A `ttl` may be a number of seconds. Only a real change needs the right `admin`.
+    /// Sets the given properties of the bucket, such as `json!({"exact": true})`, and keeps the others. The response
+    /// has all properties. A `ttl` may be a number of seconds. The `admin` right is needed only if a property actually
+    /// changes.
     ///
     /// With `indexes`, it waits until the declared indexes are ready. It fails with [`Error::Refused`] and the code
     /// `index-failed` if a unique index finds duplicates, and with [`Error::Unavailable`] and `index-building` if time is up.
@@ -172,8 +174,8 @@ impl<F: Format> Bucket<F> {
         PageOf::new(self.scope.clone(), self.values.clone(), prefix.into())
     }
 
-    /// Goes through the entries that match in an index, by [`Find::next`]. They are sorted by the index's fields, and a key
-    /// comes once for each match: `orders.find("by-status").equal("paid").start("2026-12")`.
+    /// Queries an index: `orders.find("by-status").equal("paid").start("2026-12")`. Call [`Find::next`] for each entry.
+    /// Entries are sorted by the index's fields. A key that matches several times is returned once per match.
     pub fn find(&self, index: &str) -> Find<F> {
         Find::new(self.find_page(index))
     }
@@ -188,7 +190,8 @@ impl<F: Format> Bucket<F> {
         FindPage::new(self.page(""), index)
     }
 
-    /// Returns the session's token of a key, for [`resume`](Self::resume) in another session. `new` if there is none.
+    /// Returns this session's token for a key, to pass to [`resume`](Self::resume) in another session. Returns `"new"`
+    /// if the session has no token for the key.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a wrong key, or if the bucket was not opened from a [session](crate::Client::session).

@@ -17,7 +17,8 @@ pub(crate) const META_PREFIX: &str = "starling-meta-";
 pub(crate) struct Content {
     pub(crate) data: Bytes,
     pub(crate) content_type: Cow<'static, str>,
-    /// Whether a batch can hold the bytes as JSON, which also sets their content type.
+    /// Whether a batch can send the value in its `json` field instead of as base64. That field implies the JSON content
+    /// type.
     pub(crate) is_json: bool,
     pub(crate) meta: BTreeMap<String, String>,
 }
@@ -60,7 +61,7 @@ impl Content {
     }
 }
 
-/// Refuses a text that a header would not return unchanged.
+/// Rejects text that would not survive a round trip through an HTTP header.
 fn header_text(name: &str, text: String) -> Result<String, Error> {
     if HeaderValue::from_str(&text).is_ok() && text.trim_matches([' ', '\t']) == text {
         return Ok(text);

@@ -28,7 +28,7 @@ pub struct Entry<V = ()> {
     pub version: Option<String>,
     /// When the value expires. `None` if it never does.
     pub expires: Option<SystemTime>,
-    /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
+    /// In an exact bucket, the sequence number of the write. Later writes to the bucket have higher revisions.
     pub revision: Option<u64>,
     /// After a read with `max_staleness`: an upper bound on how stale the value is. Zero after a quorum read.
     pub staleness: Option<Duration>,

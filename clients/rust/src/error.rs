@@ -92,7 +92,8 @@ impl Error {
         }
     }
 
-    /// Clears `maybe_applied` even after a lost response, because nodes remember the result of an earlier attempt.
+    /// Builds a `NotUnique` error. The write was certainly not applied, even if an earlier attempt's response was lost:
+    /// had that attempt succeeded, the node would have replayed its result.
     pub(crate) fn not_unique(index: Option<String>, failure: Failure) -> Self {
         let failure = Failure { maybe_applied: false, ..failure };
         Self::NotUnique(Box::new(NotUnique { index: index.unwrap_or_default(), failure }))

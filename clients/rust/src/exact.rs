@@ -8,7 +8,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use crate::Error;
 
-/// Fewer digits always fit a 64-bit float.
+/// An integer with fewer digits than this always fits an `f64` exactly.
 const FEWEST_ROUNDED_DIGITS: usize = 16;
 
 /// Fails if a value contains `NaN` or an infinity.

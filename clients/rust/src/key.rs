@@ -43,7 +43,7 @@ impl Key {
     pub fn path(&self, call: &str, bucket: &str) -> Result<String, Error> {
         check_bucket(bucket)?;
         self.check()?;
-        // HTTP libraries and proxies shorten paths with such segments.
+        // HTTP libraries and proxies normalize away empty, `.` and `..` path segments, so such keys are sent in base64.
         let is_shortened =
             self.0.split(|byte| *byte == b'/').any(|part| matches!(part, b"" | b"." | b".."));
         Ok(if is_shortened {

@@ -135,7 +135,7 @@ impl Options {
     }
 }
 
-/// The options that all calls of a bucket have; for the `impl` of a type whose options are in `scope`.
+/// Defines the `timeout` and `consistency` methods. Use it in the `impl` of a type with a `scope` field.
 macro_rules! call_options {
     () => {
         /// The timeout of the whole call, including retries and waits.
@@ -152,7 +152,7 @@ macro_rules! call_options {
     };
 }
 
-/// The option of writes that store values.
+/// Defines the `ttl` method, for writes that store values.
 macro_rules! ttl_option {
     () => {
         /// How long the value lives: a `Duration`, or another `Ttl`.
@@ -163,7 +163,7 @@ macro_rules! ttl_option {
     };
 }
 
-/// The option of `get`, `get_many` and lists.
+/// Defines the `max_staleness` method, for `get`, `get_many` and key listings.
 macro_rules! staleness_option {
     () => {
         /// Allows the read to be stale by up to `bound` (1 ms to 1 h), and overrides the consistency level. Lists

@@ -9,7 +9,7 @@ use crate::{Error, Ttl};
 
 const LONGEST_TTL: Duration = Duration::from_secs(3_650 * 86_400);
 
-/// Units with their milliseconds. `ms` comes before `m`, which it begins with.
+/// Duration units, with their lengths in milliseconds. Units are matched by prefix, so `ms` must come before `m`.
 const UNITS: [(&str, f64); 5] = [("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6), ("d", 8.64e7)];
 
 /// The body of the request. A `ttl` may be a number of seconds, or `none`.
@@ -48,16 +48,17 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
         ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))
         }
-        // Other properties default to node settings, so `null` may change them.
+        // `null` resets any other property to a node setting that the client does not know, so treat it as a change.
         (_, value) => !value.is_null() && value == wanted,
     };
-    // A drop removes all properties.
+    // A bucket that is being dropped is about to lose its properties, so every patch counts as a change.
     of("dropping").is_null() && patch.iter().all(is_same)
 }
 
 /// The indexes that a patch declares, and that have this state.
 ///
-/// An index with another definition counts as `building`: the node may not know the declaration yet.
+/// If the node reports a different definition than the patch, the index counts as `building`, because the patch may not
+/// have reached that node yet.
 pub(crate) fn indexes_in_state(
     patch: &Map<String, Value>,
     current: &Map<String, Value>,

@@ -69,7 +69,7 @@ pub(super) struct BackupFolder {
 #[derive(Debug, Default)]
 pub(super) struct UsedFiles {
     files: BTreeSet<Path>,
-    /// Nodes with a damaged manifest, which may name any of their files.
+    /// Nodes with a damaged manifest. Any file of these nodes may be in use.
     unknown: BTreeSet<NodeId>,
 }
 

@@ -128,7 +128,7 @@ impl BackupContents {
                 "the backup has no bucket {bucket}; `starling backup show` lists its buckets"
             );
         }
-        // The clock that dated the backup may have been ahead.
+        // Cap the time at now: if the backup was dated by a fast clock, live values would otherwise count as expired.
         let at_ms = plan.begun_ms.min(now_ms());
         let prefix = part.prefix.as_ref().map_or_else(Vec::new, |it| it.as_bytes().to_vec());
         let mut contents = Self { plan, merged, buckets: BTreeMap::new(), prefix, at_ms };

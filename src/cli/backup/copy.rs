@@ -97,7 +97,7 @@ impl Copying<'_> {
         self.target.put(&file_path(&node.id, file), content).await
     }
 
-    /// Stores the backup's last file. Returns `None` if the files of some node are not all there yet.
+    /// Marks the backup as complete by storing `complete.json`. Returns `None` if some node's files are still missing.
     pub(super) async fn complete(&self) -> anyhow::Result<Option<Completion>> {
         let Some(completion) = self.take_stock().await? else { return Ok(None) };
         let path = completion_path(self.name);

@@ -30,8 +30,8 @@ pub(super) fn of_exact_buckets(plan: &BackupPlan) -> Vec<String> {
     lacking.map(gap).collect()
 }
 
-/// Takes the voters from the member with the latest log. A later membership change would have reached at least one
-/// member of any majority.
+/// Whether the backup has a majority of the group's voters, as listed by the saved member with the latest log. That
+/// list can be trusted, because a later membership change would have reached at least one member of any majority.
 fn has_majority(copies: &GroupCopies<'_>) -> bool {
     let members = || copies.members.values();
     let Some(latest) = members().max_by_key(|member| &member.position) else { return false };

@@ -28,7 +28,8 @@ use starling_types::{BackupId, NodeId};
 /// The maximum number of attempts.
 const ATTEMPTS: u32 = 6;
 
-/// How long a command with `--only` waits for the holds of others. A hold lasts a minute at most.
+/// How long a command with `--only` waits for other backup commands to release their holds on a node. A hold lasts a
+/// minute at most.
 const LONGEST_WAIT: Duration = Duration::from_secs(180);
 
 #[derive(Args, Debug)]
@@ -57,7 +58,8 @@ struct BackupAttempt<'a> {
     target: &'a BackupTarget,
     members: BackupMembers,
     id: BackupId,
-    /// The commands for the other nodes need this attempt's checkpoints.
+    /// Whether to keep this attempt's checkpoints at the end, because the `--only` commands for the other nodes still
+    /// need them.
     is_shared: bool,
 }
 
@@ -168,7 +170,7 @@ impl BackupAttempt<'_> {
                  --partial makes the backup anyway",
                 gaps.join("; ")
             );
-            // The members of an exact bucket need a moment to start.
+            // If only exact buckets lack copies, retry: their members may just be starting.
             if gaps == coverage::of_exact_buckets(&plan) {
                 return Err(BeginAgain { node: None, why }.into());
             }
@@ -187,7 +189,7 @@ impl BackupAttempt<'_> {
         Ok((name, plan))
     }
 
-    /// Finds the backup that a command for another node has begun, and that lacks this node's files.
+    /// With `--only`: finds an unfinished backup to add this node's files to, begun by the command for another node.
     async fn join(&self, node: &NodeId) -> anyhow::Result<Option<(String, BackupPlan)>> {
         let member = self.member(node)?;
         self.wait_for_turn().await?;
@@ -203,8 +205,8 @@ impl BackupAttempt<'_> {
         Ok(None)
     }
 
-    /// Waits until this attempt has the only hold on the first node. Otherwise commands that start together would each
-    /// begin a backup, and none would be completed.
+    /// Uses the hold on the first available node as a lock: waits until no other backup command has a hold there.
+    /// Otherwise `--only` commands that start together would each begin their own backup, and none would be completed.
     async fn wait_for_turn(&self) -> anyhow::Result<()> {
         let (began, mut random) = (Instant::now(), StdRng::try_from_rng(&mut SysRng)?);
         for node in &self.members.present {

@@ -1,4 +1,4 @@
-//! `starling backup delete`. The `marker` module protects a concurrent `create` from it.
+//! `starling backup delete`. The `marker` module keeps it from removing files that a concurrent `create` needs.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ pub(super) async fn older_than_latest(
                 false
             }
             Some(_) => true,
-            // The backup's cluster is unknown, so it may belong to any.
+            // The backup's cluster is unknown, so delete it only if every cluster has `keep` newer backups.
             None => !kept.is_empty() && kept.values().all(|count| *count == keep),
         };
         older.extend(is_older.then(|| backup.name.clone()));
@@ -88,8 +88,9 @@ pub(super) async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::R
     let marker = Marker::new(target)?;
     match marker.store().await {
         Ok(()) => sweep.under(marker).await,
-        // A full target can't store the marker. Deleting superseded backups is still safe: nodes never reuse files that
-        // a later backup has replaced, so no `create` relies on them.
+        // The marker that blocks a concurrent `create` can't be stored, perhaps because the target is full. Superseded
+        // backups can safely be deleted without it: nodes never reuse files that a later backup has replaced, so no
+        // `create` relies on them.
         Err(refusal) => {
             let replaced = older_than_latest(target, 1).await?;
             if names.iter().any(|name| !replaced.contains(name)) {

@@ -13,8 +13,8 @@ use starling_types::{BackupId, Bucket, NodeId};
 /// The format of these files.
 const FORMAT: u32 = 1;
 
-/// The format of a plan with document buckets. Commands of release 0.3.0 refuse it: they would restore the stored states
-/// instead of the JSON.
+/// The format version of a plan with document buckets. It is higher so that release 0.3.0 rejects the backup. That
+/// release would restore the documents' internal states instead of their JSON.
 const FORMAT_WITH_DOCUMENTS: u32 = 2;
 
 /// The content of one of these files.
@@ -99,7 +99,8 @@ impl BackupPlan {
         self.properties(bucket)["n"].as_u64().and_then(|n| u8::try_from(n).ok())
     }
 
-    /// Whether a bucket was being dropped. The checkpoints may have some of its records, which don't count.
+    /// Whether a bucket was being dropped during the backup. Any of its records that remain in the checkpoints are
+    /// ignored.
     pub(super) fn was_dropping(&self, bucket: &Bucket) -> bool {
         !self.properties(bucket)["dropping"].is_null()
     }
@@ -111,7 +112,7 @@ impl BackupPlan {
         }
     }
 
-    /// Whether only a bucket that was being dropped had this `n`.
+    /// Whether the replication factor `n` was used only by buckets that were being dropped.
     pub(super) fn is_dropped_n(&self, n: u8) -> bool {
         let mut users =
             self.buckets.keys().filter(|bucket| self.n_of(bucket) == Some(n)).peekable();
@@ -124,7 +125,7 @@ impl BackupPlan {
     }
 }
 
-/// The last file of a backup.
+/// The content of `complete.json`, which is stored last and marks the backup as complete.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Completion {
     /// A second copy of the plan, in case `plan.json` is damaged.
@@ -188,7 +189,7 @@ pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Documen
     Ok(Document::Sound(serde_json::from_value(content)?))
 }
 
-/// JSON numbers can't hold an id.
+/// Serializes a backup id as hex, because 128 bits are too many for a JSON number.
 mod in_hex {
     use serde::de::Error as _;
     use serde::{Deserialize, Deserializer, Serializer};

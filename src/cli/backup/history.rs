@@ -1,7 +1,7 @@
 //! The backups of a target, in the order in which they were made.
 //!
-//! A name is a time, but a clock can be wrong. So each plan names the backups that existed before it although their names
-//! sort after its own.
+//! Backups are named by their start time, so names normally sort in creation order. A wrong clock breaks that. So each
+//! backup's plan lists the older backups whose names sort after its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -23,7 +23,7 @@ pub(super) struct SavedIndexes {
 }
 
 impl SavedIndexes {
-    /// Drops the indexes that could refuse a key.
+    /// Drops the bucket's unique indexes, because they could reject a restored key.
     pub(super) async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
         send(client, bucket, &drops).await.context(

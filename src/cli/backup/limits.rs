@@ -1,5 +1,5 @@
-//! Restores the limits of a bucket. They are set after the keys, because a bucket may have been over its quota, and its
-//! rates are meant for its clients.
+//! Restores a bucket's quota and rate limits. They are set after the keys are written. Otherwise the rate limits would
+//! slow the restore, and a bucket that was over its quota could not be restored.
 
 use anyhow::Context as _;
 use http::StatusCode;
@@ -16,13 +16,14 @@ use starling_types::Bucket;
 pub(super) struct SavedLimits {
     /// The field `limits`, or `null`.
     pub values: Value,
-    /// With `declared_only`, a bucket that loses its last property rejects writes.
+    /// Whether the cluster has `declared_only`. The bucket must then be declared when its limits are removed, because a
+    /// bucket without any properties would reject writes.
     pub is_declared_only: bool,
 }
 
 impl SavedLimits {
-    /// Removes the bucket's limits. If the token may not do that and they equal the backup's, the restore runs within
-    /// them.
+    /// Removes the bucket's limits for the duration of the restore. If the token lacks that right but the limits
+    /// already equal the backup's, leaves them in force instead of failing.
     pub(super) async fn lift(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let present: Value = client.get_patiently(&path).await?;

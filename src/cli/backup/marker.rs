@@ -1,8 +1,9 @@
 //! Keeps a deletion from removing files that a concurrent `create` needs.
 //!
-//! A `create` may rely on a file that only a deleted backup uses so far. So a deletion first stores a marker, and then
-//! reads the manifests. A `create` first stores its manifests, then waits until no marker is left, and only then looks
-//! which files exist. Whichever comes first, no file that a backup needs is lost.
+//! Backups share files, so a `create` may reuse a file of a backup that is being deleted. To prevent its loss, a
+//! deletion first stores a marker file, and then reads the manifests. A `create` first stores its manifests, then waits
+//! until no marker is left, and only then checks which files exist. So either the deletion sees the new manifests and
+//! keeps the file, or the `create` finds the file missing and copies it again.
 //!
 //! A `create` ignores a marker that has not changed for a minute. So a deletion that could not renew its marker for
 //! half that time rescans the target before it deletes more.
@@ -36,8 +37,8 @@ pub(super) struct Marker<'a> {
     target: &'a BackupTarget,
     path: Path,
     count: Cell<u64>,
-    /// When the last successful upload of the marker began, by both clocks. Only the wall clock runs while a machine is
-    /// suspended.
+    /// When the last successful upload of the marker began, by the monotonic clock and the wall clock. Both are needed,
+    /// because the monotonic clock stops while a machine is suspended.
     stored: Cell<(Instant, u64)>,
 }
 
@@ -100,7 +101,8 @@ pub(super) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<
         for marker in target.list(MARKERS).await?.into_iter().filter(is_marker) {
             let version = (marker.location.clone(), marker.last_modified, marker.e_tag);
             if asked > *unchanged_since.entry(version).or_insert_with(Instant::now) + LASTS {
-                // These credentials may not be allowed to delete. The next command then waits again.
+                // Remove the abandoned marker. Ignore a failure, because the credentials may not allow deletes. The
+                // next command then has to wait out the marker too.
                 drop(target.remove(&marker.location).await);
             } else {
                 is_any_running = true;

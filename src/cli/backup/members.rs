@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as `backup create` calls them: hold, checkpoint, files.
+//! The requests of `backup create` to each node: take a hold, make a checkpoint, and download its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,8 +19,8 @@ use starling_api::checkpoints::{CheckpointView, HoldView, SavedFile};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 use starling_types::{BackupId, NodeId};
 
-/// The timeout for calls that are quick on a healthy node. Holds last a minute, and a hanging node must not use that
-/// up.
+/// The timeout for calls that are quick on a healthy node. It is short, so that the one-minute holds on the other nodes
+/// don't expire while one node hangs.
 const QUICK: Duration = Duration::from_secs(10);
 
 /// A failure after which the backup begins again, with new checkpoints.

@@ -1,5 +1,5 @@
-//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here. Indexes and limits have
-//! files of their own.
+//! Restores the properties of a bucket. They are handled as untyped JSON, so a new property needs no code here. Indexes
+//! and limits are restored by their own modules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +57,7 @@ enum PropertyStep {
 }
 
 impl ClusterBuckets {
-    /// `unused` is a name that no bucket has.
+    /// Fetches the cluster's bucket properties. Gets the defaults by asking for `unused`, a name that no bucket has.
     pub(super) async fn ask(client: &Client, unused: &Bucket) -> anyhow::Result<Self> {
         let cluster: Value = client.get_patiently("/v1/cluster").await?;
         let listed: Value = client.get_patiently("/v1/buckets").await?;
@@ -93,7 +93,8 @@ impl ClusterBuckets {
         if self.is_declared_only || !self.knows_declared {
             wanted["declared"] = present.unwrap_or(defaults)["declared"].clone();
         }
-        // Sites with different policies would show different values.
+        // A shared bucket keeps its `resolve` policy, because sites with different policies would show different
+        // values.
         let shared = present.filter(|it| !it["sites"].is_null());
         if let Some(shared) = shared {
             wanted["resolve"] = shared["resolve"].clone();
@@ -128,7 +129,8 @@ impl ClusterBuckets {
         }
     }
 
-    /// The change that leaves the properties alone, and only lets the bucket take writes.
+    /// Returns a change that keeps the bucket's properties. It only declares the bucket, if the cluster would otherwise
+    /// reject writes.
     pub(super) fn keep(&self, bucket: &Bucket) -> PropertyChange {
         if !self.is_declared_only || self.own.contains_key(bucket) {
             return PropertyChange::default();
@@ -157,7 +159,8 @@ impl PropertyChange {
                 if self.changes.contains_key("changes") {
                     body["changes"] = false.into();
                 }
-                // A PUT without this field keeps the indexes, and an older node refuses the field.
+                // A PUT drops the indexes only if it has `indexes: null`. Send that only when needed, because older
+                // nodes reject the field.
                 if self.changes.contains_key("indexes") {
                     body["indexes"] = Value::Null;
                 }
@@ -174,14 +177,14 @@ impl PropertyChange {
 async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
     let present = client.get_patiently(&path).await?;
-    // Exact and document buckets don't allow custom values for some properties. So change the kind first, and reset
-    // those properties with it.
+    // Exact and document buckets don't allow custom values for some properties. So set `exact` and `documents` first,
+    // and reset those properties in the same request.
     let mut first = difference(&present, saved);
     first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
     if !first.is_empty() {
         first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
-        // Only exact buckets can have unique indexes. Drop them in the same request, so that they stay if the kind
-        // can't change.
+        // Only exact buckets can have unique indexes, so drop them. Use the same request, so that they survive if it is
+        // rejected.
         let drops = indexes::unique_drops(&present);
         first.extend((!drops.is_empty()).then(|| ("indexes".into(), drops.into())));
         change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
@@ -263,7 +266,7 @@ pub(super) async fn raise_revisions(
     let patch = json!({"min_revision": revision});
     let response = send_again(|| Ok(client.request("PATCH", &path).json(&patch))).await?;
     match json_of(&response) {
-        // An older cluster, or a token that may only write.
+        // Only warn: the cluster may be too old for `min_revision`, or the token may lack the right to set it.
         Err(error) if response.status.is_client_error() => {
             tell!("starling: new revisions of {bucket} may be below those in the backup: {error}");
             Ok(())
@@ -272,9 +275,10 @@ pub(super) async fn raise_revisions(
     }
 }
 
-/// The patch that turns `present` into `saved`. It leaves out fields that only describe a bucket.
+/// Returns the patch that turns the `present` properties into the `saved` ones. Leaves out read-only fields.
 ///
-/// A restore neither shares a bucket nor ends its sharing. So `sites` stays, and so does `changes` of a shared bucket.
+/// A restore must not start or stop sharing a bucket between sites. So the patch never sets `sites`, nor the `changes`
+/// property of a shared bucket.
 pub(super) fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
     let is_property =

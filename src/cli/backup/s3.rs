@@ -36,7 +36,8 @@ pub(super) struct S3Server {
     plain: Arc<dyn ObjectStore>,
     /// For each [`S3Call`]: whether the server needs the `plain` client.
     needs_plain: [AtomicBool; 3],
-    /// The server has responded once. Until then, a failed connection means a wrong address or certificate.
+    /// Whether the server has ever responded. Until it has, a failed connection is not retried, because the address or
+    /// certificate is probably wrong.
     is_reached: AtomicBool,
     has_told: AtomicBool,
 }
@@ -75,7 +76,7 @@ impl S3Server {
         Self { full, plain, needs_plain, is_reached, has_told }
     }
 
-    /// Makes a request. `request` gets the time after which it has to fail with [`Hanging`].
+    /// Runs `request` with retries. The closure gets a timeout, after which it must fail with [`Hanging`].
     pub(super) async fn call<T>(
         &self,
         kind: S3Call,
@@ -93,7 +94,8 @@ impl S3Server {
         match self.repeat(&*self.full, &request).await {
             Err(refusal) if is_unknown(&refusal) => {
                 let plain = self.repeat(&*self.plain, &request).await;
-                // Don't mistake the 404 of a bulk delete for a file that is already gone.
+                // If both clients fail, report the first error, except for a delete. There, the 404 of an unsupported
+                // bulk delete would look like a file that is already gone.
                 let done =
                     plain.map_err(|error| if kind == S3Call::Delete { error } else { refusal })?;
                 needs_plain.store(true, Ordering::Relaxed);

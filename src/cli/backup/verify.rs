@@ -135,7 +135,8 @@ impl Verification<'_> {
         for node in &nodes {
             let path = manifest_path(self.name, node);
             let Some(manifest) = self.document::<Manifest>(path.clone()).await? else { continue };
-            // The manifest of another node or backup has a correct checksum too.
+            // Compare with the hash in `complete.json`. The checksum alone would not detect a manifest from another
+            // node or backup.
             if completion.as_ref().is_some_and(|it| it.manifests.get(node) != Some(&manifest.hash))
             {
                 self.damaged.insert(path);
@@ -180,7 +181,8 @@ impl Verification<'_> {
 
     /// Finds unexpected files in this backup's folder, and data files that no backup lists.
     async fn foreign(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<BTreeSet<Path>> {
-        // Files are listed first: a backup that runs now stores its manifests before its files.
+        // List the files before reading the manifests. A concurrent backup stores its manifests first, so its files
+        // can't look foreign.
         let (files, mut used) = (self.target.files().await?, UsedFiles::default());
         for (name, folder) in self.target.backups().await? {
             self.target.add_used(&mut used, &name, &folder).await?;

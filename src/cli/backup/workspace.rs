@@ -47,7 +47,7 @@ pub(super) struct BegunRestore {
 
 pub(super) struct Workspace {
     folder: PathBuf,
-    /// For each bucket, how many of its first keys were written.
+    /// For each bucket, how many keys were written, counting from the first in the backup's order.
     progress: BTreeMap<Bucket, u64>,
     has_downloads: Cell<bool>,
     kept_at: Instant,
@@ -137,7 +137,8 @@ impl Workspace {
         !self.progress.is_empty()
     }
 
-    /// How many of a bucket's first keys were written before. They may have been changed or deleted since.
+    /// How many keys of a bucket an earlier run has written, counting from the first. They may have been changed or
+    /// deleted since.
     pub(super) fn progress_of(&self, bucket: &Bucket) -> u64 {
         self.progress.get(bucket).copied().unwrap_or_default()
     }
@@ -146,7 +147,7 @@ impl Workspace {
         self.progress.clear();
     }
 
-    /// Notes that the first keys of a bucket are written, and stores that now and then.
+    /// Records that the first `keys` keys of a bucket are written. Saves the progress at most once per `KEEP_EVERY`.
     pub(super) fn advance(&mut self, bucket: &Bucket, keys: u64) {
         self.progress.insert(bucket.clone(), keys.max(self.progress_of(bucket)));
         if self.kept_at.elapsed() >= KEEP_EVERY {
@@ -162,7 +163,8 @@ impl Workspace {
         drop(fs::write(&new, progress).and_then(|()| fs::rename(new, path)));
     }
 
-    /// Leaves the folder to the next command, if the restore has begun or has downloaded files.
+    /// Keeps the folder so that a later run can resume, if the restore has begun or has downloaded files. Otherwise
+    /// deletes it.
     pub(super) fn leave(self) -> anyhow::Result<()> {
         if !self.folder.join(BEGUN).exists() && !self.has_downloads.get() {
             return self.remove();

@@ -19,8 +19,7 @@ pub(super) struct HistogramLog {
     file: Option<BufWriter<File>>,
 }
 
-/// The divisor of the maximum that each line shows: it is in milliseconds, the histograms in
-/// nanoseconds.
+/// Converts the histograms' nanoseconds to milliseconds, for the log's `Interval_Max` column.
 const MAX_VALUE_DIVISOR: f64 = 1e6;
 const HEAD: &str = "#[Histogram log format version 1.3]
 #[MaxValueDivisor: 1000000.0]
@@ -108,7 +107,7 @@ mod tests {
         }
         let bytes = std::fs::read(&path).expect("readable");
         let mut counts = Vec::new();
-        // The library's own reader does not know the legend that other readers need.
+        // Remove the line of column names. Other tools need it, but this library's reader can't parse it.
         let text = String::from_utf8(bytes).expect("text");
         let lines: String =
             text.lines().filter(|line| !line.starts_with('"')).flat_map(|l| [l, "\n"]).collect();

@@ -157,7 +157,8 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
         return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
     }
     request.epoch = Some(read::<PlanView>(&answer)?.epoch);
-    // This is the state before the change: if the epoch has moved since the plan, the apply fails.
+    // Remember the cluster's state, so that `--wait` can compare with it. It matches the plan, or else the apply below
+    // fails its epoch check.
     let before: ClusterView = client.get("/v1/cluster").await?;
     if args.wait && is_sent_away(&before.this_node, &request) {
         let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";
@@ -208,9 +209,11 @@ async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> 
         let is_leaving = cluster.nodes.iter().any(|node| node.role == NodeRole::Leaving);
         let is_settled =
             cluster.transition.is_none() && !is_leaving && cluster.epoch > before.epoch;
-        // A forced recovery ends any transition, and lost nodes stay listed until they are removed.
+        // Also stop waiting after a forced recovery. It ends any transition, but lost nodes stay listed, so the cluster
+        // may never look settled.
         if is_settled || cluster.recovery > before.recovery {
-            // An aborted change leaves the layout as it was, but another change may have followed.
+            // A higher layout version alone is no proof of success: this change may have been aborted, and another one
+            // applied.
             let is_done =
                 cluster.layout_version > before.layout_version && is_in_effect(&cluster, change);
             ensure!(is_done, "the change was aborted; see `starling cluster status`");

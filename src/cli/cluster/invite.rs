@@ -69,7 +69,8 @@ async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Sends an invalid redemption. Nodes check for the key first, and change nothing.
+/// Probes whether a node has the certificate authority's key, by redeeming an invalid invitation. A node checks for
+/// that key first, so the error code gives the answer. Nothing is changed.
 ///
 /// Returns `None` if the node's response is missing or inconclusive.
 async fn issues_certificates(client: &Client) -> Option<bool> {

@@ -63,7 +63,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Describes the data loss, in one sentence for each table of the ring.
+/// Describes the data loss, in one sentence for each replication factor in use.
 async fn losses(client: &Client, survivors: &BTreeSet<NodeId>) -> anyhow::Result<Vec<String>> {
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let others = cluster.bucket_copies.iter().map(|copies| copies.wanted);

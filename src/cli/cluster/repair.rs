@@ -157,7 +157,7 @@ async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
     let mut client = args.client()?;
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let this = cluster.this_node;
-    // A client of several nodes may ask another one next time.
+    // Pin the client to the node that responded. With several addresses, it could otherwise fail over to another node.
     let own = cluster.nodes.iter().find(|node| node.id == this).and_then(|node| node.http.as_ref());
     if let Some(http) = own.filter(|_| args.are_several()) {
         client = args.client_of(http)?;

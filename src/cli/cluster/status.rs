@@ -133,7 +133,7 @@ fn render(cluster: &ClusterView, ring: Option<&RingView>, colours: bool) -> Stri
     head + &nodes(cluster, colours) + "\n" + &summary(cluster, ring) + &transition(cluster)
 }
 
-/// The last backup, and `declared_only`. A cluster below feature level 3 has neither.
+/// Renders the last backup and the `declared_only` setting. A cluster below feature level 3 has neither.
 fn properties(cluster: &ClusterView) -> String {
     let backup = match &cluster.last_backup {
         Some(last) => {
@@ -198,7 +198,8 @@ fn counted(cluster: &ClusterView) -> Option<usize> {
     Some(lacking.sum::<u32>() as usize)
 }
 
-/// Like `counted`, but computed from the ring, and only for the cluster's default `n`.
+/// Counts the partitions without a live quorum from the ring, for nodes that don't report copies. Covers only the
+/// cluster's default `n`.
 fn without_quorum(cluster: &ClusterView, ring: &RingView) -> usize {
     // A node that comes back without its data is listed a second time. That entry does not count.
     let holds = |node: &NodeView| matches!(node.role, NodeRole::Member | NodeRole::Leaving);

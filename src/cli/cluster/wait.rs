@@ -1,6 +1,6 @@
 //! `starling cluster wait`.
 //!
-//! Other sites don't count: a rolling restart has to go on while a site is down or behind.
+//! The command does not wait for other sites, so that a rolling restart can continue while a site is down or behind.
 
 use anyhow::{bail, ensure};
 use clap::Args;
@@ -47,7 +47,8 @@ struct Wait<'a> {
 
 impl Wait<'_> {
     async fn check(&mut self) -> anyhow::Result<()> {
-        // A node that fails in between has to compare again.
+        // Clear the start time until the readiness checks below pass, so that a node failure restarts the comparison of
+        // replicas.
         let compared_since = self.compared_since.take();
         let cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
@@ -76,7 +77,7 @@ impl Wait<'_> {
         self.check_seen(&cluster, &nodes).await
     }
 
-    /// Checks that every node sends requests to the awaited ones.
+    /// Checks that every live node sees the awaited nodes as up.
     async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
         for node in members(cluster).filter(|node| node.state == NodeState::Up) {
             let client = self.args.node.client_for(cluster, node)?;
@@ -132,7 +133,8 @@ fn awaited<'a>(
         only.is_some() || cluster.transition.is_none(),
         NotYet("a transition is running".into())
     );
-    // In a cluster of one or two, no node can ever stop without costing a quorum.
+    // Wait for `may_stop` only while some node or link is unhealthy. In a cluster of one or two nodes, it never becomes
+    // true.
     let needed = nodes.iter().find(|node| !node.may_stop);
     let missing =
         members(cluster).find_map(missing_of).or_else(|| members(cluster).find_map(dead_link_of));

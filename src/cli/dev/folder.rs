@@ -190,7 +190,8 @@ fn made_alike(marker: &mut File, plan: &Plan, path: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-/// The file of an earlier run may have been edited, or the folder moved.
+/// Checks that the settings file of an earlier run still matches the node. It may have been edited, or the folder
+/// moved.
 fn check_settings(file: &Path, node: &NodePlan, data_dir: &Path) -> anyhow::Result<()> {
     let settings = Settings::load(Some(file), std::iter::empty(), Overrides::default())?.settings;
     let found = (settings.id.as_str(), settings.http, settings.peer, settings.data_dir.as_path());

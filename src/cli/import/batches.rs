@@ -61,7 +61,8 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Leaves out the first `done` entries. `ended` says how many batches have ended.
+    /// Skips the first `done` entries, which an earlier import has written. The channel `ended` reports how many
+    /// batches have finished.
     pub(super) fn new(
         found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
         done: u64,

@@ -29,7 +29,7 @@ pub(crate) struct WrittenBatch {
     pub entries: u64,
     /// How many of them have expired.
     pub expired: u64,
-    /// How many of them were not written, because of the values that the bucket has.
+    /// How many entries were skipped in favour of the bucket's existing values.
     pub left_alone: u64,
     /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
@@ -38,7 +38,7 @@ pub(crate) struct WrittenBatch {
 /// The reason why writing stopped early.
 pub(crate) struct Stopped {
     pub error: anyhow::Error,
-    /// The failed batch and concurrent batches may be partly written.
+    /// Whether a batch failed while it was being written. That batch and concurrent ones may then be partly written.
     pub(super) is_within_batch: bool,
 }
 

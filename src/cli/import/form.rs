@@ -105,7 +105,7 @@ impl TextForm {
             return Ok(Self::Table);
         }
         refuse_others(text)?;
-        // A column name can begin with a bracket too.
+        // A leading `[` alone does not prove JSON, because a CSV column name can begin with one too.
         let behind = text.strip_prefix(b"[").map(<[u8]>::trim_ascii_start);
         let is_list = behind.is_some_and(|rest| rest.is_empty() || matches!(rest[0], b'{' | b']'));
         Ok(if is_list || text.starts_with(b"{") { Self::Json } else { Self::Table })

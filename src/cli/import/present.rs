@@ -17,7 +17,8 @@ pub(crate) enum Replacing {
     Everything,
     /// Only values that are not newer than the imported entry.
     Older,
-    /// Like `Everything`, but the first entries probably exist already, so they are compared before they are written.
+    /// Like `Everything`, but skips any of the first `among_first` entries that the bucket already has unchanged. Used
+    /// to resume a restore.
     Differing {
         among_first: u64,
     },

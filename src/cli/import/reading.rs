@@ -75,8 +75,10 @@ pub(super) struct FileReading {
 }
 
 impl Opened {
-    /// Opens a file, or stdin if there is no path. A pipe is copied to a temporary file, except for the lines of an
-    /// export, which may be larger than the disk. `footer_rows` is the number of trailing table rows to skip.
+    /// Opens a file, or stdin if there is no path. `footer_rows` is the number of trailing table rows to skip.
+    ///
+    /// Piped input is copied to a temporary file, so that it can be read twice. A piped export is streamed instead,
+    /// because it may be larger than the disk.
     ///
     /// # Errors
     /// The format is unsupported, or the options don't fit it.

@@ -88,7 +88,7 @@ impl<F: Format> Atomic<F> {
         self.get(entry.key.clone()).replaces(entry)
     }
 
-    /// A condition of the last operation: the batch fails if its key has changed since this entry.
+    /// Makes the previously added operation conditional: the batch fails if its key has changed since `entry`.
     pub fn replaces<V>(self, entry: &Entry<V>) -> Self {
         self.amend(|last| {
             check_key(&last.key, entry)?;

@@ -75,8 +75,8 @@ impl Operation {
         self.result.status == StatusCode::PAYLOAD_TOO_LARGE
     }
 
-    /// Fails the operation with its request's error. The operation's own last result is more specific, and takes
-    /// precedence.
+    /// Fails the operation because its batch request failed with `error`. If an earlier response had an error for this
+    /// operation, uses that error's more specific message and code.
     pub(super) fn give_up(&mut self, error: &Error) {
         let of_request = match error {
             Error::Unavailable(failure) | Error::MaybeWritten(failure) => failure.clone(),
@@ -146,7 +146,7 @@ pub(super) fn operation_json(
     Ok(body)
 }
 
-/// Joins operations with commas. In a session, each gets its token.
+/// Joins JSON operations with commas. In a session, adds its key's session token to each operation.
 pub(super) fn joined<'a>(
     operations: impl Iterator<Item = &'a [u8]>,
     turn: Option<&SessionTurn<'_>>,
@@ -224,7 +224,7 @@ pub(super) fn take_results(
     })
 }
 
-/// Removes the operations that have ended.
+/// Moves the operations with a final result to `done`, and returns those that need a retry.
 pub(super) fn still_open(operations: Vec<Operation>, done: &mut Vec<Operation>) -> Vec<Operation> {
     let is_open =
         |operation: &Operation| operation.result.status == 0 || is_for_now(operation.result.status);
@@ -245,7 +245,7 @@ pub(super) struct Chunks<I> {
 
 impl<I: Iterator<Item = Result<Operation, Error>>> Chunks<I> {
     pub(super) fn new(operations: I, is_in_session: bool) -> Self {
-        // Tokens are added later, and grow with the siblings of their keys.
+        // Leave room for the session tokens, which are added later. A token grows with its key's number of siblings.
         let most_bytes = if is_in_session { MOST_BYTES / 2 } else { MOST_BYTES };
         Self { operations, most_bytes, carried: None }
     }

@@ -54,8 +54,8 @@ pub(super) async fn until_built(
     }
 }
 
-/// Builds the error for a failed index. Only a query reveals the two duplicate keys. The query needs the right `read`,
-/// so it may fail for another reason.
+/// Builds the error for a unique index whose build found duplicates. Queries the index, because only a query's error
+/// names the two conflicting keys. Falls back to a general message, for instance if the `read` right is missing.
 async fn failed(scope: &Scope, index: &str, deadline: Deadline) -> Error {
     let path = format!("/v1/index/{}/{index}", scope.bucket);
     let mut query = Outgoing::new(Method::GET, path, "&limit=1".into());

@@ -18,9 +18,9 @@ use crate::sending::deadline::Deadline;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key};
 
-/// How long one request waits. A node that hangs is noticed only after this time.
+/// The longest time of one long poll. A node that hangs is noticed only after this time.
 const POLL: Duration = Duration::from_secs(15);
-/// Nodes count in milliseconds.
+/// With less time left than this, no further poll is sent, because nodes measure waits in whole milliseconds.
 const LEAST: Duration = Duration::from_millis(2);
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -33,7 +33,8 @@ pub struct ChangePage<E> {
     pub entries: Vec<E>,
     /// The position after this page. Store it once the page is handled, and pass it to [`Changes::since`].
     pub next: String,
-    /// A full copy of all keys begins. Any key that has not arrived by the time `caught_up` is true no longer exists.
+    /// Whether the feed starts over with this page, and sends all existing keys. A key that has not arrived by the time
+    /// `caught_up` is true no longer exists.
     pub reset: bool,
     /// No further change is waiting.
     pub caught_up: bool,
@@ -49,8 +50,8 @@ pub struct Changes<F: Format> {
     values: Values<F>,
     prefix: Key,
     since: String,
-    /// Zero for the first request, so that "now" becomes a position at once. Otherwise a node failure during the wait
-    /// would lose changes.
+    /// The long-poll time. Zero for the first request, to get a position at once. Otherwise a retry after a node
+    /// failure would start from a later "now" and miss changes.
     wait: Duration,
 }
 
@@ -86,7 +87,8 @@ impl<F: Format> Changes<F> {
         Ok(ChangePage { entries: entries.into_iter().map(read).collect(), next, reset, caught_up })
     }
 
-    /// Returns the next page with each change in the HTTP API's format, with or without its value. Meant for tools.
+    /// Like `next`, but deserializes each change from the HTTP API's JSON into `E`, instead of decoding it as an entry.
+    /// Values are included only if `with_values` is set. Meant for tools.
     ///
     /// # Errors
     /// As for [`Self::next`].
@@ -116,7 +118,7 @@ impl<F: Format> Changes<F> {
             }
         };
         let page: ChangePage<E> = answer.json()?;
-        // Too few replicas are up.
+        // The feed made no progress, because too few replicas are up. Pause to avoid a busy loop.
         if page.entries.is_empty() && !page.caught_up && page.next == self.since {
             sleep(PAUSE).await;
         }
@@ -163,7 +165,8 @@ impl<F: Format> Wait<F> {
         if let Some(etag) = &etag {
             request.set("if-none-match", etag)?;
         }
-        // A missing ETag means that the write created a sibling, so the key differs already.
+        // An existing entry lacks an ETag if it came from a write that created a sibling. The key then already differs
+        // from the entry, so don't wait.
         let time = if exists && etag.is_none() { Duration::ZERO } else { time };
         let begun = Instant::now();
         loop {
@@ -177,7 +180,7 @@ impl<F: Format> Wait<F> {
             if time.saturating_sub(begun.elapsed()) < LEAST {
                 return Ok(None);
             }
-            // The node is stopping, and responds without waiting.
+            // A node that is shutting down ends long polls early. Pause to avoid a busy loop.
             if asked.elapsed() + PAUSE < wait {
                 sleep(PAUSE).await;
             }
@@ -187,7 +190,7 @@ impl<F: Format> Wait<F> {
 
 awaited!([F: Format] Wait<F> => 'static Option<Entry<Option<F::Value>>>);
 
-/// Lets a node hold the request for this long. The call's timeout comes on top.
+/// Makes `request` a long poll of up to `wait`. Returns a deadline of `wait` plus the call's timeout.
 fn begin_poll(scope: &Scope, request: &mut Outgoing, wait: Duration) -> Result<Deadline, Error> {
     let mut deadline = scope.options.deadline()?;
     deadline.extend(wait);

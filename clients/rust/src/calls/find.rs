@@ -20,7 +20,8 @@ pub(super) struct IndexQuery {
     start: Option<String>,
     end: Option<String>,
     prefix: Option<String>,
-    /// The first wrong argument. The request reports it, because options return no errors.
+    /// The error for the first invalid argument. It is reported when the query runs, because the builder methods can't
+    /// return errors.
     fault: Option<Error>,
 }
 
@@ -161,8 +162,8 @@ awaited!([F: Format] FindPage<F> => 'static Page<F::Value>);
 macro_rules! query_options {
     ($($call:ident),*) => {$(
         impl<F: Format> $call<F> {
-            /// The value of the next field: a string, a number, a boolean, or `()` for `null`. Call it once for each field,
-            /// beginning with the first.
+            /// Requires the index's next field to equal `value`: a string, a number, a boolean, or `()` for `null`. The
+            /// first call applies to the first field, the second call to the second, and so on.
             pub fn equal(mut self, value: impl Serialize) -> Self {
                 let json = self.query().encode("equal", &value);
                 self.query().equal.push(json);

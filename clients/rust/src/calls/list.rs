@@ -114,7 +114,7 @@ impl<F: Format> PageOf<F> {
     async fn ask(&self, more: &str) -> Result<Found, Error> {
         check_bucket(&self.scope.bucket)?;
         let (path, own) = match &self.index {
-            // A query refuses every consistency level.
+            // Send no consistency level, because nodes reject that parameter in index queries.
             Some(index) => index.target(&self.scope.bucket)?,
             None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()?),
         };
@@ -127,7 +127,8 @@ impl<F: Format> PageOf<F> {
         answer.json()
     }
 
-    /// Returns the session only for a list of an exact bucket. Nodes reject session tokens on queries and other lists.
+    /// Returns the session if this request lists the keys of an exact bucket. Nodes reject session tokens in index
+    /// queries, and when listing other buckets.
     async fn session(&self, deadline: Deadline) -> Result<Option<&ClientSession>, Error> {
         let (Some(session), None) = (self.scope.session.as_deref(), &self.index) else {
             return Ok(None);
@@ -236,7 +237,7 @@ impl<F: Format> Keys<F> {
     }
 }
 
-/// The options of the pages that a list consists of.
+/// Defines builder methods on `List` and `Keys` that forward an option to each page request.
 macro_rules! of_pages {
     ($($options:tt)*) => {
         page_options!(List, $($options)*);

@@ -69,7 +69,7 @@ impl<'a, F: Format> GetMany<'a, F> {
 
 awaited!(['a, F: Format] GetMany<'a, F> => 'a Vec<Entry<Option<F::Value>>>);
 
-/// The entry that a GET has found. A value that does not fit the response to a batch is read alone.
+/// Returns the entry that a GET found. A value too large for a batch response is fetched with a separate request.
 async fn entry_of(scope: &Scope, operation: Operation) -> Result<Entry, Error> {
     if operation.is_too_large() {
         return scope.read(&operation.key, scope.options.deadline()?).await;
@@ -165,8 +165,8 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
 
 /// Sends operations until each of them has ended.
 ///
-/// If no operation succeeded, returns the error for all later chunks. They are not sent, because each would also use up
-/// its whole timeout.
+/// If no operation got a final result, may return an error with which the caller fails all later chunks without sending
+/// them. Otherwise each of those chunks would also use up its whole timeout.
 async fn run_chunk(
     scope: &Scope,
     action: Action,
@@ -195,7 +195,7 @@ async fn run_chunk(
     Ok(given_up)
 }
 
-/// Sends one request, until some of its operations have ended.
+/// Sends one batch request, and retries until at least one operation has a final result.
 async fn send(
     scope: &Scope,
     action: Action,
@@ -221,8 +221,8 @@ async fn send(
     sent.map(drop)
 }
 
-/// Returns the error for the operations after a request that failed entirely. Returns `None` if the failure was
-/// specific to that request, so that the next may succeed.
+/// After a whole batch request failed with `error`, returns the error to report for the operations not yet sent.
+/// Returns `None` if the failure was specific to that request, so that the next may succeed.
 fn not_tried(error: &Error) -> Option<Error> {
     let of_one_request = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
     match error {

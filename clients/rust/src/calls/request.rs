@@ -1,4 +1,4 @@
-//! Requests to the rest of the API, with the failover that all calls have.
+//! Raw requests to endpoints that have no method of their own. They fail over between nodes like all other calls.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ const OF_KEYS: [&str; 2] = ["/v1/kv/", "/v1/kv64/"];
 pub struct Request {
     scope: Scope,
     request: Result<Outgoing, Error>,
-    /// Set for `configure`, which needs no `admin` if it changes nothing, and waits for indexes.
+    /// Whether this is a `configure` call. Such a call waits for its indexes to be built. It also succeeds without the
+    /// `admin` right if it changes nothing.
     is_configure: bool,
 }
 
@@ -123,7 +124,8 @@ impl Request {
 
 /// Reads the properties of a bucket, and returns them if the refused PATCH would have changed nothing.
 ///
-/// The PATCH is tried first because the read may be stale. Reading first could skip an administrator's update.
+/// This read comes after the PATCH, because it may be stale. If it came first, stale properties could make a necessary
+/// PATCH look redundant.
 async fn unchanged_properties(
     scope: &Scope,
     patch: &Map<String, Value>,

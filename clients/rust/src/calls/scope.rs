@@ -71,7 +71,7 @@ impl Scope {
         }
     }
 
-    /// Waits for the turn of a batch with these keys. `None` without a session.
+    /// Waits until the session's earlier requests for these keys have finished. Returns `None` without a session.
     pub(super) async fn turn(
         &self,
         keys: Vec<&Key>,

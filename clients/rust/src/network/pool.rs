@@ -48,7 +48,7 @@ impl Pool {
         Self::new(connector, MOST_CONNECTIONS)
     }
 
-    /// The pool for requests that wait for changes. Only the nodes limit their number.
+    /// The pool for long polls. The client does not limit how many run at once, though the nodes do.
     pub(crate) fn for_waits(connector: Arc<Connector>) -> Self {
         Self::new(connector, Semaphore::MAX_PERMITS)
     }

@@ -182,7 +182,8 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
         format!("{} {}: {}", request.method, request.path, describe(&answer, problem.as_ref()));
     let may_be = maybe_applied(&answer, problem.as_ref());
     let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
-    // Nodes check for an earlier attempt's write before they check conditions.
+    // A conflict proves that no earlier attempt was applied, because nodes detect a retried write before they check its
+    // condition.
     let was_before = request.is_in_doubt && !is_conflict;
     let maybe_applied = request.write_id.is_some() && (may_be || was_before);
     let failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };

@@ -1,7 +1,7 @@
 //! The names that edits send as `Starling-Sender`.
 //!
-//! A document remembers only the last write of each name. So no two open edits may share a name, and a name whose edit may
-//! still arrive somewhere is never used again.
+//! To detect retries, a document remembers only the last write of each sender name. So two edits in flight must not
+//! share a name. If a delayed attempt of an edit may still reach a node, its name is never reused.
 
 use std::sync::{Mutex, PoisonError};
 

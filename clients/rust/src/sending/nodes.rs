@@ -1,4 +1,4 @@
-//! Chooses the order of the nodes, and pauses those that fail.
+//! Chooses the order in which nodes are tried. A node that fails is *paused*: for a while, it is tried last.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -57,7 +57,7 @@ impl Node {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Only one caller gets `Due`, so only one probes the node.
+    /// Returns whether the node may get a request now. Only one caller at a time gets `Due` and probes the node.
     pub(crate) fn standing(&self, now: Instant) -> Standing {
         let mut health = self.health();
         if health.is_paused(now) {
@@ -67,7 +67,8 @@ impl Node {
         } else if health.probed_until.is_some_and(|end| end > now) {
             Standing::Paused
         } else {
-            // The claim expires, so the node is not stuck if the call is dropped halfway.
+            // Reserve the probe for this caller. The reservation expires, so that another caller can probe if this call
+            // is dropped.
             health.probed_until = Some(now + PROBE_TIME);
             Standing::Due
         }

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::network::address::Address;
 
-/// The node's timeout as a percentage of the attempt's, so that the node's error arrives before the client gives up.
+/// The timeout sent to the node, as a percentage of the client's timeout for the attempt. It is shorter, so that the
+/// node's error arrives before the client gives up.
 const NODES_PART: u128 = 90;
 /// The longest timeout that nodes accept.
 const MOST_NODE_MILLIS: u128 = 60_000;
@@ -37,7 +38,8 @@ pub(crate) struct Outgoing {
     pub(crate) goes_once: bool,
     pub(crate) is_in_doubt: bool,
     pub(crate) failed_tries: u32,
-    /// Set for an edit. It gets its [`Self::sender_name`] with its first connection, so waiting edits hold no name.
+    /// Whether the request is an edit, which needs a [`Self::sender_name`]. The name is assigned only once a connection
+    /// slot is free, so that queued edits don't use up names.
     pub(crate) needs_sender: bool,
     pub(crate) sender_name: Option<String>,
     /// Until when a node may wait for a change before it responds.

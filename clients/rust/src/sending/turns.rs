@@ -1,8 +1,11 @@
 //! Serializes a client's updates of one key.
 //!
-//! Of several concurrent read-modify-writes only one succeeds, and the retries of the others slow it down. After a
-//! short stall, a hot key would never recover. Turns only save work, because conditions protect the writes. So the wait
-//! for a turn is short, and a turn is never handed to a future that might not be polled.
+//! Of several concurrent read-modify-writes only one succeeds, and the retries of the others add load. After a short
+//! stall, a hot key would never recover. So updates take turns.
+//!
+//! This is only an optimization, because each write is conditional anyway. An update therefore waits only briefly
+//! before it proceeds without its turn. Waiters take a free turn themselves instead of being handed it, so a future
+//! that is no longer polled blocks nobody.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +33,7 @@ struct Line {
     freed: Notify,
 }
 
-/// A place in the line for a key.
+/// An update's membership in a key's queue. The queue is removed when its last member is dropped.
 pub(crate) struct Place<'a> {
     turns: &'a Turns,
     name: Name,
@@ -44,7 +47,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turns {
-    /// Enters a key's line.
+    /// Joins the queue of updates for a key.
     pub(crate) fn enter(&self, bucket: &Arc<str>, key: &Key) -> Place<'_> {
         let name = (Arc::clone(bucket), key.clone());
         let line = Arc::clone(self.lines().entry(name.clone()).or_default());

@@ -29,7 +29,7 @@ pub(crate) struct ClientSession {
     queues: KeyQueues,
 }
 
-/// The turn of one request. Other requests for its keys wait until it is dropped.
+/// One request's exclusive use of its keys. The session's other requests for these keys wait until this is dropped.
 pub(crate) struct SessionTurn<'a> {
     session: &'a ClientSession,
     place: QueuePlace<'a>,
@@ -99,7 +99,8 @@ impl ClientSession {
         Ok(answer)
     }
 
-    /// Waits for a change outside the queue. Returns `None` if another call may have seen a later state.
+    /// Sends a long poll without blocking the session's other requests for the key. Returns `None` if one of those
+    /// requests may have seen a newer value than the poll's response.
     async fn poll(
         &self,
         name: &KeyName,

@@ -1,6 +1,7 @@
-//! Serializes a session's requests for one key. If two ran concurrently, neither token would cover the other request.
+//! Serializes a session's requests for one key. If two ran concurrently, each would return a session token that misses
+//! what the other read or wrote.
 //!
-//! Unlike the turns of updates, these queues never let a request pass a slow one.
+//! Unlike the queues in `sending/turns.rs`, these never let a request overtake a slow one.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +16,7 @@ type ByKey = HashMap<KeyName, VecDeque<Arc<Notify>>>;
 #[derive(Default)]
 pub(super) struct KeyQueues(Mutex<ByKey>);
 
-/// A request's place in the queues of its keys. Dropping it leaves them.
+/// A request's position in the queue of each of its keys. Dropping this removes the request from those queues.
 pub(super) struct QueuePlace<'a> {
     queues: &'a KeyQueues,
     pub(super) names: Vec<KeyName>,
@@ -23,7 +24,7 @@ pub(super) struct QueuePlace<'a> {
 }
 
 impl KeyQueues {
-    /// Enters all queues at one moment, so that two batches never wait for each other.
+    /// Joins the queues of all given keys atomically, so that two batches can't deadlock.
     pub(super) fn enter(&self, names: Vec<KeyName>) -> QueuePlace<'_> {
         let (mut all, moved) = (self.lock(), Arc::new(Notify::new()));
         for name in &names {

@@ -11,7 +11,8 @@ use crate::Error;
 pub(crate) const NEW: &str = "new";
 
 const MOST_KEYS: usize = 10_000;
-/// Begins a token that covers a whole exact bucket. Later tokens sort after earlier ones.
+/// The first character of a token that covers a whole exact bucket. Among such tokens, newer ones sort after older
+/// ones.
 const EXACT_MARK: char = 'x';
 
 /// Holds one token per exact bucket, and one per recently used key of the other buckets.
@@ -33,7 +34,7 @@ impl SessionTokens {
     }
 
     pub(crate) fn of_key(&self, name: &KeyName) -> String {
-        // The key's own token comes first: the bucket's may be from a cookie that is damaged or out of date.
+        // Prefer the key's token. The bucket's token may have been resumed from a damaged or outdated cookie.
         let token = self.of_keys.peek(name).or_else(|| self.of_buckets.get(&name.bucket));
         token.map_or(NEW, String::as_str).to_owned()
     }
@@ -45,7 +46,7 @@ impl SessionTokens {
         }
     }
 
-    /// Takes the token of a response, unless `resume` has replaced the one that was sent.
+    /// Stores the token from a response, unless `resume` replaced the key's token while the request was in flight.
     pub(super) fn advance(&mut self, name: &KeyName, sent: &str, received: Option<&str>) {
         let Some(received) = received else { return };
         if !received.starts_with(EXACT_MARK) {
@@ -59,7 +60,8 @@ impl SessionTokens {
         self.store(name, received);
     }
 
-    /// Takes a token of another session. It may come from a cookie, and has to fit into a header.
+    /// Stores a token from another session. Validates it first, because it may come from a cookie and will be sent in a
+    /// header.
     pub(crate) fn resume(&mut self, name: &KeyName, token: &str) -> Result<(), Error> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
         if token.is_empty() || !token.bytes().all(is_allowed) {

@@ -64,11 +64,11 @@ macro_rules! reading {
     }};
 }
 
-/// An entry that a step has named.
+/// An entry that a step has saved under a name, for use in later steps.
 #[derive(Clone)]
 enum Seen<V> {
     Read(Entry<Option<V>>),
-    /// With siblings that can't be merged.
+    /// An entry left undecoded, because its siblings can't be merged.
     Raw(Entry),
 }
 
@@ -170,7 +170,8 @@ impl<F: Held> Player<F> {
             for step in steps.as_array().expect("a list of steps") {
                 let text = step.to_string().replace("{bucket}", &self.bucket_name);
                 for run in 1..=step["repeat"].as_u64().unwrap_or(1) {
-                    // Nested steps get their `{n}` when they run, because they may be repeated themselves.
+                    // Keep the repetition placeholder `{n}` in nested steps. They may have their own `repeat`, and fill
+                    // it in when they run.
                     let number =
                         if step.get("together").is_some() { "{n}" } else { &run.to_string() };
                     let step = serde_json::from_str(&text.replace("{n}", number)).unwrap();

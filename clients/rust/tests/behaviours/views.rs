@@ -1,4 +1,4 @@
-//! Values, entries and errors as behaviours write them.
+//! Converts values, entries and errors to the JSON form that the shared behaviour tests use.
 
 use std::time::{Duration, UNIX_EPOCH};
 

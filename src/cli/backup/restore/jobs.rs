@@ -61,7 +61,8 @@ impl Restoring<'_> {
             let changes = properties::describe(&whole.changes);
             tell!("starling: {destination} does not get these properties of the backup: {changes}");
         }
-        // A destination with another name may have been set up for these keys.
+        // With `--as`, the user may have configured the destination beforehand. Keep its properties if the backed-up
+        // bucket had only the defaults.
         let is_set_up = destination != *source && !plan.buckets.contains_key(source);
         let keeps = is_selective || *keep_properties || is_set_up;
         Ok(BucketJob {

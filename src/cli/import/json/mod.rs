@@ -13,8 +13,8 @@ use self::values::Values;
 use super::reading::{Entries, FoundEntry};
 use super::source::Input;
 
-/// The entries of a JSON file. With `keys`, each object becomes a value, and these fields make up its key. Without, each
-/// object describes a key with its value.
+/// Reads the entries of a JSON file. If `keys` names fields, each object is stored whole, under a key built from those
+/// fields. If `keys` is empty, each object must state a key and a value, as in an export.
 pub(super) fn entries(input: Input, keys: &[String]) -> Entries {
     let names = keys.to_vec();
     Box::new(Values::new(input).map(move |value| {

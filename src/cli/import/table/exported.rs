@@ -27,7 +27,7 @@ pub(super) fn entries(rows: Rows) -> Entries {
             found
         }))
     });
-    // The table has no last line that says it is complete. Without this mark, it would be reported as cut off.
+    // Append the end-of-export entry, which CSV exports lack. Otherwise the import would report the file as truncated.
     let entry = Entry { next: Some(None), ..Entry::default() };
     let end = FoundEntry { entry, place: Place::Line(1), sent_bytes: 0, is_trimmed: false };
     Box::new(keys.chain([Ok(end)]))

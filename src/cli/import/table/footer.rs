@@ -66,7 +66,8 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Judges the rows below the profiled ones together. If any of them is data, all are.
+    /// Judges whether the remaining rows form a footer, by comparing them with the rows added so far. If any of them is
+    /// data, all are.
     pub(super) fn judge<'r>(&self, rest: impl Iterator<Item = &'r Row>) -> FooterVerdict {
         if self.rows == 0 {
             return FooterVerdict::Data;
@@ -90,7 +91,8 @@ impl<'a> Profile<'a> {
             Some((at, label)) if is_total(label) && !has_more_texts => {
                 let has_gap =
                     cells().any(|(at, cell)| cell.is_empty() && !self.columns[at].has_empty_cell);
-                // Programs write keys such as `hits`, `misses` and `total` in lower case.
+                // A lower-case `total` in a fully filled row may be an ordinary key, next to keys such as `hits` and
+                // `misses`.
                 let is_like_key = label.bytes().all(|it| it.is_ascii_lowercase()) && !has_gap;
                 let is_sure =
                     has_no_key || !self.columns[at].has_words || (has_sum && !is_like_key);
@@ -100,7 +102,8 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Judges whether a row is a note. Each sign of a note also occurs in real data, so three are required.
+    /// Judges whether a row is a footnote. Requires three of the indicators below, because each one also occurs in real
+    /// data.
     fn as_note(&self, row: &Row, is_apart: bool) -> FooterVerdict {
         let first = (0..self.columns.len()).find(|at| !row.cell(*at).is_empty());
         let Some(at) = first else { return FooterVerdict::Data };
@@ -124,7 +127,8 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Judges a row whose cell in this column is a label or a note. With a key in another column, the row may be data.
+    /// Judges a row whose cell in `column` looks like a totals label or a footnote. If the row has a key in another
+    /// column, it may still be data.
     fn verdict_by(&self, row: &Row, column: usize) -> FooterVerdict {
         let has_other_key = self.has_key(row) && !self.header.keys_at.contains(&column);
         if has_other_key { FooterVerdict::Doubtful } else { FooterVerdict::Footer }

@@ -18,7 +18,7 @@ use crate::import::reading::{Entries, FoundEntry, KEY_SEPARATOR};
 pub(super) struct Layout {
     header: Header,
     all_rows: usize,
-    /// The rows after these are the footer.
+    /// The number of data rows. Any further rows are the footer.
     data_rows: usize,
     first_column: FirstColumn,
     notes: Vec<String>,
@@ -43,15 +43,17 @@ struct RowSurvey<'a> {
     rows: usize,
     /// The first row with a cell in the unnamed first column.
     first_filled: Option<usize>,
-    /// How many leading rows that column numbers consecutively, if counting starts at 0 and if it starts at 1.
+    /// For how many leading rows the unnamed first column holds the row number. Item 0 assumes numbering from 0, and
+    /// item 1 from 1.
     numbered: [usize; 2],
 }
 
 impl Layout {
-    /// Reads all rows. `footer_rows` says how many of the last rows are not data. Without it, they are recognised.
+    /// Scans all rows to find the data. `footer_rows` is the number of trailing rows to skip; `None` detects the footer
+    /// automatically.
     ///
     /// # Errors
-    /// Names a row that can't be read, and a name that two columns have.
+    /// If a row can't be read, or two columns have the same name.
     pub(super) fn of(
         header: Header,
         rows: Rows,
@@ -124,7 +126,7 @@ impl Layout {
         }
         let key = Some(parts.join(KEY_SEPARATOR));
         let json = Value::Object(object).to_string();
-        // Each quote of the JSON gets a backslash.
+        // Double the size as an upper bound, because the request escapes each quote of the JSON with a backslash.
         let sent_bytes = 2 * json.len();
         let entry = Entry { key, json: Some(json), ..Entry::default() };
         Ok(FoundEntry { entry, place: row.place, sent_bytes, is_trimmed })
@@ -168,15 +170,15 @@ impl<'a> RowSurvey<'a> {
         Ok(survey)
     }
 
-    /// Moves the first row of `last` into the data.
+    /// Accepts the first footer candidate as a data row.
     fn pass_row(&mut self) {
         if let Some(row) = self.last.pop_front() {
             self.profile.add(&row);
         }
     }
 
-    /// Returns the number of rows that are certainly not data. Doubtful rows stay, because a lost row is worse than a
-    /// needless key.
+    /// Returns the number of trailing rows that are certainly not data. Doubtful rows are imported, because losing a
+    /// row is worse than storing an extra key.
     fn find_footer(&mut self, notes: &mut Vec<String>) -> usize {
         let mut has_warned = false;
         while let Some(row) = self.last.front() {

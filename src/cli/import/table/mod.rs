@@ -38,7 +38,8 @@ impl Row {
         self.cells.get(at).map_or("", trim)
     }
 
-    /// The empty cell right before the first filled cell. In a header, pandas and R leave it for the names of the rows.
+    /// Returns the index of the unnamed column just before the first named one, if this header row has one. pandas and
+    /// R write their row labels in such a column.
     fn unnamed_first(&self) -> Option<usize> {
         self.cells.iter().position(|cell| !cell.trim().is_empty())?.checked_sub(1)
     }

@@ -14,7 +14,8 @@ pub(super) struct Cells {
     /// Spaces at the beginning of a cell, which are dropped if quotes follow.
     spaces: usize,
     text: Vec<u8>,
-    /// How much of `text` was read, and how many bytes there were before it.
+    /// `given` counts the bytes of `text` already passed to the reader. `before` counts the bytes of all earlier
+    /// buffers.
     given: usize,
     before: u64,
     /// The number of the line that is being prepared.

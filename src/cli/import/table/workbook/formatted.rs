@@ -1,4 +1,5 @@
-//! Applies the number formats of a sheet to its data, and reports those that show more than the number.
+//! Applies a sheet's number formats to its data. Warns where a format displays more than the bare number, such as a
+//! currency sign.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -36,8 +37,8 @@ pub(super) fn numbers<'a>(
 /// The effect of the formats on an import.
 #[derive(Debug, Default)]
 pub(super) struct Formatted {
-    /// The position and displayed text of each cell that is formatted as a code. This text is imported instead of the
-    /// number.
+    /// The position and displayed text of each number that is formatted as an identifier, such as the postal code
+    /// 00501. This text is imported instead of the number.
     pub(super) codes: Vec<((u32, u32), String)>,
     pub(super) notes: Vec<String>,
 }
@@ -48,7 +49,8 @@ impl Formatted {
         styles: &StyleRange,
     ) -> Self {
         let (mut formats, mut codes) = (HashMap::new(), Vec::new());
-        // Each column gets one note for its codes, and one for its amounts.
+        // Each column gets at most two warnings: one for numbers imported as displayed, and one for numbers whose
+        // format is dropped.
         let mut notes = BTreeMap::new();
         for NumberCell { position, field, number } in numbers {
             let format = styles.get(position).and_then(|style| style.number_format.as_ref());
