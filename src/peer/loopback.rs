@@ -97,7 +97,7 @@ impl LoopbackNetwork {
         self.lock().faults(from, to).loss = probability.clamp(0.0, 1.0);
     }
 
-    /// Sets the faults of all directions that have none of their own.
+    /// Sets the default faults. They apply between any two nodes for which no specific faults are set.
     pub fn set_climate(&self, climate: Link) {
         self.lock().set_climate(climate);
     }

@@ -1,5 +1,5 @@
-//! The messages between nodes. Each is a version byte, then postcard; from version 12 on, tagged fields
-//! follow, and those that a receiver does not know are skipped.
+//! The messages between nodes. Each is a version byte and a body encoded with postcard. From version 12 on, tagged
+//! fields follow the body. A receiver skips the tags that it does not know.
 //!
 //! Every request names its sender, the sender's data directory and its cluster state (rule 1 of correctness, section
 //! 7). A receiver rejects an unknown version and reports its own newest version. The request then had no effect, so the
@@ -73,8 +73,8 @@ pub struct Envelope {
     /// The sender's data directory.
     #[serde(with = "fixed")]
     pub incarnation: DataIncarnation,
-    /// The data directory that the request is for; `None` if the sender does not know it yet. Another node
-    /// may have come to listen on the address.
+    /// The data directory that the request is for, in case a different node now listens on the address. `None` if the
+    /// sender does not know the directory yet.
     #[serde(with = "fixed")]
     pub to: Option<DataIncarnation>,
     /// The sender's cluster state; `None` before there is one.
@@ -144,24 +144,24 @@ pub enum Request {
         after: Option<KeyPath>,
         /// At most this many bytes, but at least one record.
         max_bytes: u32,
-        /// If set, returns only the keys that will belong to this table, including husks.
+        /// If set, returns only the keys (including husks) that will have this replication factor after the transition.
         to: Option<ReplicationFactor>,
     },
     /// Reads a page of a vnode's record digests in leaf order, for a replica that is receiving the vnode.
     Digests {
         vnode: VnodeId,
-        /// Returns only the keys that will belong to this table.
+        /// Returns only the keys that will have this replication factor after the transition.
         to: ReplicationFactor,
         /// Resume after this key.
         after: Option<KeyPath>,
-        /// The root of the receiving vnode's hash tree, if it is known. A vnode with the same root lists
-        /// nothing.
+        /// The hash tree root of the requester's vnode, if known. If the responder has the same root, it returns an
+        /// empty page.
         root: Option<u64>,
     },
     /// Reads a page of a vnode's husks, for a replica that is receiving the vnode.
     Husks {
         vnode: VnodeId,
-        /// Returns only the keys that will belong to this table.
+        /// Returns only the keys that will have this replication factor after the transition.
         to: ReplicationFactor,
         /// Resume after this key.
         after: Option<KeyPath>,
@@ -184,7 +184,7 @@ pub enum Request {
     Adopt { vnode: VnodeId, purge: PurgeNumber },
     /// Asks which shared vnodes differ. Carries their roots, 8 bytes each, ordered by table and partition.
     Roots(Bytes),
-    /// Asks which branches of these vnodes differ.
+    /// Asks which hash tree branches of these vnodes differ from the sender's.
     Branches(Vec<(VnodeId, Bytes)>),
     /// Asks which leaves of these branches differ.
     Leaves(Vec<(VnodeId, u32, Bytes)>),
@@ -196,7 +196,7 @@ pub enum Request {
     Push { vnode: VnodeId, records: Vec<(KeyPath, Carried)> },
     /// One step of purging.
     Purge { vnode: VnodeId, order: PurgeOrder },
-    /// Releases the quarantined keys whose only copies are damaged.
+    /// Accepts the loss of keys that have no intact copy, and ends their quarantine.
     AcceptLoss,
     /// Asks for the receiver's cluster state.
     State,
@@ -214,15 +214,16 @@ pub enum Request {
     Apply(Box<Change>),
     /// Tells the receiver to use this state after a forced recovery, once all survivors have stored it.
     Recover(Box<Recovery>),
-    /// A founding node's offer. The receiver responds with its own.
+    /// The sender's offer to form a new cluster. The receiver responds with its own offer.
     Found(Box<Offer>),
-    /// The sender has started, or greets for the first time.
+    /// Announces the sender's current boot. Sent after startup, and on first contact with a peer.
     Hello(Hello),
     /// Tells the receiver to persist a decided state now, so that adopting it later is instant.
     Keep(Box<ClusterState>),
     /// Prepares to raise the cluster's feature level. Since version 12.
     Upgrade(UpgradeAsk),
-    /// Asks the receiver to mint a write, or to forward it to an earlier replica. Since version 12.
+    /// Asks the receiver to mint a write, or to forward it to a replica that comes earlier in the key's replica order.
+    /// Since version 12.
     Mint(Box<Mint>),
     /// The requests of one batch for the receiver: reads of heads and digests, merges, and forwarded writes. Since
     /// version 12.
@@ -253,7 +254,7 @@ pub enum Request {
     Census(Vec<VnodeId>),
     /// A request about an exact bucket. Since version 13.
     Exact(Box<ExactRequest>),
-    /// Asks whether the receiver's disk still has all writes up to this witness. Since version 14.
+    /// Asks whether the receiver's disk still has all writes up to the given boot and disk position. Since version 14.
     Witness(Witness),
     /// Asks whether the receiver has removed the bucket that is being dropped. Since version 14.
     Dropped,
@@ -327,7 +328,8 @@ pub struct Progress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Carried {
     pub record: Bytes,
-    /// The purge number under which the record was read. For a merged record, the lowest of its inputs.
+    /// The vnode's purge number when the record was read. A receiver uses it to reject records that predate a purge. A
+    /// merged record has the lowest number of its inputs.
     pub purge: PurgeNumber,
 }
 
@@ -352,7 +354,8 @@ pub enum PurgeOrder {
     /// Delete these husks, if they are unchanged: all replicas have adopted this purge number and confirmed
     /// them.
     Delete(PurgeNumber, Vec<PurgeKey>),
-    /// Confirm that each key has one of its two digests. Used for another site's purge. Since version 14.
+    /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge. Since
+    /// version 14.
     Holds(Vec<(KeyPath, [u64; 2])>),
 }
 
@@ -381,14 +384,14 @@ pub struct ForwardedWrite {
     pub sloppy: bool,
 }
 
-/// Announces a start of a node.
+/// Announces a node's current boot to a peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// Counts the starts of the data directory.
+    /// How many times a node has booted from this data directory.
     pub boot: BootNumber,
-    /// A random number that distinguishes starts with the same boot number.
+    /// A random number that tells apart two boots with the same number, as after a rollback of the directory.
     pub nonce: u64,
-    /// The most recent earlier starts that the directory has recorded, newest first.
+    /// The most recent earlier boots that the data directory has recorded, newest first.
     pub history: Vec<PastBoot>,
     /// The node's address for clients.
     pub http: String,
@@ -397,17 +400,17 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// The announced start.
+    /// The boot that this message announces.
     pub const fn start(&self) -> PastBoot {
         PastBoot { number: self.boot, nonce: self.nonce }
     }
 }
 
-/// One start of a data directory. Starts are ordered by number, then by nonce.
+/// Identifies one boot of a node from its data directory. Ordered by number, then by nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PastBoot {
     pub number: BootNumber,
-    /// The nonce drawn at that start.
+    /// The random number drawn at that boot.
     pub nonce: u64,
 }
 
@@ -434,9 +437,10 @@ impl Page {
 /// The response to a [`Hello`]: the receiver's identity, and its prior knowledge of the sender.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HelloAnswer {
-    /// The sender's previous start, as last seen by the receiver.
+    /// The sender's previous boot, as last seen by the receiver.
     pub known: Option<PastBoot>,
-    /// The receiver has seen a start that the sender's directory lacks, so the directory was rolled back or copied.
+    /// The receiver has seen a boot that the sender's data directory has no record of. So the directory was rolled back
+    /// or copied.
     pub is_rolled_back: bool,
     /// The receiver's own greeting.
     pub hello: Hello,

@@ -16,12 +16,12 @@ use tokio::time::Instant;
 use crate::address::PeerAddress;
 use starling_types::{NodeId, Serial};
 
-/// The timeout for a name look-up that the caller can't do without. A resolver takes 5 s for each dead server that it
-/// tries first.
+/// The timeout for a DNS look-up when there is no cached address to fall back on. It is long because a resolver waits 5
+/// s for each dead DNS server before it tries the next.
 pub const LONGEST_LOOK_UP: Duration = Duration::from_secs(15);
 
-/// Selects one of the connections to a peer. Each lane has its own queue and ordering, so that membership never waits
-/// behind values, and clients never wait behind a stream.
+/// A class of traffic, with its own connection and queue to each peer. So membership messages never wait behind values,
+/// and client requests never wait behind bulk transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Membership and the cluster state: small messages, useless if late.
@@ -81,8 +81,8 @@ pub trait Transport: Send + Sync + 'static {
     /// The peer's condition, judged from recent traffic. Sends nothing and never waits.
     fn condition(&self, to: &PeerAddress) -> Condition;
 
-    /// Reports a sign of life from a peer that did not arrive on an outgoing connection. Ends any reconnect backoff, so
-    /// that a restarted node is reachable as soon as it greets.
+    /// Ends the reconnect backoff, so that a restarted peer is reachable at once. Call it when the peer has contacted
+    /// this node.
     fn heard_from(&self, _peer: &PeerAddress) {}
 
     /// All addresses that a name resolves to, if there are several. Otherwise `address` itself.

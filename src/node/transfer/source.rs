@@ -1,5 +1,5 @@
-//! Sends vnodes to the nodes that receive them, and tells a node that drops its vnodes which records are
-//! missing here (correctness, section 7, rules 11, 12 and 15).
+//! The sending side of a vnode transfer. Also tells a former holder, before it drops a vnode, which of its records this
+//! node still lacks (correctness, section 7, rules 11, 12 and 15).
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 /// How many digests one message has.
 const DIGESTS: ScanLimit = ScanLimit { entries: 8_192, bytes: 1 << 20 };
 
-/// How much is read at once.
+/// The limit of one scan over deleted records, for a page of husks.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
-/// How many deleted records are searched for a husk.
+/// The limit of the quick scan that checks whether a vnode may have husks.
 const FEW: ScanLimit = ScanLimit { entries: 16, bytes: 16 << 10 };
 
 /// The size limit of the records in one message. A larger record is sent alone.
@@ -79,7 +79,7 @@ impl Source {
         }
     }
 
-    /// Refuses to send a vnode, unless this node has a complete replica of it in the present set.
+    /// Refuses to send a vnode, unless this node is one of its current replicas and has a complete copy.
     fn refuse_as_source(&self, vnode: VnodeId) -> Result<(), Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         self.layout.owned(vnode)?;
@@ -94,8 +94,9 @@ impl Source {
         }
     }
 
-    /// Whether a key stored in `vnode` belongs there now, and belongs in the table `to` after the transition. False for
-    /// leftovers of an earlier transition that await their handover.
+    /// Whether a key is to be sent from `vnode`: its bucket must have the vnode's replication factor now, and the
+    /// factor `to` after the transition. False for keys that an earlier transition left behind and that are not handed
+    /// over yet.
     pub fn goes_to(
         &self,
         layout: &Layout,
@@ -108,8 +109,8 @@ impl Source {
         is_at_home && layout.state.next_factor_of(&path.bucket) == to
     }
 
-    /// A page of the digests of the keys that will belong in the table `to`. Empty if the receiver's `root` equals this
-    /// vnode's root, because both then have the same records.
+    /// A page of digests, of the keys whose replication factor will be `to`. Empty if the receiver's hash tree `root`
+    /// equals this vnode's root, because both then have the same records.
     async fn digests(
         &self,
         vnode: VnodeId,
@@ -129,7 +130,8 @@ impl Source {
         Ok(DigestPage { entries: entries.collect(), next, purge, promised })
     }
 
-    /// Confirms that a vnode has this root, or had it when this epoch or an earlier one began; `None` if not.
+    /// Confirms that the vnode's hash tree has `root` now, or had it at the start of this or an earlier epoch.
+    /// Otherwise returns `None`.
     async fn same_root(&self, vnode: VnodeId, root: u64) -> Option<SameRoot> {
         self.refuse_as_source(vnode).ok()?;
         let (purge, promised) =
@@ -243,7 +245,7 @@ impl Source {
         }
     }
 
-    /// The keys of a list that this node's vnode lacks, or has with another digest.
+    /// The keys in `entries` that this node's vnode lacks, or stores with a different digest.
     pub(super) async fn lacking(
         self: &Arc<Self>,
         vnode: VnodeId,
@@ -294,8 +296,8 @@ impl Source {
                 // Send husks too: if all other replicas have stripped a deleted key, only the husk tells the
                 // receiver that it was deleted.
                 Ok(_) => records.push((path, stored)),
-                // The record is intact, but this release can't read it. If it were left out, the vnode would
-                // count as received without it.
+                // The record is intact, but this release can't read it. Fail instead of skipping it, or the receiver
+                // would take its copy of the vnode for complete.
                 Err(error @ DecodeError::NewerFormat { .. }) => {
                     tracing::error!(key = ?path, %vnode, %error, "could not send a record");
                     return Err(Refusal::StoreFailed);

@@ -1,6 +1,6 @@
-//! The circuit breaker of one peer: after a failed attempt to connect, calls fail at once and one
-//! attempt is made for each pause. Pauses double and are jittered, so that the nodes of a cluster
-//! do not come back to a restarted peer in step.
+//! The circuit breaker of one peer. After a failed connection attempt, calls fail at once, and connecting is retried
+//! with exponential backoff. The backoff is jittered, so that the nodes do not all reconnect to a restarted peer at the
+//! same moment.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::http::options::HttpOptions;
 
-/// Shared by the lanes of a peer.
+/// One breaker is shared by all connections (lanes) to a peer.
 #[derive(Debug)]
 pub(super) struct Breaker {
     state: Mutex<BreakerState>,
@@ -100,7 +100,7 @@ impl Breaker {
         self.changed.notify_waiters();
     }
 
-    /// Ends the pause: the next attempt will probably succeed.
+    /// Ends the backoff early. Called when the peer is known to be up again.
     pub(super) fn retry_now(&self) {
         let mut state = self.lock();
         if let Some(until) = &mut state.open_until {

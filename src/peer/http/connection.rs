@@ -37,7 +37,8 @@ struct Calls {
 }
 
 impl Calls {
-    /// An abandoned call still counts. Otherwise short timeouts would hide a dead link.
+    /// Whether the peer owes a response. Includes abandoned calls: otherwise, if all calls had short timeouts, a dead
+    /// connection would never be silent for long enough to be detected.
     fn expects_a_frame(&self) -> bool {
         self.has_given_up || !self.waiting.is_empty()
     }
@@ -51,7 +52,7 @@ impl Connection {
         Arc::new(Self { line, version, calls: Mutex::new(calls) })
     }
 
-    /// The state that this connection shares with its wire.
+    /// The state that this connection shares with its I/O task.
     pub(super) fn line(&self) -> &Arc<Line> {
         &self.line
     }
@@ -129,7 +130,7 @@ impl Connection {
     }
 
     pub(super) fn ping(&self) {
-        // A full queue does no harm: the queued frames will also make the peer respond.
+        // If the queue is full, no ping is needed: the queued frames will also make the peer respond.
         let _ = self.line.outbox.push(bare(FrameKind::Ping, 0));
     }
 

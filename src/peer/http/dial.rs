@@ -57,7 +57,7 @@ pub(super) struct Dialled {
     pub(super) doubt: Option<Doubt>,
 }
 
-/// A pending look-up that may show that the peer has left the connected address.
+/// A name look-up that was unresolved when a cached address was dialled. Its result may show that the peer has moved.
 pub(super) struct Doubt {
     lookup: Lookup,
     at: SocketAddr,
@@ -150,7 +150,8 @@ async fn connect(
         }
     };
     let mut exchange = std::pin::pin!(exchange);
-    // Polling the connection drives the exchange, which also reports the connection's end.
+    // `exchange` makes progress only while `connection` is polled. If the connection ends first, `exchange` has the
+    // result or the error.
     let upgraded = tokio::select! {
         biased;
         result = &mut exchange => result,

@@ -4,8 +4,8 @@
 //! length u32 | kind u8 | correlation u64 | checksum u32 | payload of `length` bytes
 //! ```
 //! All numbers are big-endian. The checksum is the low half of xxh3 over the header's other fields,
-//! xored with that of xxh3 over the payload: two hashes rather than one, so that the payload is
-//! hashed where it is queued and the header, with its number, where it is written.
+//! XORed with the low half of xxh3 over the payload. With two separate hashes, the payload can be
+//! hashed before the frame is queued, when the header's correlation number is not yet known.
 
 use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;

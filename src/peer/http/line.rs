@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::http::options::HttpOptions;
 use crate::http::outbox::Outbox;
 
-/// One connection, seen from outside of its task.
+/// A connection's send queue, last sign of life and byte counters.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) outbox: Outbox,

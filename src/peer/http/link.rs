@@ -1,4 +1,5 @@
-//! One lane to one peer: at most one connection, made on first use and remade when it ends.
+//! A link maintains the connection to one peer for one lane (class of traffic). It connects on first use, and
+//! reconnects when the connection ends.
 //!
 //! An active link has one task (`run`). The task dials when the breaker allows, monitors the connection, and exits
 //! after the idle timeout.
@@ -113,7 +114,8 @@ impl Link {
             return connection.send(message);
         }
         self.start(peer);
-        // `raise` changes the state under the same lock, and first sends the messages buffered here.
+        // No buffered message is left behind: `raise` holds this lock while it sends the buffer and sets the state to
+        // `Up`.
         let mut early = self.early.lock().expect("nothing panics while it holds the messages");
         match &*self.state.borrow() {
             LinkState::Up(connection) => connection.send(message),

@@ -90,7 +90,8 @@ impl Names {
         }))
     }
 
-    /// Returns a fixed place for an IP address, or the shared entry for a host name.
+    /// Converts `address` to a `Place`. An IP address needs no look-up. Addresses with the same host name share their
+    /// look-ups.
     pub(super) fn place(&self, address: &PeerAddress) -> Place {
         if let Ok(socket) = address.as_str().parse() {
             return Place::Fixed(socket);
@@ -216,8 +217,8 @@ impl Lookup {
         }
     }
 
-    /// Completes when none of the name's addresses is in `known`, and stays pending otherwise. A failed look-up is
-    /// retried, because another peer may have the old address by now.
+    /// Completes if the name resolves only to addresses outside `known`, which means that the peer has moved. Otherwise
+    /// stays pending. A failed look-up is retried, because another peer may have the old address by now.
     pub(super) async fn leads_away_from(&mut self, known: &[SocketAddr]) -> Vec<SocketAddr> {
         loop {
             match self.outcome().await {

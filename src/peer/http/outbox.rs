@@ -145,7 +145,7 @@ impl Outbox {
         (reason, taken)
     }
 
-    /// Wakes the writer so that it rechecks its other conditions.
+    /// Wakes the writing task without queuing a frame, so that it rechecks whether to resume reading or to stop.
     pub(super) fn wake_writer(&self) {
         self.writer.wake();
     }

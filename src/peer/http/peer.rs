@@ -112,7 +112,7 @@ impl Peer {
         }
     }
 
-    /// Whether the peer was found to speak only other versions.
+    /// Whether the last negotiation found no protocol version in common with the peer.
     fn is_foreign(&self) -> bool {
         self.version.load(Ordering::Relaxed) == NO_COMMON_VERSION
     }

@@ -55,7 +55,7 @@ pub(super) struct Wire {
     line: Arc<Line>,
     incoming: BytesMut,
     max_payload: usize,
-    /// Frames being written: the chunks, and the buffer that small frames are gathered in.
+    /// The chunks that wait to be written. Small frames are first copied into `gathered`, to form one chunk.
     outgoing: VecDeque<Bytes>,
     gathered: BytesMut,
     batch: Vec<Frame>,
@@ -128,8 +128,8 @@ impl Wire {
         }
     }
 
-    /// Grows the buffer for the rest of a frame, by at most the bytes received or `READ_BYTES`, whichever is more. A
-    /// peer cannot force a large allocation just by announcing a large frame.
+    /// Grows the buffer for the rest of a frame. It grows by at most its current length or `READ_BYTES`, whichever is
+    /// more, so a peer cannot force a large allocation just by announcing a large frame.
     fn make_room(&mut self, size: usize) {
         let missing = size.saturating_sub(self.incoming.len());
         let room = self.incoming.capacity() - self.incoming.len();

@@ -130,7 +130,7 @@ fn within(range: &RangeInclusive<Duration>, random: &mut StdRng) -> Duration {
     least + spread.mul_f64(share)
 }
 
-/// A network event, as reported to the witness.
+/// A network event, as reported to the test's observer (`Witness`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Happening {
     /// A request or a one-way message was sent.
@@ -163,7 +163,7 @@ struct Figures {
     /// The last attempt was refused.
     refused: bool,
     refusals: u64,
-    /// The time of the last response or of the first call in flight, whichever is later.
+    /// When the current silence began: at the last response, or when a call was sent with no other in flight.
     quiet_since: Option<Instant>,
     /// Notified when the calls in flight break.
     breaks: Arc<Notify>,
@@ -182,7 +182,7 @@ struct Attached {
 pub(super) struct NetworkState {
     nodes: BTreeMap<PeerAddress, Attached>,
     attachments: u64,
-    /// The faults of directions that have none of their own.
+    /// The default faults, for directions without an entry in `faults`.
     climate: Link,
     faults: BTreeMap<Direction, Link>,
     pub(super) isolated: BTreeSet<PeerAddress>,
@@ -251,7 +251,7 @@ impl NetworkState {
         Arc::clone(&self.hurry).notified_owned()
     }
 
-    /// Tells the witness, if there is one.
+    /// Reports an event to the observer, if one is set.
     pub(super) fn saw(&self, direction: &Direction, what: Happening, bytes: &[u8]) {
         if let Some(witness) = &self.witness {
             witness(&direction.from, &direction.to, what, bytes);
@@ -295,7 +295,7 @@ impl NetworkState {
         self.faults.get(direction).unwrap_or(&self.climate).pass(&mut self.random)
     }
 
-    /// The receiver of a message that arrives now; `None` if it is gone or behind a cut.
+    /// The handler for a message that arrives now. `None` if the receiver is detached or the link is cut.
     pub(super) fn arrival(&self, direction: &Direction) -> Option<Arc<dyn Handler>> {
         let attached = self.nodes.get(&direction.to)?;
         (!self.is_cut(direction)).then(|| Arc::clone(&attached.handler))

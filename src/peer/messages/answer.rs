@@ -30,10 +30,10 @@ pub enum Answer {
     Heads(Option<Bytes>),
     /// To [`Part::Digest`](super::Part::Digest).
     Digest(u64),
-    /// To [`Request::Merge`](super::Request::Merge): merged, as durably as `durability` says. It never holds a
-    /// record.
+    /// To [`Request::Merge`](super::Request::Merge): the record is merged and stored, as the `durability` setting
+    /// requires. The field is always `None`.
     Merged(Option<Carried>),
-    /// To [`Request::Hint`](super::Request::Hint): the hint is stored, as durably as `durability` says.
+    /// To [`Request::Hint`](super::Request::Hint): the hint is stored, as the `durability` setting requires.
     Kept,
     /// To [`Request::Take`](super::Request::Take).
     Taken(Option<Carried>),
@@ -117,13 +117,14 @@ pub enum Answer {
     Census(Vec<(starling_types::Bucket, super::BucketCount)>),
     /// To [`Request::Exact`](super::Request::Exact). Since version 13.
     Exact(Box<ExactAnswer>),
-    /// To [`Request::Witness`](super::Request::Witness): the current witness, or `None` if the disk was rolled back.
-    /// Since version 14.
+    /// To [`Request::Witness`](super::Request::Witness): the node's current boot and disk position, or `None` if the
+    /// disk was rolled back. Since version 14.
     Witness(Option<starling_protocol::changes::Witness>),
-    /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have given out, or
-    /// `None` if the node has not confirmed. Since version 14.
+    /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have issued, or
+    /// `None` if the node has not confirmed the drop yet. Since version 14.
     Dropped(Option<u64>),
-    /// Takes the place of [`Answer::Minted`] if there are incremented numbers, or a session token. Since version 14.
+    /// Replaces [`Answer::Minted`] if the response includes a document's incremented counters, or a session token.
+    /// Since version 14.
     MintedExtended(Box<Minted>, starling_protocol::document::Counters, Option<String>),
     /// To [`Request::Index`](super::Request::Index). Since version 14.
     Index(Box<super::IndexAnswer>),
@@ -158,7 +159,8 @@ pub struct KeysAnswer {
 pub enum PurgeAnswer {
     /// For each key in turn, whether it was confirmed or done.
     Keys(Vec<bool>),
-    /// `Ok` if the node has promised the number. Otherwise its highest promised number.
+    /// `Ok` if the node has promised to adopt the requested purge number. Otherwise the highest purge number that it
+    /// has promised.
     Promised(Result<(), PurgeNumber>),
     /// Whether the step was done or confirmed.
     Done(bool),
@@ -171,9 +173,9 @@ pub struct DigestPage {
     pub entries: Vec<(KeyPath, u64)>,
     /// The key to resume after. `None` at the end of the vnode.
     pub next: Option<KeyPath>,
-    /// The purge number under which the digests were read.
+    /// The vnode's purge number when the digests were read.
     pub purge: PurgeNumber,
-    /// The highest purge number that was promised.
+    /// The highest purge number that the vnode has promised to adopt.
     pub promised: PurgeNumber,
 }
 
@@ -181,7 +183,7 @@ pub struct DigestPage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SameRoot {
     pub purge: PurgeNumber,
-    /// The highest purge number that was promised.
+    /// The highest purge number that the vnode has promised to adopt.
     pub promised: PurgeNumber,
     /// Whether the vnode may hold husks, which the hash tree does not cover.
     pub may_have_husks: bool,

@@ -9,12 +9,13 @@ use starling_types::{Bucket, Key, KeyPath, ReplicationFactor, VnodeId};
 /// A request about changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ChangesAsk {
-    /// Asks where a new reader starts in the receiver's change list. The response is a list without entries.
+    /// Asks for the position at which a new reader starts in the receiver's change list. The response contains no
+    /// changes.
     Begin(Bucket),
-    /// Lists the entries after a stamp.
+    /// Reads the receiver's change list from a given stamp on.
     List {
         bucket: Bucket,
-        /// The list was read up to here.
+        /// Only changes with a later stamp are returned.
         after: ChangeStamp,
         /// Only keys that begin with this.
         prefix: Bytes,
@@ -23,7 +24,7 @@ pub enum ChangesAsk {
     },
     /// Asks for the receiver's state of these keys, and when each last changed.
     Look(Bucket, Vec<(VnodeId, Key)>),
-    /// Waits until the receiver's list passes this stamp, or until shortly before the deadline.
+    /// Waits until the receiver's change list can be read past this stamp, or until shortly before the deadline.
     Wait(Bucket, ChangeStamp),
     /// Waits until the receiver has different versions of a key, or until shortly before the deadline.
     WaitForKey {
@@ -51,7 +52,7 @@ pub enum ChangesAnswer {
     Listed(ListedChanges),
     /// To [`ChangesAsk::Look`], for each key in turn; `None` where the record can't be read.
     Held(Vec<Option<HeldKey>>),
-    /// To [`ChangesAsk::Wait`]: the list can be read up to here.
+    /// To [`ChangesAsk::Wait`]: the stamp up to which the change list can now be read.
     Reached(ChangeStamp),
     /// To [`ChangesAsk::WaitForKey`]: the versions that the replica holds now.
     Versions(u128),

@@ -26,7 +26,7 @@ const SENDER: u32 = 4;
 const STRAIN: u32 = 5;
 const STRAIN_SINCE: u8 = 14;
 
-/// The first version that has marks.
+/// The first protocol version that carries `Aside::mark` and `Aside::sender`.
 const MARKS_SINCE: u8 = 13;
 
 /// Optional metadata sent with a message. The first protocol version can't carry any of it.
@@ -36,12 +36,12 @@ pub struct Aside {
     pub time_ms: Option<u64>,
     /// The span of the call, if it is traced.
     pub trace: Option<TraceParent>,
-    /// The sender's start and position.
+    /// Identifies the sender's current boot and its disk position.
     pub mark: Option<Mark>,
     /// The sender's data directory, where the message does not name it.
     pub sender: Option<DataIncarnation>,
-    /// In a response to background work: the strain on the sender's client requests, in per cent. `None` without
-    /// clients.
+    /// How overloaded the sender is in serving its clients, from 0 to 100. Sent in responses to background work, so
+    /// that the requester can slow down. `None` if the sender has served no client lately.
     pub strain: Option<u8>,
 }
 
@@ -51,7 +51,7 @@ impl Aside {
     fn write(self, version: u8, bytes: &mut Vec<u8>) {
         let count = bytes.len();
         bytes.push(0);
-        // Numbers and lengths are below 128, so each takes one byte.
+        // Tags and lengths are below 128, so each takes one byte as a varint.
         let mut add = |number: u32, value: &[u8]| {
             bytes[count] += 1;
             bytes.extend_from_slice(&[number as u8, value.len() as u8]);

@@ -24,9 +24,10 @@ pub struct ExactRequest {
 /// The kinds of requests about a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ExactAsk {
-    /// A packet for the receiver's member.
+    /// A Raft packet for the group member on the receiving node.
     Packet(Packet),
-    /// Asks for the receiver's role in the group. A sender that should be a member includes its id, for the leader.
+    /// Asks for the receiver's role in the group. If the sender should be a member, it includes its member id, so that
+    /// the leader learns the id.
     Survey(Option<MemberId>),
     /// Reads a page of the receiver's state, to be copied to the given member.
     Copy(MemberId, Option<CopyCursor>),
@@ -60,7 +61,7 @@ impl From<Relayed> for ExactAsk {
     }
 }
 
-/// The point at which a copy resumes.
+/// The point at which copying the bucket to a member resumes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CopyCursor {
     /// Names the snapshot that the earlier pages came from.
@@ -100,11 +101,13 @@ pub struct ExactPage {
     pub keys: Vec<(Key, KeyState)>,
     /// Whether the query has further keys.
     pub has_more: bool,
-    /// The page shows no later revision than this. For changes: the revision up to which the list was read.
+    /// No key in the page has a later revision than this. In a query for changes, the feed was read up to this
+    /// revision.
     pub read_to: u64,
-    /// A revision that the member had applied before it read. Release 0.3.0 sets both revisions only for changes.
+    /// A revision that the member had applied before it read. Release 0.3.0 sets this field and `read_to` only in a
+    /// query for changes.
     pub revision: u64,
-    /// For changes: the list has every deletion after this revision.
+    /// In a query for changes: the feed still has every deletion after this revision. Earlier deletions may be missing.
     pub complete_after: u64,
     /// Set for an index query. Serialized separately, in [`ExactAnswer::Indexed`].
     #[serde(skip)]
@@ -118,7 +121,8 @@ pub enum ExactAnswer {
     Taken,
     /// To [`ExactAsk::Survey`]; `None` from a node that has no part in the group.
     Seat(Option<SeatReport>),
-    /// To [`ExactAsk::Copy`]: rows without the group in their keys, and the cursor of the next page.
+    /// To [`ExactAsk::Copy`]: stored rows, with the group's prefix removed from their keys, and the cursor of the next
+    /// page.
     Rows(Vec<(Bytes, Bytes)>, Option<CopyCursor>),
     /// To [`ExactAsk::Transact`].
     Ended(TransactionOutcome),
@@ -136,7 +140,7 @@ pub enum ExactAnswer {
     Stored(TransactionOutcome, Acks),
     /// Takes the place of a leader's [`Self::Found`], and says how many voters have confirmed it. Since version 14.
     Confirmed(ExactPage, Acks),
-    /// Nothing was done: too few members have the bucket to keep a write. Since version 14.
+    /// Nothing was done: too few members have a copy of the bucket to store a write safely. Since version 14.
     TooFewCopies(Acks),
     /// Takes the place of [`Self::Seat`] if the node's data has eras. Since version 14.
     SeatWithEras(SeatReport, EraHead),
@@ -231,7 +235,7 @@ pub struct MemberReport {
     pub lacks_copies: bool,
     /// The member's committed writes differ from the leader's.
     pub differs: bool,
-    /// The copies between which an operator has to choose.
+    /// The surviving copies of the bucket, if an operator has to choose which one to continue from.
     pub offers: Vec<CopyOffer>,
 }
 

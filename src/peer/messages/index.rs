@@ -22,14 +22,14 @@ pub struct IndexRange {
     pub id: IndexId,
     /// The positions that remain to be read.
     pub positions: KeyRange,
-    /// The end at which the page begins.
+    /// Whether the range is read in ascending or descending order.
     pub order: Order,
     /// Rows of keys without this prefix are skipped.
     pub key_prefix: Bytes,
 }
 
 impl IndexRange {
-    /// Whether the key at a position of an ordinary bucket has the prefix.
+    /// Whether the key in an index position starts with `key_prefix`. Only for ordinary buckets.
     pub fn has_key_at(&self, position: &Bytes) -> bool {
         self.key_prefix.is_empty()
             || key_at(position).is_some_and(|key| key.as_bytes().starts_with(&self.key_prefix))
@@ -67,13 +67,13 @@ impl BuildReport {
     }
 }
 
-/// The end of a query in an exact bucket.
+/// Says where or why a page of an index query ended, in an exact bucket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum IndexPageEnd {
     /// The keys were read up to this position; `None` if no further key matches.
     Read(Option<Bytes>),
     /// Nothing was read: the index is not built yet.
     Building,
-    /// Nothing was read: the build has found that these keys share a term.
+    /// Nothing was read: building the unique index failed, because these two keys have the same term.
     Failed(Key, Key),
 }

@@ -16,8 +16,8 @@ pub struct Mint {
     pub intent: Option<Intent>,
     /// How long the value lives.
     pub lifespan: Lifespan,
-    /// When the client stops waiting, by the sender's clock, in ms since 1970. A delayed write must not overwrite the
-    /// client's later writes.
+    /// When the client stops waiting, by the sender's clock, in ms since 1970. The write is rejected after that,
+    /// because it could overwrite the client's later writes.
     pub deadline_ms: u64,
 }
 

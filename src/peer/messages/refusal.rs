@@ -69,8 +69,8 @@ pub enum Refusal {
     /// The certificate does not match the request's sender, or that node may not make this request. Since version 12.
     #[error("the certificate of this node does not allow that")]
     Stranger,
-    /// The receiver has seen a different start of the sender, or a later store position. A greeting shows which of the
-    /// two applies. Since version 13.
+    /// The sender's boot differs from the one that the receiver knows, or its disk position has gone back. Exchanging
+    /// greetings shows which of the two happened. Since version 13.
     #[error("it knows another start of this node")]
     OtherStart,
 }

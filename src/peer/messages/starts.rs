@@ -1,4 +1,5 @@
-//! Peer messages about node starts (correctness, section 11). Since version 13.
+//! Peer messages that announce a node's boot, and detect a rolled-back data directory (correctness, section 11). Since
+//! version 13.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use starling_protocol::cluster::formation::{Founder, Offer};
 use starling_protocol::cluster::renewal::Renewal;
 use starling_types::{BootNumber, ClusterId, PurgeNumber, VnodeId};
 
-/// A start of a data directory, and its store's write position. Every message carries its sender's mark.
+/// Identifies a node's boot, and a disk position reached during that boot. Every message carries its sender's mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub start: PastBoot,
@@ -19,7 +20,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Converts the mark to the form stored in a change reader's position.
+    /// Converts the mark to the shorter form that is stored in the position of a change feed reader.
     pub const fn to_witness(self) -> Witness {
         let nonce = (self.start.nonce as u32).to_be_bytes();
         Witness { start: self.start.number.get(), nonce, sequence: self.position }
@@ -44,23 +45,23 @@ impl Mark {
     }
 }
 
-/// Details of a start that its [`Hello`] lacks. The default stands in for older releases, which send no report.
+/// Details of a boot that [`Hello`] has no fields for. The default is used for older releases, which send no report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StartReport {
-    /// The final marks of earlier starts.
+    /// The last disk position of each earlier boot.
     pub ends: Vec<Mark>,
-    /// The last start at which the node already knew that its directory was behind. Data missing from earlier starts no
-    /// longer counts as a new rollback.
+    /// The last boot at which the node already knew that its directory may have been rolled back. Writes missing from
+    /// earlier boots are not reported as a new rollback.
     pub restored: BootNumber,
     /// The directory is *behind*: it may have been rolled back. The node does not vote until it has caught up.
     pub is_behind: bool,
-    /// The node's peer address during this start.
+    /// The node's peer address during this boot.
     pub address: Option<PeerAddress>,
 }
 
 impl StartReport {
-    /// Whether the directory has all writes up to `seen`, a mark that a peer observed. Also true if `seen` predates the
-    /// recorded history.
+    /// Whether the data directory has all writes up to `seen`, a boot and disk position that a peer observed. Also true
+    /// if `seen` is older than all recorded boots.
     pub fn covers(&self, hello: &Hello, seen: Mark) -> bool {
         if self.restored > seen.start.number {
             return true;
@@ -76,23 +77,24 @@ impl StartReport {
 /// A node's knowledge of a peer's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opinion {
-    /// The highest mark seen: the latest start, at its latest position.
+    /// The peer's latest known boot, and the highest disk position seen in it.
     pub mark: Mark,
-    /// That start lacks data that an earlier start had.
+    /// In that boot, the directory lacks writes that it had in an earlier boot.
     pub is_lacking: bool,
 }
 
-/// Announces a start. May be sent repeatedly.
+/// Announces the sender's current boot. May be sent repeatedly.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Greeting {
-    /// The sender's start.
+    /// The sender's current boot.
     pub hello: Hello,
     pub report: StartReport,
-    /// The sender's knowledge of the addressed data directory.
+    /// The sender's knowledge of the receiver's data directory.
     pub opinion: Option<Opinion>,
-    /// The key with which the addressed data directory can verify the sender's proofs. Responses never contain a key.
+    /// The key with which the receiver can later verify the sender's `GreetingAnswer::proof`. Responses never contain a
+    /// key.
     pub key: Option<u128>,
-    /// The value that the receiver's proof must cover.
+    /// The value that the receiver must hash into `GreetingAnswer::proof`.
     pub challenge: u128,
 }
 
@@ -104,7 +106,7 @@ pub struct GreetingAnswer {
     pub report: StartReport,
     /// The responder's knowledge of the greeter's data directory. `None` below feature level 2.
     pub opinion: Option<Opinion>,
-    /// The responder has fsynced its record of the greeter's start.
+    /// The responder has recorded the greeter's boot, and fsynced it.
     pub is_kept: bool,
     /// A keyed hash over the challenge and the address in the report.
     pub proof: u128,
@@ -115,9 +117,10 @@ pub struct GreetingAnswer {
 pub struct PurgeNumbers {
     /// The node's cluster state.
     pub stamp: StateStamp,
-    /// The node is behind too.
+    /// The responder's own directory may have been rolled back too.
     pub is_behind: bool,
-    /// The node's vnodes in ascending order, each with its purge number and its highest promised number.
+    /// The node's vnodes in ascending order, each with its current purge number and the highest one that it has
+    /// promised to adopt.
     pub vnodes: Vec<(VnodeId, PurgeNumber, PurgeNumber)>,
 }
 
@@ -132,7 +135,7 @@ pub struct Newcomer {
     pub offer: Option<Offer>,
     /// Set if the responder was started with `--new-cluster`.
     pub renewal: Option<Renewal>,
-    /// The addresses of the nodes that have surveyed the responder.
+    /// The addresses of the nodes that have sent the responder a `Request::Survey`.
     pub callers: Vec<PeerAddress>,
 }
 
@@ -154,7 +157,7 @@ mod tests {
         for (seen, is_covered) in [
             (mark(4, 40, 900), true),
             (mark(4, 40, 901), false),
-            // The later writes of start 4 don't hide the gap.
+            // A write of boot 3 is missing, even though boot 4 reached a higher disk position.
             (mark(3, 30, 501), false),
             (mark(4, 41, 0), false),
             (mark(2, 20, 9_999), true),

@@ -126,7 +126,7 @@ pub struct Comparison {
     pub node: NodeId,
     /// How many vnodes both hold.
     pub vnodes: u64,
-    /// The age of the oldest proof that two replicas are the same, in seconds.
+    /// Seconds since a shared vnode was last confirmed equal on both nodes: the maximum over these vnodes.
     pub oldest_proof: f64,
     /// Records that were exchanged.
     pub records: u64,

@@ -7,11 +7,11 @@ use starling_types::FeatureLevel;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeAsk {
-    /// Asks for the receiver's abilities.
+    /// Asks which feature levels the receiver supports.
     Tell,
-    /// Asks the receiver to close its data directory to releases that do not support this level.
+    /// Asks the receiver to mark its data directory, so that releases without this feature level refuse to open it.
     Promise(FeatureLevel),
-    /// Asks a joining node for its abilities and its admin token.
+    /// Asks a joining node for its supported feature levels and its admin token.
     Introduce,
 }
 
@@ -22,7 +22,7 @@ pub struct Abilities {
     pub release: String,
     /// The highest supported level.
     pub level: FeatureLevel,
-    /// The highest promised level.
+    /// The highest level accepted through `UpgradeAsk::Promise`. Releases without it can't open the data directory.
     pub promised: FeatureLevel,
     /// How long the data directory has been used only by releases that support `level`.
     pub upgraded_ms: u64,

@@ -1,8 +1,9 @@
-//! Hides a late attempt of a write if another attempt was already replaced (correctness, section 2, "Writes that are
+//! Keeps a retried write from reappearing after it was overwritten or deleted (correctness, section 2, "Writes that are
 //! sent again").
 //!
-//! Two attempts of one write get two dots if the second one reads no replica that has the first. A later write replaces
-//! only the attempt that it has seen. The other one survives every merge, and is left out when the record is shown.
+//! A retry gets a second dot if none of the replicas that it reads has the first attempt. A later write replaces only
+//! the attempt that it has seen. The other attempt, called *late*, survives every merge, so it is hidden from readers
+//! instead.
 
 use super::dot::Dot;
 use super::receipts::{REMEMBERED_MS, Receipt};
@@ -16,7 +17,8 @@ mod tests;
 struct LateAttempt {
     head: VersionHead,
     receipt: Receipt,
-    /// Indexes into the receipts: of this attempt, and of the first and last replaced attempts.
+    /// The index of this attempt in the record's receipts. The next two fields are the indexes of the same write's
+    /// first and last replaced attempts.
     place: usize,
     first_replaced: usize,
     last_replaced: usize,
@@ -29,7 +31,8 @@ impl LateAttempt {
         if self.head.origin != Origin::Plain && !self.head.knew_replaced {
             return true;
         }
-        // Writes X and Y were retried in the order Y, X. The last attempt must stay visible, or both would be hidden.
+        // A client wrote X then Y, and retried Y then X. Each write now has a replaced attempt, so both would be
+        // hidden. Keep the last attempt visible.
         let is_replaced_earlier = |other: &Self| {
             other.receipt.intent != self.receipt.intent && other.first_replaced < self.place
         };

@@ -50,7 +50,7 @@ const ORIGIN_SHIFT: u32 = 3;
 
 const CHECKSUM_BYTES: usize = 8;
 
-/// Actor, counter, stamp (2), checksum, kind.
+/// The smallest encoded version head: actor, counter, the stamp's two varints, checksum, flags.
 const MIN_HEAD_BYTES: usize = 8 + 1 + 2 + 8 + 1;
 
 /// The bytes are not a valid record or summary. Retrying does not help.

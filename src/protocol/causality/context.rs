@@ -137,14 +137,14 @@ impl Context {
         dots.filter(|dot| self.contains(*dot)).collect()
     }
 
-    /// Whether `elsewhere` has a counter of `actor` above both this context and `floor`. If so, the actor's vnode has
-    /// lost history or was sent a false context: the caller retires the actor and raises an alarm.
+    /// Whether the context `elsewhere` has a dot of `actor` whose counter exceeds both `floor` and all its counters in
+    /// `self`. If so, the actor's vnode has lost writes, or `elsewhere` is false. The caller then retires the actor and
+    /// raises an alarm.
     pub fn lacks_history_of(&self, actor: ActorId, floor: u64, elsewhere: &Self) -> bool {
         elsewhere.max_counter(actor) > floor.max(self.max_counter(actor))
     }
 
-    /// Raises the actor's entry in the vector to at least this floor (the events up to it count as
-    /// seen).
+    /// Marks all of the actor's counters from 1 to `floor` as seen.
     ///
     /// # Panics
     /// If the floor is above [`MAX_COUNTER`], which no dot exceeds.
@@ -160,7 +160,7 @@ impl Context {
         self.groups().map(|runs| runs[0].actor)
     }
 
-    /// The number of runs, including the entries of the vector. Tokens and records grow with it.
+    /// The number of runs of consecutive counters. It determines the context's size in tokens and records.
     pub fn entries(&self) -> usize {
         self.runs.len()
     }

@@ -61,8 +61,8 @@ const OTHER_HEADERS_BYTES: usize = 800;
 /// The length limit of an issued token. Only tokens returned by writes get this long.
 pub const MAX_NEW_TOKEN_CHARS: usize = HEAD_BYTES - OTHER_HEADERS_BYTES;
 
-/// The length limit of a token returned by a read. The remainder lets a client chain writes, each with the previous
-/// write's token, through about forty new actors before its history is truncated.
+/// The length limit of a token returned by a read. It is lower than for writes, because a token grows when a client
+/// passes it from write to write. The difference has room for about forty new actors.
 const USUAL_CHARS: usize = MAX_NEW_TOKEN_CHARS - 512;
 
 /// The length of a session's header without its token.
@@ -77,7 +77,7 @@ const LEAST_CHARS: usize = 1024;
 pub struct TokenRoom {
     /// Contexts up to this many encoded bytes are not truncated.
     usual: usize,
-    /// The higher limit that applies to the client's own history.
+    /// A higher limit in bytes, for the dots of the client's previous token and the versions that its write replaced.
     most: usize,
 }
 
@@ -152,9 +152,10 @@ pub fn token_cover_for_version(record: &Record, shown: Dot, room: TokenRoom) -> 
 /// The cover for a PUT or DELETE: the resulting context, minus the surviving versions that the client has not seen. The
 /// client has seen the dots in its token, the versions that it replaced, and its own write.
 ///
-/// So an actor's vector entry ends just below its lowest unseen surviving version. Above that, the cover includes the
-/// client's own dots and all superseded dots. Without the superseded dots, a client that keeps writing next to an
-/// unread sibling would gain an entry with every write.
+/// So an actor's counter in the version vector stops just below its first surviving version that the client has not
+/// seen. Above that gap, the cover has the client's own dots and all superseded dots, which merge into few runs.
+/// Without the superseded dots, the token of a client that keeps writing next to an unread sibling would grow with
+/// every write.
 pub fn token_cover_after_write<E: Entry>(
     record_after: &Survivors<E>,
     seen_by_client: &Context,

@@ -53,8 +53,9 @@ impl Hlc {
         self.last
     }
 
-    /// Stamps an update of a key that was last modified at `before_s`, in seconds since 1970. An odd logical part dates
-    /// the update a second later ([`super::Modified`]).
+    /// Stamps an update of a key that was last modified at `before_s`, in seconds since 1970. If the key was already
+    /// modified in this second, the update's last-modified date must be the next second ([`super::Modified`]). The
+    /// stamp records this by an odd logical counter.
     pub fn tick_after(&mut self, wall_ms: u64, before_s: Option<u64>) -> HlcStamp {
         let stamp = self.tick(wall_ms);
         let is_later = before_s.is_some_and(|before_s| is_dated_later(stamp, before_s));

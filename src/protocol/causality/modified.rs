@@ -40,7 +40,7 @@ impl VersionHead {
     }
 }
 
-/// The date of a version with this stamp. An odd logical part dates it a second later.
+/// The last-modified date of a version with this stamp. An odd logical counter is a flag that adds one second.
 fn dated_s(stamp: HlcStamp) -> u64 {
     stamp.wall_ms() / 1_000 + u64::from(stamp.logical() % 2)
 }

@@ -16,7 +16,7 @@ pub const MOST: usize = 128;
 /// How long a receipt stays valid: 24 h.
 pub const REMEMBERED_MS: u64 = 24 * 3_600 * 1_000;
 
-/// Stamp (2), actor, counter, key, request.
+/// The smallest encoded receipt: the stamp's two varints, actor, counter, and the two hashes of the intent.
 const MIN_BYTES: usize = 2 + 8 + 1 + 16 + 8;
 
 /// Identifies a write to one key, by hashes of its `Idempotency-Key` and its request.
@@ -31,7 +31,8 @@ pub struct Intent {
 /// One write that took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// When the write was minted, raised if necessary above the record's earlier receipts.
+    /// When the write was minted. Moved forward if necessary, so that a new receipt sorts after the record's existing
+    /// ones.
     pub stamp: HlcStamp,
     /// The version that the write created.
     pub dot: Dot,

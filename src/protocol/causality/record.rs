@@ -16,8 +16,8 @@ impl Survivors<Version> {
         self.versions.iter().filter_map(Version::value).map(|value| value.body.len()).sum()
     }
 
-    /// Mints a write that has seen `seen` (Almeida et al. 2014, section 5, `update`), and returns
-    /// its dot.
+    /// Mints a write that replaces the versions in the context `seen`, and returns its dot (Almeida et al. 2014,
+    /// section 5, `update`).
     ///
     /// `actor` is the current actor of the minting vnode. `floor` is that actor's highest counter in any record that
     /// the vnode purged. Under the key's lock, the caller must check that the actor's history is complete, including by
@@ -35,8 +35,8 @@ impl Survivors<Version> {
         floor: u64,
     ) -> Dot {
         let new = new.into();
-        // The floor is seeded only here, and only if nothing is known of the key: this actor's
-        // purged writes to it are at or below the floor. Merges never add dots that were not seen.
+        // An absent key may have been purged. This actor's purged writes have counters up to `floor`, so mark those as
+        // seen. Only minting does this: a merge never adds dots that neither side has seen.
         if self.is_absent() {
             self.context.seed(actor, floor);
         }

@@ -1,11 +1,13 @@
-//! Sessions, and their tokens (correctness, section 17).
+//! Session tokens. A token records which writes a client has seen, so that its next request returns nothing older
+//! (correctness, section 17).
 //!
-//! | bucket | token |
-//! |---|---|
-//! | ordinary | base64url of a version byte, the postcard of a [`KeySession`], and a tag for the cluster and the key |
-//! | exact | `x`, the revision in 14 hex digits, and base64url of the group and a tag for the cluster and the bucket |
+//! - In an ordinary bucket, a token is valid for one key. It is the base64url of a version byte, a postcard-encoded
+//!   [`KeySession`], and a signature that binds it to the cluster and the key.
+//! - In an exact bucket, a token is valid for the whole bucket. It starts with `x` and the revision in 14 hex digits.
+//!   The rest is the base64url of the group's id and a signature that binds it to the cluster and the bucket.
 //!
-//! From the text alone, a client can tell whether a token is for a whole bucket, and which of two such tokens is later.
+//! So a client can recognize an exact bucket's token by the `x`, and find the later of two by comparing them as
+//! strings.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Entry, Survivors, TokenKey};
 use starling_types::{Bucket, ClusterId, GroupId, Key, KeyPath};
 
-/// Makes the base64url of a token begin with `A`, never with [`EXACT_MARK`].
+/// The first byte of a token. In base64url it yields a leading `A`, which can't be confused with [`EXACT_MARK`].
 const VERSION: u8 = 1;
 
 const EXACT_MARK: char = 'x';
@@ -64,7 +66,8 @@ impl Session {
     }
 }
 
-/// Seals and opens the session tokens of a cluster. It has its own key, so no session token passes as a context.
+/// Signs and verifies a cluster's session tokens. It uses a separate signing key, so that a session token is never
+/// accepted as a context token.
 #[derive(Debug)]
 pub struct SessionSeal {
     key: TokenKey,

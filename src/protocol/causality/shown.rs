@@ -115,8 +115,8 @@ fn shown_of(mut versions: Vec<&Version>) -> Shown {
 /// A version, and its intent if it had an `Idempotency-Key`.
 type Keyed = (VersionHead, Option<Intent>);
 
-/// Whether collapsing two equal versions could hide a lost update, because each may have been computed from the value
-/// that both replaced. Other equal versions are treated as one write that was sent twice.
+/// Whether showing two equal versions as one could hide a lost update. For example, two clients both read 5, add 1 and
+/// write 6. If false, the versions are treated as one write that was sent twice.
 fn hides_an_update((one, intent): Keyed, (other, other_intent): Keyed) -> bool {
     let are_two_requests = intent.zip(other_intent).is_some_and(|(mine, theirs)| mine != theirs);
     let have_contexts = one.origin == Origin::Context && other.origin == Origin::Context;
@@ -137,15 +137,17 @@ pub(super) fn distinct<E: Entry>(
     let heads: Vec<Keyed> =
         state.heads().map(|head| (head, state.receipts().intent_of(head.dot))).collect();
     let rank = |at: usize| (heads[at].0.stamp, heads[at].0.dot);
-    // If one attempt of a write has expired, a live attempt represents the write. Choose it before comparing contents.
-    // Otherwise the expired attempt would match, and so hide, a tombstone or another partly expired write.
+    // Picks the version that represents a retried write, preferring an attempt that has not expired. This must happen
+    // before contents are compared: an expired attempt looks like a tombstone, so the write would be collapsed with a
+    // real tombstone or with another write's expired attempt.
     let best = |of: &[usize]| {
         let best = of.iter().copied().max_by_key(|at| (!heads[*at].0.deleted, rank(*at)));
         best.expect("each write has a version")
     };
     // Each entry is a set of versions that are shown as one.
     let mut places: Vec<Vec<usize>> = Vec::new();
-    // Indexes into `places`, by content: the sets that a write might join.
+    // For each content, the indexes of the sets in `places` that have it. A write can only join a set with equal
+    // content.
     let mut by_content: BTreeMap<(u64, bool), Vec<usize>> = BTreeMap::new();
     for write in writes(&heads) {
         let at = best(&write);

@@ -40,7 +40,7 @@ pub struct Survivors<E> {
 pub struct Merge {
     /// Whether the merge changed the state.
     pub changed: bool,
-    /// Dots that stand for two different versions: some actor minted twice.
+    /// Dots for which the two sides have different versions. This means that an actor used a counter twice.
     pub alarms: Vec<Dot>,
 }
 
@@ -115,7 +115,7 @@ impl<E: Entry> Survivors<E> {
     pub fn etag_set(&self) -> u128 {
         let mut hashed = Vec::with_capacity(64);
         for head in self.heads() {
-            // Counters leave the top bit free.
+            // Counters never use the top bit, so it can flag an expired value.
             let counter = head.dot.counter() | u64::from(head.is_expired_value()) << 63;
             hashed.extend_from_slice(&head.dot.actor().get().to_be_bytes());
             hashed.extend_from_slice(&counter.to_be_bytes());

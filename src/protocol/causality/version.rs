@@ -75,8 +75,9 @@ pub struct VersionHead {
     pub origin: Origin,
     /// The expiry in ms since 1970, or 0 for none.
     pub expires_ms: u64,
-    /// Whether the minter knew all versions that the client had seen. If so, this version replaced no attempt of the
-    /// same write. Set only for writes that have an `Idempotency-Key` and a context or condition.
+    /// Whether the minter knew all versions in the client's context. If so, this version cannot have replaced an
+    /// earlier attempt of the same write, because the minter would have found that attempt's receipt. Set only for
+    /// writes that have an `Idempotency-Key` and a context or condition.
     pub knew_replaced: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Checks whether some nodes' lists cover all changes of a bucket. The nodes must be a majority in each partition.
+//! Checks whether the change lists received from some nodes contain all changes of a bucket. For that, these nodes must
+//! include a majority of each partition's replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ impl Holders {
     }
 }
 
-/// The lists that nodes have sent, and the partitions that the lists must cover.
+/// The change lists that nodes have sent, and the partitions whose changes the reader needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Coverage<'a> {
     /// The replicas of each partition.
@@ -40,12 +41,12 @@ impl Coverage<'_> {
         self.partitions.iter().all(|holders| holders.count(counts) >= holders.majority)
     }
 
-    /// The nodes in whose lists the position must not advance. A vnode's list may lack entries below the vnode's
-    /// *limit*. Returns `None` if the position is lost: in some partition, it is below so many limits that no majority
-    /// is left.
+    /// The nodes whose change lists the reader must not advance in, because they may have gaps. Each vnode has a stamp,
+    /// its *limit*, before which its changes may be missing from the list. Returns `None` if the reader can't continue
+    /// at all: in some partition, too many replicas may have a gap after `position` to leave a majority.
     ///
-    /// Advancing past a limit would hide the gap. So it is allowed only if a majority of that partition has responded
-    /// with lists that are complete from the position on.
+    /// Once the reader has advanced past a gap, the gap can no longer be detected. So that is allowed only if a
+    /// majority of the partition's replicas sent lists without gaps after `position`.
     pub fn left_out(self, position: &Stamps) -> Option<BTreeSet<DiskId>> {
         let mut left_out = BTreeSet::new();
         if !self.has_unreached_limits(position) {
@@ -74,7 +75,7 @@ impl Coverage<'_> {
         self.lists.get(&disk).is_some_and(|list| list.uncounted.binary_search(&vnode).is_err())
     }
 
-    /// Whether a node has answered, and the position has not reached the limit of its vnode.
+    /// Whether the node sent a change list that may lack changes of `vnode` after `position`.
     fn is_short(self, position: &Stamps, disk: DiskId, vnode: VnodeId) -> bool {
         self.lists.get(&disk).is_some_and(|ListedChanges { limits, .. }| {
             let found = limits.binary_search_by_key(&vnode, |(vnode, _)| *vnode);

@@ -1,8 +1,8 @@
 //! The logic of a bucket's change feed (correctness, section 13).
 //!
-//! Each node lists the latest change of each key that it holds, ordered by the node's *stamps*. A reader's *position*
-//! says how far it has read each node's list. A *round* holds the nodes' list entries and the results of quorum reads
-//! of those keys. A round and a position determine a page and the next position.
+//! Each node keeps a *change list*: the latest change of each key that it holds, ordered by node-local sequence numbers
+//! (*stamps*). A reader's *position* says how far it has read each node's list. A *round* fetches entries from these
+//! lists, and reads their keys at quorum. The reader's next page and position are computed from the round's results.
 
 mod coverage;
 mod position;
@@ -21,7 +21,7 @@ pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage};
 use crate::causality::{Entry, Survivors};
 use starling_types::{Key, VnodeId};
 
-/// An entry of a node's list.
+/// An entry of a node's change list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedEntry {
     /// When the key changed last on this node.
@@ -31,7 +31,7 @@ pub struct FeedEntry {
     pub key: Key,
 }
 
-/// A part of one node's list.
+/// A part of one node's change list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedChanges {
     /// Sorted by stamp.
@@ -40,10 +40,10 @@ pub struct ListedChanges {
     pub until: ChangeStamp,
     /// More entries follow.
     pub is_cut: bool,
-    /// An unfinished batch is holding back the entries of later, finished batches.
+    /// Some stored changes can't be listed yet, because a batch with earlier stamps is still being written.
     pub is_held_up: bool,
-    /// The vnode limits above the stamp from which the list was read, sorted by vnode. Below its limit, a vnode's list
-    /// may lack entries.
+    /// The vnodes whose older changes may be missing, each with the stamp from which its changes are complete (its
+    /// *limit*). Sorted by vnode. Omits limits that the reader has already reached.
     pub limits: Vec<(VnodeId, ChangeStamp)>,
     /// The vnodes whose lists may lack changes, sorted. They do not count towards a majority.
     pub uncounted: Vec<VnodeId>,
@@ -65,7 +65,7 @@ pub struct HeldKey {
     pub heads: Option<Bytes>,
     /// The length of the stored record.
     pub bytes: u32,
-    /// The record's digest and expiry mark.
+    /// The record's digest, and the latest expiry that the replica has recorded.
     pub state: KeyState,
     /// The replica has had this state since this stamp. `None` if that is unknown, or if the key is purged.
     pub since: Option<ChangeStamp>,
@@ -74,7 +74,7 @@ pub struct HeldKey {
 /// A record's expiries, relative to some point in time. Dates are in ms since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiries {
-    /// The *mark*: the date of the value that expired last; 0 if none has.
+    /// The latest expiry that has passed, also called the *expiry mark*. 0 if no value has expired.
     pub expired_ms: u64,
     /// The date of the value that expires next.
     pub next_ms: Option<u64>,

@@ -14,17 +14,17 @@ use crate::cluster::ClusterState;
 use crate::exact::DiskTag;
 use starling_types::{Bucket, DataIncarnation};
 
-/// The version of positions without witnesses.
+/// The format version of positions whose `witnesses` are empty.
 const FIRST_VERSION: u8 = 1;
 
 const VERSION: u8 = 2;
 
-/// A place in one node's list of a bucket. The default comes before all entries.
+/// A sequence number in one node's change list for a bucket. The default comes before all entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChangeStamp {
-    /// The number of the node's start.
+    /// The node's boot number.
     pub start: u64,
-    /// Counts the changes of that start, from 1.
+    /// Counts the changes during that boot, from 1.
     pub count: u64,
 }
 
@@ -45,7 +45,7 @@ pub struct FeedId(pub [u8; 8]);
 pub struct DiskId([u8; 8]);
 
 impl DiskId {
-    /// Stands for the log of an exact bucket, which is the same on all disks.
+    /// A pseudo-disk for exact buckets. All members share one log, so a position needs only one stamp.
     pub const LOG: Self = Self([0; 8]);
 }
 
@@ -55,8 +55,8 @@ impl From<DataIncarnation> for DiskId {
     }
 }
 
-/// Names the history that stamps belong to: a cluster, its forced recoveries, a [`FeedId`], and the group of an exact
-/// bucket. A position of another origin leads to a reset.
+/// A hash of the cluster's id, its number of forced recoveries, the [`FeedId`], and an exact bucket's group. If any of
+/// them changes, old stamps are meaningless, and the reader must start over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedOrigin([u8; 8]);
 
@@ -70,7 +70,7 @@ impl FeedOrigin {
     }
 }
 
-/// For each disk, the stamp up to which its list was read.
+/// For each node's disk, the stamp up to which its change list was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamps(pub BTreeMap<DiskId, ChangeStamp>);
 
@@ -96,13 +96,13 @@ impl Stamps {
     }
 }
 
-/// A disk's write position at the time a reader got a page. If the disk is later found behind it, all disks were rolled
-/// back, and the reader may hold writes that the cluster has lost.
+/// A node's boot and disk position at the time a reader got a page. It detects a rollback of all disks: if the disk is
+/// later found at an earlier position, the reader may have seen writes that the cluster has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
-    /// The number of the node's start.
+    /// The node's boot number.
     pub start: u64,
-    /// The last bytes of that start's nonce. Needed because a restored disk reuses start numbers.
+    /// The last bytes of that boot's random nonce. Needed because a restored disk reuses boot numbers.
     pub nonce: [u8; 4],
     /// The sequence number of an fsynced write.
     pub sequence: u64,
@@ -115,7 +115,7 @@ impl Witness {
     }
 }
 
-/// The witnesses of a position, by disk.
+/// The disk positions that are stored in a reader's position, to detect a rollback.
 pub type Witnesses = BTreeMap<DiskTag, Witness>;
 
 /// Determines the content of a reader's next page.
@@ -134,7 +134,7 @@ pub enum FeedPhase {
 pub struct FeedPosition {
     /// The history that the stamps belong to.
     pub origin: FeedOrigin,
-    /// How far each list was read.
+    /// How far each node's change list was read.
     pub stamps: Stamps,
     pub phase: FeedPhase,
     /// Empty below feature level 3.

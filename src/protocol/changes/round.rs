@@ -11,7 +11,8 @@ use starling_types::Key;
 pub struct KeyReplica {
     /// The replica's state after the lists were read. `None` if it did not report one.
     pub held: Option<HeldKey>,
-    /// Whether the key's quorum read includes the replica's record and every expiry that the replica has marked.
+    /// Whether the key's quorum read is at least as new as this replica: it includes the replica's record, and all
+    /// expiries that the replica has recorded.
     pub is_in_read: bool,
     /// Whether the read shows a value that the replica has marked as expired. The reading node's clock is behind then.
     pub has_later_mark: bool,
@@ -28,7 +29,7 @@ pub enum KeyRead {
     Shows(KeyState),
 }
 
-/// A key that some node has listed.
+/// A key that appears in some node's change list.
 #[derive(Clone, Debug)]
 pub struct RoundKey {
     pub holders: Holders,
@@ -57,8 +58,8 @@ impl RoundKey {
         }
     }
 
-    /// Whether the reader already knows this state: a majority had the record before `position`, with this expiry mark
-    /// or a later one.
+    /// Whether the reader has already been sent `state`. True if a majority of the replicas stored the record, and
+    /// recorded its expiries, before the reader's `position`.
     pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
         let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);
         let had_it = present.filter(|((disk, _), replica)| {
@@ -71,14 +72,14 @@ impl RoundKey {
     }
 }
 
-/// The nodes' lists, and the reads of the listed keys. Several readers may share a round.
+/// The nodes' change lists, and the quorum reads of the keys in them. Several readers may share a round.
 #[derive(Clone, Debug)]
 pub struct FeedRound {
     partitions: Arc<[Holders]>,
     lists: BTreeMap<DiskId, ListedChanges>,
     /// Whether the nodes that have answered are a majority in each partition.
     has_majority: bool,
-    /// The listed keys that some reader of the round follows.
+    /// The keys from the change lists that match the prefix of at least one reader.
     pub keys: BTreeMap<Key, RoundKey>,
 }
 
@@ -93,7 +94,7 @@ pub struct RoundPage {
     pub is_full: bool,
     /// Another round or page would make progress without waiting.
     pub has_more: bool,
-    /// The position can't advance in some list now, but a retry may succeed soon.
+    /// The reader can't advance in some node's change list now, but a retry may succeed soon.
     pub is_stuck: bool,
     /// A key that holds the position back, because its read has failed.
     pub unread: Option<Key>,
@@ -103,13 +104,13 @@ pub struct RoundPage {
 
 /// The effect of a list entry on a reader's position.
 enum EntryFate {
-    /// The position passes the entry.
+    /// The reader does not need this change, so the position advances past the entry.
     Passed,
-    /// The position passes the entry if the key is in the page.
+    /// The reader needs this change. The position advances past the entry if the key fits into the page.
     Told,
     /// The position stops before the entry until the key is read.
     Postponed,
-    /// The position stops before the entry.
+    /// The position stops before the entry, because the key's read failed or may lack this change.
     Stuck,
 }
 
@@ -126,8 +127,8 @@ impl FeedRound {
         Coverage { partitions: &self.partitions, lists: &self.lists }
     }
 
-    /// The entries after a position: the first of each list, then the second of each, and so on. So the entries of one
-    /// change lie close together, and a long list does not hold up the others.
+    /// The entries after `position`, taken from the nodes' change lists in round-robin order. So the replicas' entries
+    /// for one write come close together, and a long list does not delay the others.
     pub fn entries(
         &self,
         position: &Stamps,
@@ -144,7 +145,8 @@ impl FeedRound {
         })
     }
 
-    /// The page for a reader that asked before the round began. `None` if its position is lost.
+    /// Computes the page for a reader whose request arrived before the round began. `None` if changes after `position`
+    /// may be missing, so that the reader must start over.
     pub fn page(&self, position: &Stamps, prefix: &[u8], limit: usize) -> Option<RoundPage> {
         let mut stopped = self.coverage().left_out(position)?;
         let mut page = RoundPage { stamps: position.clone(), ..RoundPage::default() };
@@ -192,8 +194,8 @@ impl FeedRound {
         Some(page)
     }
 
-    /// Rewinds the position if the page has a value whose expiry entry the reader has already passed, so that the
-    /// reader gets that expiry again.
+    /// If this node's clock is behind, the page may show a value that a replica has already listed as expired. Moves
+    /// the position back before that list entry, so that the reader still learns of the expiry later.
     fn go_back_before_marks(&self, page: &mut RoundPage) {
         for key in page.keys.iter().map(|key| &self.keys[key]) {
             for ((disk, _), replica) in key.holders.places.iter().zip(&key.replicas) {
@@ -217,7 +219,8 @@ impl FeedRound {
         prefix: &[u8],
     ) -> EntryFate {
         let key = self.keys.get(&entry.key).filter(|_| entry.key.as_bytes().starts_with(prefix));
-        // A former holder sends its records to the new replicas, which list them.
+        // Skip keys outside the prefix, and entries from a vnode that no longer holds the key. Such a vnode hands its
+        // records over, so the change appears in the new replicas' lists.
         let Some((key, place)) = key.and_then(|key| Some((key, key.place_of(disk, entry)?))) else {
             return EntryFate::Passed;
         };

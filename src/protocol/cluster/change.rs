@@ -8,8 +8,8 @@
 //!    └─────── abort ───────┴──────── abort ───────┘
 //! ```
 //!
-//! These functions only compute the next epoch's state. The node determines when a phase may end, and the register
-//! chooses among proposed states.
+//! These functions only compute the next epoch's state. The node determines when a phase may end, and Paxos
+//! (`register.rs`) chooses among competing proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +80,7 @@ pub enum ChangeError {
          waiting_for in GET /v1/cluster is empty"
     )]
     StillDropping(Bucket),
-    /// A table would come back into use while some of its former holders have yet to drop its data.
+    /// This replication factor was used before, and some nodes have not yet dropped the data from that time.
     #[error(
         "the old data with n = {0} is still being dropped; try again when waiting_for in GET \
          /v1/cluster is empty"
@@ -162,7 +162,7 @@ impl ClusterState {
         }
     }
 
-    /// Begins the switch phase: new replicas have the bulk of the data, and reads use both sets.
+    /// Begins the switch phase: new replicas have most of the data, and reads use both the old and the new replicas.
     ///
     /// # Errors
     /// [`ChangeError::NoTransition`] unless a transition is in its prepare phase.
@@ -177,8 +177,8 @@ impl ClusterState {
         }
     }
 
-    /// Ends the transition: all new replicas have compared with all old ones, and only the new sets
-    /// are used.
+    /// Ends the transition, once each new replica has compared its data with all old ones. From then on only the new
+    /// replicas are used.
     ///
     /// # Errors
     /// [`ChangeError::NoTransition`] unless a transition is in its switch phase.
@@ -210,7 +210,7 @@ impl ClusterState {
         Ok(next.without_strangers())
     }
 
-    /// Aborts the running transition if it is the given one: only the old sets are used again.
+    /// Aborts the running transition if its id is `asked`. Only the old replicas are used from then on.
     ///
     /// # Errors
     /// [`ChangeError::NoTransition`].
@@ -221,7 +221,7 @@ impl ClusterState {
         }
     }
 
-    /// Aborts the running transition: only the old sets are used again.
+    /// Aborts the running transition. Only the old replicas are used from then on.
     ///
     /// # Errors
     /// [`ChangeError::NoTransition`].
@@ -357,8 +357,8 @@ impl ClusterState {
         factors.into_iter().map(compute).collect()
     }
 
-    /// Finds a table that would come back into use before its former holders have dropped its data. That data has purge
-    /// numbers that the other nodes have forgotten. Dead holders are ignored.
+    /// Finds a replication factor that `tables` would bring back into use while live nodes still have data from its
+    /// earlier use. That is unsafe, because the other nodes have forgotten the purge numbers of that data.
     fn still_dropped_of(
         &self,
         tables: &[Table],
@@ -410,8 +410,8 @@ impl ClusterState {
 }
 
 impl Change {
-    /// Returns the state that starts this request. A request that moves no data and names no node needs no further
-    /// epoch.
+    /// Returns the next state, which begins the transition for this request. A request that only edits bucket
+    /// properties and moves no data takes effect at once, without a transition.
     ///
     /// # Errors
     /// [`ChangeError`].

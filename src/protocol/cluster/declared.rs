@@ -38,7 +38,7 @@ impl Features {
     }
 }
 
-/// Sets or removes the property `declared` in the state after `state`. `next` holds that epoch's other edits.
+/// Sets or removes the property `declared` in `next`, the proposed successor of `state`.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::Nothing`] is returned only if `declared` does not change either.

@@ -21,7 +21,7 @@ use starling_types::{Bucket, DROPS_SINCE};
 /// Field number: the drops.
 pub(super) const DROPS: u32 = 23;
 
-/// How many dropped names a state keeps.
+/// How many dropped buckets the cluster state remembers.
 const MOST_NAMES: usize = 1_000;
 
 /// The drops of a cluster.
@@ -32,7 +32,7 @@ pub struct Drops {
     /// The bucket that is being dropped.
     running: Option<Bucket>,
     names: BTreeMap<Bucket, DroppedName>,
-    /// The greatest number and revision among the names that are no longer kept.
+    /// The highest drop number and revision among the buckets that were evicted from `names`.
     forgotten: DroppedName,
 }
 
@@ -55,7 +55,8 @@ impl Drops {
         self.finished
     }
 
-    /// The buckets of the finished drops after this number. `None` if some of them are no longer known.
+    /// The buckets that were dropped after the drop with this sequence number. `None` if some of them are no longer
+    /// remembered.
     pub fn since(&self, number: u64) -> Option<Vec<&Bucket>> {
         let later = self.names.iter().filter(|(_, name)| name.number > number);
         (self.forgotten.number <= number).then(|| later.map(|(bucket, _)| bucket).collect())
@@ -131,7 +132,8 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
         return Err(ChangeError::TransitionRunning);
     }
     let mut next = state.next();
-    // The drop takes over from a change of `group_by` or `exact`.
+    // If the bucket was closed for a change of `group_by` or `exact`, cancel that change. The drop keeps the bucket
+    // closed.
     next.features.open(bucket);
     next.features.change_drops(|drops| drops.running = Some(bucket.clone()));
     Ok(next)
@@ -140,8 +142,8 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
 /// The next state, once all nodes have confirmed under `state` that they have no data of the bucket. `revision` is the
 /// greatest revision that the bucket may have issued.
 ///
-/// Removes the bucket's properties and finishes the drop. If the bucket has its own `n`, starts the transition to the
-/// cluster's table instead, and the drop continues.
+/// Removes the bucket's properties and finishes the drop. If the bucket has its own `n`, it first needs a transition
+/// back to the cluster's default `n`: this starts that transition, and the drop stays unfinished.
 ///
 /// # Errors
 /// [`ChangeError::Nothing`] if no drop is running. [`ChangeError::TransitionRunning`] until former holders have dropped
@@ -173,7 +175,8 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
     Ok(next)
 }
 
-/// Cancels the running drop. This is unsafe, because only a stale replica may be left. Used only by a planted bug.
+/// Cancels the running drop. Used only by a planted bug. It is unsafe: some nodes may have deleted the bucket already,
+/// leaving only stale replicas.
 #[doc(hidden)]
 pub fn abandoned(state: &ClusterState) -> ClusterState {
     let mut next = state.next();

@@ -193,7 +193,8 @@ impl Features {
         self.level() < ERAS_SINCE || self.fields.get(LOSS_ACCEPTED).unwrap_or_default()
     }
 
-    /// Records that nodes are declared dead. `accepts_loss` also covers nodes declared dead earlier, but not later.
+    /// Call when nodes are declared dead, to record whether the operator accepts losing their data. The consent covers
+    /// all nodes declared dead so far. The next declaration overwrites it.
     pub(super) fn give_up_nodes(&mut self, accepts_loss: bool) {
         if self.level() >= ERAS_SINCE {
             self.fields.set(LOSS_ACCEPTED, &accepts_loss);

@@ -29,7 +29,7 @@ impl Features {
     }
 }
 
-/// Switches `changes` on or off in the state after `state`. `next` holds that epoch's other edits.
+/// Switches `changes` on or off in `next`, the proposed successor of `state`.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::Nothing`] only if `changes` is also unchanged.
@@ -43,7 +43,7 @@ pub fn with_changes(
         return next;
     }
     let mut next = state.or_next(next)?;
-    // Use the state's hash, because epoch numbers can repeat after a forced recovery or a restore.
+    // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery or a restore.
     next.features.set_feed(bucket, is_on.then(|| FeedId(state.stamp().hash.to_be_bytes())));
     Ok(next)
 }

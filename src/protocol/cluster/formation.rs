@@ -6,8 +6,8 @@
 //!             ──▶ every listed node says that it promised the same hash ──▶ formed; serve
 //! ```
 //!
-//! A node that has formed keeps responding with the same promise, so a late or crashed node can still finish. Two
-//! different hashes can't both be confirmed, because each node promises only one.
+//! A node that has finished forming the cluster keeps reporting its promised hash, so a late or crashed node can still
+//! finish. Two different hashes can't both be confirmed, because each node promises only one.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ pub struct Offer {
     pub from: NodeId,
     pub incarnation: DataIncarnation,
     pub terms: FoundingTerms,
-    /// The cluster that the sender has promised or formed.
+    /// The id of the cluster that the sender has committed to forming, or has formed.
     pub promised: Option<ClusterId>,
     /// The sender has formed the cluster, and may be serving.
     pub is_formed: bool,
@@ -67,7 +67,7 @@ pub enum FormationError {
     /// The sender is not a listed founder.
     #[error("{0} answers at the address of another node; correct initial_nodes")]
     Stranger(NodeId),
-    /// Promises differ: a data directory was replaced while the cluster formed.
+    /// Two founders have committed to different cluster ids: a data directory was replaced while the cluster formed.
     #[error(
         "{0} has promised another cluster than this node; if this cluster never served, empty the \
          data directories of all founding nodes and start them again"
@@ -80,8 +80,8 @@ pub enum FormationError {
          copies all data from the peers"
     )]
     FormedWithout(NodeId),
-    /// The cluster that this node has promised exists already, but its ring has changed since, or a
-    /// founder has lost its disk.
+    /// The cluster that this node committed to forming exists already, but its ring has changed since, or a founder has
+    /// lost its disk.
     #[error(
         "{0} is in the cluster that this node has promised, but that cluster has changed since"
     )]
@@ -89,7 +89,7 @@ pub enum FormationError {
 }
 
 impl FoundingTerms {
-    /// The terms, with the founders sorted.
+    /// Creates the founding settings. Sorts the founders, so that their order does not matter.
     pub fn new(
         mut founders: Vec<Founder>,
         partitions: PartitionCount,
@@ -104,8 +104,9 @@ impl FoundingTerms {
         &self.founders
     }
 
-    /// Derives epoch 1, once every incarnation is known. All nodes derive the same state. The cluster id is the hash of
-    /// that state, including its tables, so nodes whose software places replicas differently can't form a cluster.
+    /// Computes the first cluster state, once the ids of all founders' data directories are known. All nodes compute
+    /// the same state. The cluster id is its hash, which covers the replica placement, so nodes whose software places
+    /// replicas differently can't form a cluster.
     fn derive(
         &self,
         incarnations: &BTreeMap<NodeId, DataIncarnation>,
@@ -155,7 +156,7 @@ impl FoundingTerms {
 pub enum Next {
     /// Keep polling these nodes.
     Ask(Vec<NodeId>),
-    /// Persist and fsync this promise, then call [`Formation::promised`].
+    /// Commit to forming the cluster with this id: store and fsync the id, then call [`Formation::promised`].
     Promise(ClusterId),
     /// All founders made the same promise. Holds the state of epoch 1.
     Formed(Box<ClusterState>),
@@ -166,7 +167,7 @@ pub enum Next {
 pub struct Formation {
     me: NodeId,
     terms: FoundingTerms,
-    /// The copied folders that the cluster begins with; usually none.
+    /// With `--new-cluster`, the copied data directories that the cluster starts from. Otherwise empty.
     folders: Folders,
     incarnations: BTreeMap<NodeId, DataIncarnation>,
     /// The state of epoch 1, once all incarnations are known.
@@ -237,8 +238,8 @@ impl Formation {
             Some(promise) => self.promises.insert(offer.from.clone(), promise),
             None => self.promises.remove(&offer.from),
         };
-        // If the cluster was formed, promises differ because another founder has lost its disk
-        // since.
+        // If a peer has already formed this node's cluster, a mismatch only means that some founder lost its disk
+        // afterwards.
         self.check_promises(offer).map_err(|error| match &self.formed {
             Some(node) => FormationError::FormedSince(node.clone()),
             None => error,
@@ -267,8 +268,9 @@ impl Formation {
         }
     }
 
-    /// Every promise must match this node's promise and the hash of the current incarnations. Otherwise it was made for
-    /// a disk that is gone. Checking first keeps this node from wasting its only promise.
+    /// Checks that these cluster ids agree, as far as they are known: the id that the peer promised, the id that this
+    /// node promised, and the id computed from the founders' current data directories. A mismatch means that a
+    /// directory was replaced. A node can promise only once, so this check also runs before it does.
     fn check_promises(&self, offer: &Offer) -> Result<(), FormationError> {
         let derived = self.derived.as_ref().map(|state| state.cluster);
         let mine = self.promises.get(&self.me).copied();
@@ -288,8 +290,10 @@ impl Formation {
         }
     }
 
-    /// Handles an offer with different terms. A formed cluster's nodes may differ from its founders. If the offer lists
-    /// this node, this node's promise shows whether the cluster knows its current data directory.
+    /// Chooses the error for an offer whose founding settings differ from this node's. The cause may be a wrong
+    /// configuration, or a cluster that has formed and then changed its nodes. If such a cluster lists this node, its
+    /// id is compared with the id that this node promised. If they differ, the cluster was formed with another data
+    /// directory of this node.
     fn check_other_terms(&self, offer: &Offer) -> Result<(), FormationError> {
         let is_listed = offer.terms.founders.iter().any(|founder| founder.id == self.me);
         if !offer.is_formed || !is_listed {

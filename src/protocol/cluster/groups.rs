@@ -104,8 +104,8 @@ pub fn regrouped(
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
     next.features.set_documents(bucket, has_documents);
-    // Only exact buckets can have unique indexes. The request would drop them in its next step, but may be interrupted
-    // first.
+    // Only exact buckets can have unique indexes, so drop them now if the bucket is no longer exact. The operator's
+    // request would drop them in a later epoch, but it may be interrupted before that.
     let mut indexes = state.features.indexes(bucket).to_vec();
     indexes.retain(|index| is_exact || !index.definition.is_unique());
     next.features.set_indexes(bucket, indexes);

@@ -42,7 +42,7 @@ impl IndexChange {
             if let Some(definition) = definition.clone()
                 && all.iter().all(|it| it.name != *name)
             {
-                // Use the state's hash, because epoch numbers can repeat after a forced recovery.
+                // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery.
                 let id = IndexId::new(name, &definition, state.stamp().hash);
                 all.push(DeclaredIndex { name: name.clone(), id, definition });
             }
@@ -88,7 +88,7 @@ impl Features {
     }
 }
 
-/// Edits a bucket's indexes in the state after `state`. `next` holds that epoch's other edits.
+/// Edits a bucket's indexes in `next`, the proposed successor of `state`.
 ///
 /// # Errors
 /// The error in `next`, or any error of [`IndexChange::applied`]. [`ChangeError::Nothing`] only if the indexes are also

@@ -50,9 +50,10 @@ impl ClusterState {
         left.into_values().collect()
     }
 
-    /// Lists the records of moved buckets inside vnodes that are waiting to be dropped, or were until this transition.
-    /// If such a vnode is reassigned first, it keeps its data, so those records need their own entry to be dropped.
-    /// Without one, keys purged elsewhere could be resurrected from that vnode.
+    /// For each bucket whose `n` changes, lists its old records in vnodes that await being dropped, or did so before
+    /// this transition. Such a vnode keeps its data if it is assigned to its node again. So the bucket's records need a
+    /// separate `Former` entry, to be dropped in any case. Otherwise they could resurrect keys that were purged
+    /// elsewhere.
     pub(super) fn left_within(&self, former: &[Former], transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let of_bucket = |vnodes: &Former, bucket: &Bucket| Former {
@@ -67,7 +68,8 @@ impl ClusterState {
         left.collect()
     }
 
-    /// The records of moving buckets that an aborted transition has copied into vnodes that stay.
+    /// The data to drop after an aborted change of a bucket's `n`: the bucket's records that were already copied into
+    /// vnodes that remain in use.
     pub(super) fn brought_in_vain(&self, transition: &Transition) -> Vec<Former> {
         let mut brought = Vec::new();
         for (bucket, from) in Moves::of(self).buckets(transition) {
@@ -98,8 +100,8 @@ impl ClusterState {
         brought
     }
 
-    /// Like `brought_in_vain`, for vnodes that are again waiting to be dropped. They may be reassigned before that
-    /// happens.
+    /// Like `brought_in_vain`, for the vnodes in `transition.resumed`. After the abort these vnodes are to be dropped
+    /// whole, but a later transition may put them back into use first.
     pub(super) fn brought_to_resumed(&self, transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let brought = transition.resumed.iter().flat_map(|vnodes| {

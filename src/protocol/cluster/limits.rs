@@ -37,7 +37,7 @@ impl Features {
     }
 }
 
-/// Sets a bucket's limits in the state after `state`. `next` holds that epoch's other edits.
+/// Sets a bucket's limits in `next`, the proposed successor of `state`.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::Nothing`] is returned only if the limits do not change either.

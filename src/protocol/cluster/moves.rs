@@ -22,8 +22,7 @@ impl<'a> Moves<'a> {
         nodes.filter(move |node| self.takes_in(node))
     }
 
-    /// Whether a node of the new sets receives data in the running transition. The others are not
-    /// waited for (rule 13).
+    /// Whether `node` receives data in the running transition. The transition waits only for such nodes (rule 13).
     pub fn takes_in(&self, node: &ClusterNode) -> bool {
         let Some(transition) = &self.0.transition else { return false };
         let stays = self.0.node(&node.id).is_some_and(|now| now.incarnation == node.incarnation);
@@ -40,13 +39,13 @@ impl<'a> Moves<'a> {
         })
     }
 
-    /// The buckets that go to another table in the running transition.
+    /// The buckets whose replication factor changes in the running transition.
     pub fn buckets_now(&self) -> Vec<Bucket> {
         let Some(transition) = &self.0.transition else { return Vec::new() };
         self.buckets(transition).into_iter().map(|(bucket, _)| bucket).collect()
     }
 
-    /// The buckets that go to another table, each with the replication factor of its present one.
+    /// The buckets whose replication factor changes in `transition`, each with its current factor.
     pub fn buckets(&self, transition: &Transition) -> Vec<(Bucket, ReplicationFactor)> {
         let named: BTreeSet<&Bucket> =
             self.0.buckets.keys().chain(transition.buckets.keys()).collect();

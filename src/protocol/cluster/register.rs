@@ -167,7 +167,8 @@ impl Proposal {
                 if let Some((ballot, state)) = accepted
                     && self.bound_to.as_ref().is_none_or(|bound| *bound < ballot)
                 {
-                    // That state may have been decided already.
+                    // Propose the previously accepted state instead of our own, because it may have been decided
+                    // already.
                     (self.bound_to, self.value) = (Some(ballot), state);
                 }
             }

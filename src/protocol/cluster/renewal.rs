@@ -16,11 +16,12 @@ use starling_types::{Bucket, NodeId, PartitionId, ReplicationFactor, VnodeId, We
 /// The options of `--new-cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCluster {
-    /// The same on all nodes. A directory is renewed once for each name.
+    /// Must be the same on all nodes. Restarting with the same name does not create another cluster.
     pub name: String,
     /// Nodes of the old cluster whose folders are left out.
     pub missing: BTreeSet<NodeId>,
-    /// The folders may have different layouts, or ages more than `gc_grace` apart.
+    /// Whether to proceed even if the copied directories have different ring layouts, or were copied more than
+    /// `gc_grace` apart.
     pub accepts_differences: bool,
 }
 
@@ -163,9 +164,9 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.tables = base.tables_after(&state.nodes, &base.buckets, &BTreeMap::new());
     state.buckets.clone_from(&base.buckets);
     state.features.clone_from(&base.features);
-    // Every directory is a new one, so the groups of exact buckets have lost all their voters.
+    // Every data directory has a new id, so the Raft groups of exact buckets have lost all their voters.
     state.features.give_up_nodes(true);
-    // The other sites share their buckets with the old cluster, which may still run.
+    // Forget the other sites: they share their buckets with the old cluster, which may still be running.
     state.features.change_sites(std::mem::take);
     let former =
         state.nodes.iter().filter_map(|node| Some(to_push(state, node, folders.get(&node.id)?)));

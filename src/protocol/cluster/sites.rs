@@ -150,7 +150,7 @@ impl Sites {
         Ok(())
     }
 
-    /// Forgets a site, and takes it out of all lists.
+    /// Removes a site, and stops sharing all buckets with it.
     pub fn remove(&mut self, name: &SiteName) {
         self.known.remove(name);
         self.lists.values_mut().for_each(|list| list.retain(|other| other != name));
@@ -164,7 +164,7 @@ impl Sites {
 }
 
 impl Features {
-    /// The other sites, and the buckets' lists.
+    /// The other sites, and which buckets are shared with them.
     pub fn sites(&self) -> &Sites {
         &self.sites
     }
@@ -184,8 +184,8 @@ impl Features {
 /// The other sites of a bucket, with their cluster ids.
 pub type SiteList = BTreeMap<SiteName, ClusterId>;
 
-/// A bucket's new site list. The added sites were checked beforehand; `before` and `has_documents` show whether that
-/// check is still valid.
+/// An update of the sites that a bucket is shared with. The caller has already checked that the added sites are
+/// compatible. If the bucket no longer matches `before` and `has_documents`, that check is outdated.
 #[derive(Clone, Debug)]
 pub struct SiteListChange {
     /// The list at the time of the check.
@@ -196,7 +196,7 @@ pub struct SiteListChange {
     pub has_documents: bool,
 }
 
-/// Sets a bucket's sites in the state after `state`. `next` holds that epoch's other edits.
+/// Sets a bucket's sites in `next`, the proposed successor of `state`.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::EpochChanged`] if the check of the added sites no longer holds.

@@ -87,11 +87,12 @@ pub struct Transition {
     pub tables: Vec<Table>,
     /// The bucket properties after the transition.
     pub buckets: BTreeMap<Bucket, BucketProperties>,
-    /// Nodes of the old sets whose processes will never run again.
+    /// Nodes of the old layout that were declared dead: their processes will never run again.
     pub dead: BTreeSet<NodeId>,
     /// The members that the transition removes.
     pub leaving: BTreeSet<NodeId>,
-    /// Vnodes that were reassigned while waiting to be dropped. They keep their actor and data.
+    /// Vnodes that a node was about to drop, and that this transition assigns to it again. They keep their actor and
+    /// data.
     pub resumed: Vec<Former>,
 }
 
@@ -133,7 +134,7 @@ pub struct ClusterState {
     pub replication_factor: ReplicationFactor,
     /// Sorted by id.
     pub nodes: Vec<ClusterNode>,
-    /// One table for each replication factor in use, in ascending order.
+    /// One replica placement table for each replication factor in use, in ascending order.
     pub tables: Vec<Table>,
     /// Buckets with properties of their own.
     pub buckets: BTreeMap<Bucket, BucketProperties>,
@@ -264,7 +265,7 @@ impl ClusterState {
         self.tables.iter().find(|table| table.factor() == factor)
     }
 
-    /// The table of the cluster's own N.
+    /// The placement table for the cluster's default replication factor.
     pub fn main_table(&self) -> &Table {
         self.table(self.replication_factor).expect("a state always has the table of its N")
     }

@@ -454,7 +454,7 @@ impl Features {
         change(&mut tokens)?;
         if tokens != *self.tokens {
             self.set(TOKENS, &tokens);
-            // The field does not exist below feature level 3.
+            // Write `TENANCIES` only on a change, because that field must not exist below feature level 3.
             if tokens.tenancies() != self.tokens.tenancies() {
                 self.set(TENANCIES, &tokens.tenancies());
             }

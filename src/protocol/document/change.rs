@@ -44,15 +44,15 @@ impl Field {
         }
     }
 
-    /// Clears this field and its descendants. Counter shares are cut instead of removed, because their slots may be
-    /// incrementing them on other replicas.
+    /// Clears this field and its descendants. A writer's counter share is kept, with its increments so far marked as
+    /// removed, because that writer may be adding to the share concurrently.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.shares.iter_mut().for_each(CounterShare::cut_to_its_end);
         self.clear_children();
     }
 
-    /// Drops the writer's own fully cut shares, and any fields that become empty.
+    /// Drops the counter shares of the slot `own` whose increments were all removed, and any fields that become empty.
     pub fn tidy(&mut self, own: SlotId) {
         self.shares.retain(|share| share.first.slot != own || !share.is_cut_to_its_end());
         self.children.retain(|_, child| {
@@ -80,7 +80,8 @@ impl Field {
         });
     }
 
-    /// Removes the values of other types. They are hidden now, but would show once the latest part is removed.
+    /// Removes the field's values whose type is not `shape`. Concurrent writes may have left such values. They are
+    /// hidden now, but would reappear if the newest value were removed.
     fn keep_only(&mut self, shape: Shape) {
         self.entries.retain(|entry| entry.item.shape() == shape);
         if shape != Shape::Integer {

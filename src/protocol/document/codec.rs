@@ -10,7 +10,7 @@
 //! write   = the index of its slot in the list, time
 //! ```
 //!
-//! Times within a slot are written as their distance from the slot's time.
+//! A write's time is encoded as its distance from the time of its slot's last write.
 
 use std::collections::BTreeMap;
 

@@ -47,8 +47,8 @@ enum DocumentChange {
 pub struct Replay {
     /// The counters that the first attempt returned.
     pub counters: Counters,
-    /// Whether the document is still exactly as the client wrote it. If not, the client must not get a matching
-    /// context.
+    /// Whether the document is still exactly as the client wrote it. If not, the client must not get the current
+    /// context, which would let it overwrite updates that it has not seen.
     pub is_current: bool,
 }
 
@@ -116,8 +116,8 @@ impl DocumentWrite {
 /// Whether the document is unchanged since the read that returned `context`. A key without a value has an empty
 /// context.
 ///
-/// The record has to cover the context too. Otherwise the client has seen writes that are still to arrive here, and a PUT
-/// would count them twice.
+/// The record must also have all writes in `context`. Otherwise the client's PUT could include increments that have not
+/// reached this replica yet, and they would be counted again on arrival.
 pub fn context_holds(record: &Record, context: &Context, now_ms: u64) -> bool {
     match record.at(now_ms).has_live_value() {
         true => record.dots().all(|dot| context.contains(dot)) && record.context().covers(context),
@@ -207,13 +207,13 @@ impl DocumentDraft {
         Ok(counters)
     }
 
-    /// Returns the new version. A deleted document is stored as an expired value, because joins still need its state to
-    /// remove the writes that it has seen.
+    /// Returns the new version. A deleted document is stored as an expired value instead of a tombstone. This keeps its
+    /// state, which tells a later merge which writes the delete has removed.
     ///
     /// # Errors
     /// [`DocumentError::TooLarge`] if the writes have enlarged the JSON beyond a limit. `most_bytes` is `max_value_bytes`.
     pub fn finish(mut self, most_bytes: usize) -> Result<New, DocumentError> {
-        // A concurrent DELETE may have removed the root marker of a document that still exists.
+        // An edit can survive a concurrent DELETE that removed the root's `ObjectMarker`. Restore the marker then.
         if self.expires_ms.is_some() && self.state.root_markers().next().is_none() {
             let at = self.next_time();
             self.state.root.make_object(at);
@@ -223,7 +223,7 @@ impl DocumentDraft {
         size.check(self.size_before)?;
         let body = self.state.encode();
         if size.bytes > self.size_before.bytes && body.len() > most_bytes {
-            // Receipts don't count, because no write can remove them.
+            // Check the size again without receipts, because a client has no way to remove them.
             self.state.receipts.clear();
             if self.state.encode().len() > most_bytes {
                 return Err(DocumentLimit::StoredBytes.into());
@@ -233,8 +233,8 @@ impl DocumentDraft {
         Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })
     }
 
-    /// The writer's latest slot, or its new one. An actor has several slots if a state from before a purge has come
-    /// back.
+    /// The id of the writer's most recently used slot, or `new_slot` if it has none. An actor starts a new slot after a
+    /// purge, so it has several if a state from before the purge is merged in again.
     fn own_slot(&self) -> u64 {
         let own = self.state.slots.iter().filter(|(_, slot)| slot.actor == self.writer.actor);
         own.max_by_key(|(_, slot)| slot.time).map_or(self.writer.new_slot, |(id, _)| *id)

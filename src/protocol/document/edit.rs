@@ -15,7 +15,7 @@ const EDIT: SourceKind = SourceKind {
     advice: r#"send one such as {"increment": {"/visits": 1}}"#,
     // One extra level: a top-level field's value is at depth 1 in the document, but at depth 2 in an edit.
     most_levels: MOST_LEVELS + 1,
-    // Six operations take an object.
+    // Allow for the edit's own objects: one for each of the six operations that take an object of paths.
     most_objects: MOST_OBJECTS + 6,
 };
 

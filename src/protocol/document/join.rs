@@ -58,12 +58,12 @@ impl DocumentState {
     }
 }
 
-/// Clears the expired states that do not belong to the document with these root markers. In a join, a cleared state
-/// only removes data.
+/// Clears the expired siblings that belong to an earlier life of the document, before it expired and was created again.
+/// A cleared state adds no data to a join, but still removes the writes that it has seen.
 ///
-/// A state belongs to the document if it has one of the markers, or expired after one was written. Its own markers then
-/// count too. Otherwise the document was recreated after the state expired. Each state is paired with its expiry, in ms
-/// since 1970.
+/// `markers` are the writes that created the root objects of the live siblings. An expired sibling is kept if it shares
+/// one of these writes, or expired after one of them. Its own root markers are then added to `markers`. `expired` pairs
+/// each state with its expiry, in ms since 1970.
 fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<WriteTime>) {
     let mut ended = Vec::from_iter(expired);
     loop {
@@ -77,7 +77,7 @@ fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<Write
     ended.into_iter().for_each(|(_, state)| state.expire());
 }
 
-/// An entry or a share.
+/// A `FieldEntry` or a `CounterShare`.
 trait FieldPart {
     /// The write that created this part, and the part's index within that write.
     fn id(&self) -> (WriteTime, u64);

@@ -26,7 +26,8 @@ pub(super) struct DocumentReceipt {
 pub(super) struct DoneIncrement {
     /// A hash, so that long paths don't make receipts large. [`NO_PATH`] once the increment has expired.
     pub path: u64,
-    /// 0 once another attempt of the write is known to be removed.
+    /// Set to 0 if another attempt of this increment was deleted or overwritten, so that this attempt has no effect
+    /// either.
     pub amount: i64,
     /// The value that was returned to the client.
     pub result: i64,
@@ -52,8 +53,8 @@ struct EarlierAttempt {
 type EarlierAttempts = BTreeMap<u64, Vec<EarlierAttempt>>;
 
 impl DocumentState {
-    /// Deduplicates the writes in the joined receipts, and only then drops receipts. In the other order, a retried
-    /// write could count twice.
+    /// After a join, finds writes that were applied twice, and cancels their duplicate increments. Old receipts are
+    /// evicted only afterwards, because they are needed to find the duplicates.
     pub(super) fn settle_receipts(&mut self) {
         let mut all = std::mem::take(&mut self.receipts);
         all.sort_by_key(|receipt| std::cmp::Reverse(receipt.at));
@@ -86,7 +87,8 @@ impl DocumentState {
         self.receipts.reverse();
     }
 
-    /// Clears a state whose document has expired. Unlike after a removal, later attempts of its increments still count.
+    /// Clears a state whose document has expired. A retry of one of its increments still takes effect in a new
+    /// document. After a delete, in contrast, such a retry has no effect.
     pub(super) fn expire(&mut self) {
         let is_deleted = self.root_markers().next().is_none();
         if !is_deleted {
@@ -126,8 +128,8 @@ impl DocumentReceipt {
 }
 
 impl Field {
-    /// Marks the earlier attempts as repeats, so that they don't count. If one of them was removed, marks the latest
-    /// attempt too.
+    /// Excludes the earlier attempts of retried increments from their counters. If an earlier attempt was deleted or
+    /// overwritten, excludes the latest attempt too, so that the retry does not bring the increment back.
     fn note_repeats(
         &mut self,
         pointer: &str,
@@ -146,7 +148,7 @@ impl Field {
         }
     }
 
-    /// Marks an increment as a repeat. Returns false if the increment was removed.
+    /// Excludes an increment from its counter as a duplicate. Returns false if the increment was already removed.
     fn note_repeat(&mut self, at: WriteTime, amount: i64) -> bool {
         let holds = |share: &&mut CounterShare| {
             share.first.slot == at.slot

@@ -20,7 +20,7 @@ pub(super) type SlotId = u64;
 
 pub(super) type Slots = BTreeMap<SlotId, Slot>;
 
-/// One writer. A state has seen all writes of the slot up to its time.
+/// One writer of a document. The state has seen all of this writer's writes up to `time`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot {
     /// The time of the slot's last write.
@@ -65,7 +65,7 @@ pub(super) enum Item {
     Added(u64, String),
 }
 
-/// One slot's increments of one path.
+/// One writer's contribution to a counter: the increments that its slot made at one path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CounterShare {
     pub first: WriteTime,
@@ -73,7 +73,8 @@ pub(super) struct CounterShare {
     pub sum: RunningSum,
     /// The increments that were removed. The time is 0 if there are none.
     pub cut: RunningSum,
-    /// Increments after the cut that were repeated on another replica: their amounts, keyed by time.
+    /// Duplicate increments, which another replica also applied: their amounts, keyed by time. They are subtracted from
+    /// `sum`. Only has increments later than `cut`.
     pub repeats: BTreeMap<u64, i64>,
 }
 
@@ -153,7 +154,8 @@ impl Field {
         self.shares.iter().filter(|share| !share.is_cut_to_its_end())
     }
 
-    /// The value of the type that was written last, and the time of that write.
+    /// The field's visible value, and the time of its latest write. If concurrent writes left several types, the type
+    /// written last wins.
     fn shown(&self) -> Option<(Json, WriteTime)> {
         let (children, in_children) = self.shown_children();
         let last_increment =

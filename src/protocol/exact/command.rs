@@ -14,8 +14,8 @@ use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
 use starling_types::{ActorId, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl};
 
-/// The limit on the value bytes that one transaction's reads and edits may load. Its receipt stores the values of the
-/// reads.
+/// The most value bytes that one transaction's reads and edits may load. The values read are also stored in the
+/// transaction's receipt, for retries.
 pub const MOST_READ_BYTES: u64 = 8 << 20;
 
 /// One entry of the log. Members apply it without looking at a clock.
@@ -35,7 +35,8 @@ pub enum Work {
     Tidy(Vec<Dated>),
     /// A leader's first command. Since feature level 3.
     BeginEra(NewEra),
-    /// Advances the receipt clock by one step, if the clock still shows this value. Since feature level 3.
+    /// Advances the `ReceiptClock` by `CLOCK_STEP_MS`, unless its time differs from the given one. Since feature level
+    /// 3.
     AdvanceClock(u64),
     /// Adopts the bucket's index declarations from this cluster state. Since feature level 3.
     DeclareIndexes(StateStamp, Vec<DeclaredIndex>),
@@ -110,7 +111,8 @@ pub struct KeyHead {
     pub expires_ms: u64,
     /// The length of the value; `None` if there is no value.
     pub bytes: Option<u64>,
-    /// The salt of the era in which the key was written; 0 before the first era.
+    /// The random number of the leader's era in which the key was written. It keeps ETags unique after a restore. 0
+    /// before the first era.
     pub salt: u64,
 }
 

@@ -11,10 +11,11 @@ pub const MOST_FIRST_REVISION: u64 = (1 << 53) - (1 << 50);
 /// The time by which a [`ReceiptClock`] advances, in ms.
 pub const CLOCK_STEP_MS: u64 = 10 * 60 * 1_000;
 
-/// How many ended eras a state remembers while all members take part.
+/// How many past eras are remembered while all members are in contact with the leader.
 const REMEMBERED_ERAS: usize = 8;
 
-/// How many eras a state remembers while a member is away. Comparing with that member needs an era in common.
+/// How many past eras are remembered while a member is away. When it returns, a divergence can be detected only if both
+/// sides remember a common era.
 const MOST_ERAS: usize = 1_000;
 
 /// The command that begins an era.
@@ -30,7 +31,7 @@ pub struct NewEra {
     pub has_all_members: bool,
 }
 
-/// The part of a state's head that exists from its first era on.
+/// The fields that a `StateHead` gains when the bucket's first era begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraHead {
     /// The generation of the group that the state belongs to.
@@ -59,19 +60,19 @@ impl EraHead {
     }
 }
 
-/// A clock that is immune to changes of wall time. A leader advances it by one step only after measuring that much
-/// elapsed time, so it never runs faster than real time.
+/// The clock by which receipts expire. Jumps of wall time do not affect it: a leader advances it by `CLOCK_STEP_MS`
+/// only after measuring that much elapsed time, so it never runs faster than real time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptClock {
     /// The current time. It starts at the wall time of the first era.
     pub ms: u64,
-    /// The leader's wall time at the last step.
+    /// The leader's wall time when it last advanced this clock.
     pub wall_ms: u64,
 }
 
 impl ReceiptClock {
-    /// The date for a receipt that is written at `wall_ms`. Wall time only orders the receipts within one step of the
-    /// clock.
+    /// The date for a receipt written at `wall_ms`: this clock's time, plus the wall time since it last advanced,
+    /// capped at `CLOCK_STEP_MS`.
     pub(super) fn date_ms(self, wall_ms: u64) -> u64 {
         self.ms + wall_ms.saturating_sub(self.wall_ms).min(CLOCK_STEP_MS)
     }

@@ -31,13 +31,14 @@ pub enum GroupBuild {
     Failed(Key, Key),
 }
 
-/// The next keys of a build.
+/// One batch of keys to add to an index that is being built.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BuildStep {
     pub id: IndexId,
     /// The step is ignored unless the build's cursor equals this key.
     pub after: Option<Key>,
-    /// Each key with the revision that the leader read. A key that was written since is already indexed.
+    /// Each key with the revision that the leader read. A key with a newer revision is skipped, because that write has
+    /// already indexed it.
     pub keys: Vec<(Key, u64)>,
     /// No key follows.
     pub is_last: bool,

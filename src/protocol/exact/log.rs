@@ -94,7 +94,7 @@ pub struct MemberLog {
     state: StateHead,
     applied_bytes: u64,
     unapplied_bytes: u64,
-    /// The indexes on the disk, once the last write is done.
+    /// The range of log indexes that will be on disk once the last `LogWrite` completes.
     stored: Range<u64>,
     /// The first index that has changed since the last write.
     changed_from: u64,

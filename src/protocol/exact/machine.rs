@@ -91,7 +91,7 @@ impl StateMachine {
         match command.work {
             Work::Transaction(transaction) => return self.once(transaction, command.time_ms),
             Work::Tidy(mut all) => {
-                // The leader proposes the skipped entries again.
+                // Skip expired keys beyond the size limit for index rows. The leader proposes them again later.
                 let left_out = self.left_out_of_tidying(&all);
                 all.retain(|it| {
                     it.expiring_key().is_none_or(|key| has_room(key, left_out.as_ref()))
@@ -137,7 +137,7 @@ impl StateMachine {
         }
     }
 
-    /// The date of a receipt or a session that is written at a leader's time.
+    /// Converts a leader's wall time to the date stored with a receipt or a session.
     fn receipt_date_ms(&self, time_ms: u64) -> u64 {
         self.head.era.as_ref().map_or(time_ms, |era| era.clock.date_ms(time_ms))
     }
@@ -177,8 +177,8 @@ impl StateMachine {
         Some(outcome)
     }
 
-    /// Registers a request in its session, and drops the receipts that nobody waits for. Returns false if the request
-    /// is too late.
+    /// Registers a request in its coordinator's session, and drops the receipts that the coordinator no longer waits
+    /// for. Returns false if it no longer waits for this request either.
     fn enter_in_session(&mut self, request: &RequestNumber, time_ms: u64) -> bool {
         let (session, name) = (request.session, RowName::Session(request.session));
         let (dated_ms, lowest, mut receipts) = match self.rows.get_mut(&name) {
@@ -342,7 +342,8 @@ impl StateMachine {
         *bytes = (*bytes + size(head)).saturating_sub(size(before));
     }
 
-    /// Removes the item that a dated entry refers to, unless the item has changed since the leader read the entry.
+    /// Removes the expired value, deletion, receipt or session that `dated` names, unless it has changed since the
+    /// leader proposed the removal.
     fn tidy(&mut self, dated: Dated) {
         match &dated.row {
             DatedRow::Expiry(key) | DatedRow::Deletion(key) => {

@@ -24,7 +24,7 @@ pub const TICK_MS: u64 = 20;
 
 const HEARTBEAT_TICKS: usize = 5;
 
-/// The election timeout of the first voter in line. Each further voter waits two ticks longer.
+/// The shortest election timeout. The voters' timeouts are staggered, two ticks apart.
 const ELECTION_TICKS: usize = 10;
 
 /// Each failed election lengthens the timeout, up to this many ticks. Slow networks and disks need the backoff.
@@ -39,14 +39,15 @@ const PATIENT_TICKS: usize = 250;
 /// A group sleeps after this many ticks without work.
 const SLEEP_TICKS: usize = 15;
 
-/// The interval at which an awake leader sends its summary.
+/// The interval at which a leader sends `PacketBody::Summary`, unless the group sleeps.
 const SUMMARY_TICKS: usize = 10;
 
-/// Before sleeping, a member deletes its dropped entries from disk if there are this many. Otherwise its next start
-/// would read them all.
+/// Before sleeping, a member deletes log entries that it no longer needs from disk, if there are this many. Otherwise
+/// it would have to read them all after a restart.
 const WORTH_DELETING: u64 = 1_000;
 
-/// The interval between commit marks. A member that lags by one to two intervals still counts as caught up.
+/// The interval at which the commit index is sampled. A member counts as caught up if it has reached the second-to-last
+/// sample.
 const CAUGHT_UP_TICKS: usize = 50;
 
 /// A leader rejects commands while its unapplied entries exceed this size. A follower's limit is twice as high.
@@ -57,7 +58,7 @@ const BACKLOG_BYTES: u64 = 32 << 20;
 pub enum MemberEffect {
     /// Send this packet, after [prepending](Packet::prepend) the stored entries with these indexes.
     Send(Packet, Range<u64>),
-    /// The reads of this round may be answered once this index is applied.
+    /// A majority has confirmed the leader. The reads that waited for this may be answered once `index` is applied.
     Confirmed {
         /// The number that was passed to [`GroupMember::confirm`].
         round: u64,
@@ -95,7 +96,7 @@ pub struct GroupMember {
     committed: u64,
     /// The term and the vote that Raft handed out last.
     vote: (u64, u64),
-    /// The leader's last message that asked for a copy.
+    /// The leader's last snapshot message, which tells this member to copy the leader's state.
     copy_asked: Option<Message>,
     is_asleep: bool,
     differs: bool,
@@ -104,7 +105,7 @@ pub struct GroupMember {
     patient_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
-    /// The commit index at the last two marks, older first. A member that has reached the older one has caught up.
+    /// The last two samples of the commit index, older first. A member that has reached the older one has caught up.
     marks: [u64; 2],
     ticks: usize,
 }
@@ -215,7 +216,7 @@ impl GroupMember {
             self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_sub(1);
         }
         self.raw.tick();
-        // Raft keeps the name of a silent leader until the member stands for election, which a learner never does.
+        // Forget a silent leader. Raft does that only when the member stands for election, which a learner never does.
         if self.leads().is_none() && self.raw.raft.election_elapsed > LONGEST_ELECTION_TICKS {
             self.raw.raft.leader_id = 0;
         }
@@ -242,7 +243,7 @@ impl GroupMember {
         let state = self.log().state();
         let matched = state.members.all().into_iter().map(|id| self.matched(id));
         let shared = matched.min().unwrap_or_default();
-        // Before the first era, some member may run a release that does not know the packet.
+        // Send no summary before the first era, because some member may still run a release that can't decode it.
         if state.era.is_some() {
             self.tell_all(&PacketBody::Summary(state.trail(), shared));
         }
@@ -454,7 +455,7 @@ impl GroupMember {
     /// On a leader: takes the next step towards the membership that the ring prescribes.
     pub fn steer(&mut self, wanted: &WantedMembers, applicants: &[MemberId]) {
         let raft = &self.raw.raft;
-        // Raft turns a change that comes too early into an empty entry.
+        // Wait until Raft can accept a membership change. It would silently replace an early one with an empty entry.
         let is_free = !raft.has_pending_conf() && raft.lead_transferee.is_none();
         if self.leads().is_none() || !is_free || !raft.commit_to_current_term() {
             return;
@@ -538,7 +539,8 @@ impl GroupMember {
 
     fn send(&mut self, message: Message) {
         if message.msg_type == MessageType::MsgSnapshot {
-            // The receiver fetches the state itself. It is reminded after each heartbeat until it has caught up.
+            // Report the snapshot as sent, because the receiver fetches the state outside of Raft. Raft repeats this
+            // message after each heartbeat until the receiver has caught up.
             self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
         }
         let packet = Packet::from_raft(message, self.log().state().applied.index);

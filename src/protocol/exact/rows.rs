@@ -72,11 +72,11 @@ impl StateHead {
         self.revision = self.revision.max(least.min(MOST_FIRST_REVISION));
     }
 
-    /// The head with which a generation begins on top of this state.
+    /// The initial head of a newly founded group that starts from this state's data.
     #[must_use]
     pub fn founded(&self, group: &ExactGroup) -> Self {
         let revision = self.revision.max(u64::from(group.generation) << GENERATION_SHIFT);
-        // The log starts after an entry that nobody has, which forces each new member to copy the state.
+        // Skip one log index. No member can get that entry from the log, so each new member must copy the state.
         let applied = LogPosition { term: self.applied.term + 1, index: self.applied.index + 1 };
         let members = GroupMembers { voters: group.founders(), ..GroupMembers::default() };
         let era = self.era.clone().map(|era| EraHead { generation: group.generation, ..era });
@@ -133,7 +133,7 @@ pub enum StateRow {
     Value(KeyHead, Value),
     /// The key that a revision has changed.
     Change(Key),
-    /// The row's own name.
+    /// An item to remove later. The content repeats the row's name.
     Dated(Dated),
     /// The deduplication state of one coordinator process.
     Session {
@@ -141,7 +141,7 @@ pub enum StateRow {
         dated_ms: u64,
         /// Requests with lower numbers have no effect.
         lowest_open: u64,
-        /// The numbers that have receipts.
+        /// The request numbers whose responses are stored.
         receipts: BTreeSet<u64>,
     },
     /// The response to a coordinator's request.
@@ -152,8 +152,8 @@ pub enum StateRow {
     NamedBytes(u64),
     /// The declarations of the indexes, and their progress.
     Indexes(GroupIndexes),
-    /// A key's sorted positions in an index. An update removes exactly these entries. They can't be derived from the
-    /// old value, because during a build another key may hold one of its terms.
+    /// A key's sorted positions in an index, so that an update knows which index entries to remove. The old value can't
+    /// tell that: while a unique index is being built, the entry for one of its terms may belong to another key.
     IndexPositions(Vec<Bytes>),
     /// The key at a position.
     IndexEntry(Key),

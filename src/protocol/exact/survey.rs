@@ -40,7 +40,7 @@ pub struct HeldState {
 pub enum Holding {
     /// The data of a running member.
     Member,
-    /// The data of a retired member id. It is intact, but may be stale.
+    /// Data left from an earlier membership of the node. It is intact, but may be stale.
     Remnant,
     /// Like a remnant, but parts of it may be missing.
     Damaged,
@@ -120,8 +120,8 @@ impl GroupSurvey {
         self.reports.values().flatten().filter_map(|it| Some((it.id, it.held.as_ref()?)))
     }
 
-    /// The members, once every wanted voter is a voter and has stored the same voter set. Until then a membership
-    /// change is incomplete, because some node would still count majorities among the old voters.
+    /// The group's members, if the voters match the ring and each has stored this voter set. `None` until then, because
+    /// some node would still count majorities among the old voters.
     pub fn agreed_members(&self) -> Option<&GroupMembers> {
         let members = &self.latest_head()?.members;
         let agrees = |disk| {

@@ -20,8 +20,8 @@ struct Replicas {
 }
 
 impl Replicas {
-    /// Like a real minter, does nothing if the replica already knows the write. `-` is a delete without an
-    /// `Idempotency-Key`.
+    /// Mints the write `name` on replica `at`, unless that replica already has its receipt. The name `-` stands for a
+    /// delete without an `Idempotency-Key`.
     fn mint(&mut self, at: usize, name: char, seen: Context, origin: Origin) -> Option<Dot> {
         self.now_ms += 1;
         let record = &mut self.records[at];

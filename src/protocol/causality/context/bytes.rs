@@ -60,10 +60,10 @@ impl Context {
     }
 }
 
-/// An actor's id and an entry.
+/// The smallest encoding of one actor: its id and its counter in the version vector.
 const MIN_GROUP_BYTES: usize = 8 + 1;
 
-/// An actor's entry in the vector (0: it has none) and its runs of single dots.
+/// Splits one actor's runs into its counter in the version vector (0 if none) and the runs above that counter.
 fn entry_and_singles(runs: &[Run]) -> (u64, &[Run]) {
     match runs {
         [Run { first: 1, last, .. }, singles @ ..] => (*last, singles),
@@ -141,8 +141,8 @@ impl Context {
             *self = all;
             return;
         }
-        // A run's size when encoded alone is an upper bound on its cost. The actor count is the only shared field, and
-        // grows by at most 2 bytes.
+        // Adding a run grows the encoding by at most the run's size when encoded alone. Reserve 2 more bytes, because
+        // the varint with the number of actors may grow.
         let mut room = max_bytes.saturating_sub(self.encoded_len() + 2);
         for run in runs.runs {
             let bytes = group_len(&[run]);

@@ -76,7 +76,8 @@ proptest! {
         assert_eq!(&token_cover_for_get(record, room()), record.context());
     }
 
-    /// P6, for writes through any replicas, whether or not they have synchronized.
+    /// Promise P6: a client that passes each write's token to its next write creates no siblings, even if the replicas
+    /// have not synchronized.
     #[test]
     fn a_chain_of_writes_ends_in_its_last_value(steps in vec((0usize..3, any::<bool>()), 1..40)) {
         let mut replicas = vec![Record::absent(); 3];
@@ -92,7 +93,7 @@ proptest! {
         assert!(replicas.iter().all(|record| record.dots().eq(last)));
     }
 
-    /// P6, for two clients that never read, through any replicas.
+    /// Promise P6: two clients that each pass their token from write to write, and never read, leave one sibling each.
     #[test]
     fn two_chains_end_in_exactly_two_siblings(
         steps in vec((any::<bool>(), 0usize..3, any::<bool>()), 2..100),

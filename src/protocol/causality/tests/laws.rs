@@ -1,4 +1,5 @@
-//! Merge is a join; a summary is a homomorphism; update removes what was seen and nothing else.
+//! Algebraic laws: merging is commutative, associative and idempotent, and gives the same result on summaries as on
+//! records. An update removes exactly the versions that it has seen.
 
 use proptest::prelude::proptest;
 

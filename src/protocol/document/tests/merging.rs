@@ -172,7 +172,8 @@ fn a_repeated_write_gets_its_first_counters_and_another_request_is_refused() {
     assert!(draft.replay(&plus(4).named(Some(Intent { key: 1, request: 2 }), None)).is_err());
 }
 
-/// The joined state has no root marker. A retried write must not store it without one.
+/// The delete removes the root's `ObjectMarker`, while the concurrent edit survives. A retry of the edit must restore
+/// the marker when it stores the joined state.
 #[test]
 fn a_repeated_write_keeps_an_edit_that_has_outlived_a_delete() {
     let [mut b, mut c, mut d] = replicas();

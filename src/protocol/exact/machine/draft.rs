@@ -63,7 +63,8 @@ impl<'a> Draft<'a> {
                     counted.extend((!counters.is_empty()).then_some((place, counters)));
                 }
                 Err(OperationFailure::Condition) => refused.push((place, before)),
-                // This failure may only be a consequence of skipping an earlier operation.
+                // An earlier operation failed its condition, which may have caused this error. Report only the failed
+                // conditions.
                 Err(_) if !refused.is_empty() => {}
                 Err(OperationFailure::Edit(error)) => {
                     return Err(TransactionEnd::Uneditable(place, error));
@@ -129,7 +130,8 @@ impl<'a> Draft<'a> {
         Ok((KeyState { head, value: None }, counters))
     }
 
-    /// A key's head before the transaction. A dry run may still find expired values; they count as absent.
+    /// A key's head before the transaction. An expired value is treated as absent. Only the dry run for unique indexes
+    /// meets such values: a real run removes them first.
     fn stored(&self, key: &Key) -> KeyHead {
         Some(self.machine.key(key))
             .filter(|head| !head.has_expired(self.time_ms))

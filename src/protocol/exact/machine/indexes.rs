@@ -21,7 +21,7 @@ const MOST_ROW_BYTES: u64 = 8 << 20;
 /// The bytes counted for a row in addition to its position.
 const ROW_OVERHEAD: u64 = 64;
 
-/// The positions that keys are about to get.
+/// The new index positions of the keys that a command writes or indexes.
 #[derive(Default)]
 pub(super) struct NewPositions {
     all: Vec<KeyPositions>,
@@ -87,7 +87,7 @@ fn row_bytes(positions: &[Bytes]) -> u64 {
     positions.iter().map(|position| ROW_OVERHEAD + position.len() as u64).sum()
 }
 
-/// Whether a key comes before the first one that is left out.
+/// Whether `key` fits into the command's budget for index rows. `left_out` is the first key that does not.
 pub(super) fn has_room(key: &Key, left_out: Option<&Key>) -> bool {
     left_out.is_none_or(|left_out| key < left_out)
 }
@@ -137,7 +137,7 @@ impl StateMachine {
         });
     }
 
-    /// Whether the keys that a transaction may change have too many rows now.
+    /// Whether the existing index rows of the keys that a transaction may change exceed `MOST_ROW_BYTES`.
     pub(super) fn have_too_many_rows(&self, operations: &[KeyOperation], time_ms: u64) -> bool {
         self.head.has_indexes()
             && self.first_without_room(&self.keys_changed_by(operations, time_ms)).is_some()
@@ -159,8 +159,9 @@ impl StateMachine {
         operations.iter().filter(may_change).map(|it| &it.key).collect()
     }
 
-    /// The first key that exceeds the row budget. Loading more rows can only move it earlier. It is final once the rows
-    /// of all earlier keys are loaded, so all members agree on it.
+    /// The first key to skip, because the index rows of the keys before it reach `MOST_ROW_BYTES`. Only loaded rows are
+    /// counted, so the result may move to an earlier key as more are loaded. It is final, and the same on all members,
+    /// once the rows of all earlier keys are loaded.
     fn first_without_room<'a>(&self, keys: &BTreeSet<&'a Key>) -> Option<&'a Key> {
         let (indexes, mut bytes) = (self.kept_indexes(), 0);
         for key in keys {
