@@ -24,7 +24,8 @@ pub struct Mutation {
 /// The versions that a write may replace (correctness, section 2, "What a write has seen").
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seen {
-    /// The request has no context: the versions that a read at the write's own level returns.
+    /// The request has no context. The write first reads the key at its own consistency level, and replaces the
+    /// versions that it finds.
     OwnRead,
     /// `Starling-Context: none`: no versions.
     Nothing,
@@ -284,8 +285,10 @@ pub enum OperationError {
          its guarantees and begin again with `new`"
     )]
     SessionAhead(Reached),
-    /// Not all nodes support the requested feature. Nothing was sent. This and the following variants are never sent to
-    /// another node, and must stay after all variants that are.
+    /// Not all nodes support the requested feature. Nothing was sent.
+    ///
+    /// This variant and the following ones are never serialized. Keep them last, because variants are encoded by their
+    /// index.
     #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
     #[serde(skip)]
     LevelTooLow(String),

@@ -41,9 +41,10 @@ pub struct PullNote {
     failing_ms: Option<u64>,
     /// How often the pull was handed to the next node.
     pub handovers: u64,
-    /// The position in the other site's changes. A write quorum has all records before it.
+    /// How far the other site's change feed has been read. In this site, a write quorum has stored every record before
+    /// this position.
     pub position: Option<String>,
-    /// The age of the running copy.
+    /// The time since the running full copy of the bucket began. `None` if no copy is running.
     copy_ms: Option<u64>,
     /// The replication lag: this site has all writes that the other site acknowledged at least this long ago. `None`
     /// until the first copy ends.
@@ -52,7 +53,7 @@ pub struct PullNote {
     pub trouble: Option<(PullTrouble, u64)>,
 }
 
-/// A page whose records are merged.
+/// A page from the other site, after its records were merged into this site's bucket.
 #[derive(Clone, Debug)]
 pub struct PulledPage {
     /// The position after this page.
@@ -68,20 +69,21 @@ pub struct PulledPage {
 }
 
 impl PullNote {
-    /// Whether all keys are being compared.
+    /// Whether a full copy of the bucket is running, or the first one has yet to finish.
     pub const fn is_copying(&self) -> bool {
         self.copy_ms.is_some() || self.behind_ms.is_none()
     }
 
     /// Orders the notes of a pull. Resuming from any note is safe; an older one only repeats work.
     ///
-    /// The handovers break ties. Otherwise two nodes could keep notes that name each other as the puller, and neither would pull.
+    /// The number of handovers, which determines the pulling node, breaks ties. Otherwise two nodes could each keep a
+    /// note that names the other node as the puller, and neither would pull.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         let rank = |note: &Self| (note.pages, note.failures, note.handovers);
         rank(self) > rank(other)
     }
 
-    /// The same note, some time later.
+    /// Adds `by_ms` to every age in the note.
     #[must_use]
     pub fn aged(mut self, by_ms: u64) -> Self {
         let trouble_ms = self.trouble.as_mut().map(|(_, age_ms)| age_ms);

@@ -58,8 +58,8 @@ impl<'a> RecordView<'a> {
         EtagSet(self.current.etag_set())
     }
 
-    /// The context for the reader's token. It is empty for a missing document, so it differs from the token that a reader
-    /// got before the document expired.
+    /// The context for the reader's token. It is empty for a missing document. Otherwise, tokens read before and after
+    /// a document expired could not be told apart.
     pub fn cover(&self, room: TokenRoom) -> Context {
         match self.is_missing_document {
             true => Context::empty(),

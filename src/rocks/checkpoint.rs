@@ -74,7 +74,7 @@ impl CheckpointReader {
         let shared = SharedOptions::new(&settings);
         let mut database = Options::default();
         database.set_max_open_files(settings.max_open_files);
-        // The log was copied while the node was writing to it.
+        // The log's last record may be incomplete, because the log was copied while the node was writing to it.
         database.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         let present = DB::list_cf(&database, folder).map_err(failed)?;
         let kept = KEPT.into_iter().filter(|space| present.iter().any(|it| it == space.name()));

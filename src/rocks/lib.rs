@@ -174,8 +174,9 @@ impl RocksStore {
         open::destroy(dir)
     }
 
-    /// How much of the log could be replayed. [`Recovery::CutShort`] makes the vnodes of the
-    /// directory incomplete; every start reports it until [`RocksStore::forget_cut`].
+    /// How much of the log could be replayed. After [`Recovery::CutShort`], the vnodes in this directory may lack
+    /// acknowledged writes. That result is reported each time the store is opened, until [`RocksStore::forget_cut`] is
+    /// called.
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
@@ -189,8 +190,8 @@ impl RocksStore {
         open::forget(&self.inner.dir, open::CUT_SHORT_FILE)
     }
 
-    /// The ranges in which damaged data files were replaced, at this start or an earlier one. The caller has to check
-    /// their data, and then call [`RocksStore::forget_doubts`].
+    /// The key ranges whose values may be missing or outdated, because a damaged data file was replaced at this or an
+    /// earlier startup. The caller has to check their data, and then call [`RocksStore::forget_doubts`].
     pub fn doubts(&self) -> &[Doubtful] {
         &self.doubts
     }
@@ -210,8 +211,8 @@ impl RocksStore {
     ) -> BoxFuture<'_, Result<T, ReadError>> {
         let inner = Arc::clone(&self.inner);
         Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
-            // Loaded only while holding a slot: `close` takes all slots to be sure that no read holds the
-            // database.
+            // Take the database only while holding a permit of `slots`. `close` acquires all permits to be sure that no
+            // read still uses the database.
             let database = inner.database.load_full().ok_or(ReadError::Closed)?;
             read(&database)
         }))
@@ -232,9 +233,10 @@ impl Inner {
         (self.database.swap(None), flushed)
     }
 
-    /// Wakes the writer after the other ready tasks have run, so that their batches share one group commit. There is no
-    /// further delay. A caller on another runtime wakes the writer at once: clients' commits must not wait for
-    /// low-priority threads.
+    /// Wakes the writer as soon as the other ready tasks have run, so that their batches share one group commit.
+    ///
+    /// On a background runtime, wakes the writer at once instead. Clients' commits depend on the same wake-up, and must
+    /// not wait for low-priority threads.
     fn ring_once_others_ran(&self) {
         let doorbell = Doorbell(Arc::clone(&self.queue));
         match self.at_home() {
@@ -252,7 +254,7 @@ impl Inner {
         self.home.as_ref().is_some_and(|home| home.id() == here.id()).then_some(here)
     }
 
-    /// Starts a reader on a blocking thread, once a slot is free.
+    /// Starts serving queued reads on a blocking thread, once `slots` has a free permit.
     fn call_reader(self: &Arc<Self>, runtime: &Handle, shift: Shift) {
         let (inner, runtime_of_others) = (Arc::clone(self), runtime.clone());
         let slots = Arc::clone(&self.slots);
@@ -262,7 +264,8 @@ impl Inner {
         })));
     }
 
-    /// Serves queued reads, and gives up the slot if other readers need one. Blocks.
+    /// Serves queued reads. If `slots` runs out of permits, releases this thread's permit and queues for a new one.
+    /// Blocks.
     fn read_waiting(self: &Arc<Self>, runtime: &Handle, mut shift: Shift) {
         while let Some(Wanted { space, key, done }) = shift.next() {
             let begun = Instant::now();
@@ -358,8 +361,8 @@ impl Store for RocksStore {
     }
 
     fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, ValueRead> {
-        // Other runtimes read on their own threads, so that client reads and background reads never wait for threads of
-        // the other priority.
+        // Callers on a background runtime bypass the shared read queue and use their own threads. So client reads never
+        // wait for a low-priority thread, and background reads never occupy the clients' threads.
         let Some(runtime) = self.inner.at_home() else {
             let inner = Arc::clone(&self.inner);
             return self.read(move |database| inner.read_one(database, space, &key));

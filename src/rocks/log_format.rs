@@ -8,7 +8,8 @@ use std::path::Path;
 
 use super::open::{is_data, sync_dir};
 
-/// A log consists of blocks of this size. A piece's header is never split between two.
+/// A log consists of blocks of this size. Records are split into *pieces* that each fit within a block, header
+/// included.
 const BLOCK_BYTES: usize = 32 << 10;
 
 /// Checksum (4 bytes), length (2), type (1).

@@ -17,10 +17,10 @@ fn name(level: FeatureLevel) -> Option<String> {
     level.release_needed().map(|release| format!("needs starling {release}"))
 }
 
-/// The markers of a directory that this release knows, and the highest level among them. Other markers make RocksDB
-/// refuse the directory.
+/// Finds the directory's marker column families that this release knows. Returns their highest feature level, and their
+/// descriptors. An unknown marker is left out, so RocksDB will refuse to open the directory.
 pub(super) fn known_in(dir: &Path) -> (FeatureLevel, Vec<ColumnFamilyDescriptor>) {
-    // A directory that can't be listed is empty, or can't be opened either.
+    // Ignore errors: either there is no database yet, or opening it will fail too.
     let present = DB::list_cf(&Options::default(), dir).unwrap_or_default();
     let (mut highest, mut markers) = (FeatureLevel::default(), Vec::new());
     for level in Release::claimed().level.up_to() {
@@ -32,7 +32,7 @@ pub(super) fn known_in(dir: &Path) -> (FeatureLevel, Vec<ColumnFamilyDescriptor>
     (highest, markers)
 }
 
-/// The highest level that has its marker.
+/// The highest feature level whose marker column family exists.
 pub(super) fn highest(database: &Database) -> FeatureLevel {
     let is_marked = |level: &FeatureLevel| {
         name(*level).is_some_and(|name| database.db().cf_handle(&name).is_some())

@@ -34,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How often a small probe file is written to test the disk.
 const TRY_EVERY: Duration = Duration::from_secs(4);
 
-/// The same interval while something is wrong.
+/// How often the probe file is written while the disk or the store is unhealthy.
 const TRY_AGAIN_EVERY: Duration = Duration::from_secs(1);
 
 /// A write that takes longer counts as hanging.
@@ -88,8 +88,8 @@ struct Outage {
     /// The time since which probes have been succeeding.
     since: Instant,
     broken: Broken,
-    /// The bytes that reopening writes into new data files: unflushed data, and all data in the range of a damaged
-    /// file. The log may be many times larger, because it keeps flushed data until all spaces have flushed.
+    /// The bytes that reopening writes into new data files: unflushed data, and all data in the key range of a damaged
+    /// file. The log's size would be a poor estimate, because the log keeps flushed data until all spaces have flushed.
     new_bytes: u64,
 }
 
@@ -145,8 +145,8 @@ impl Monitor {
         written
     }
 
-    /// Fsyncs the log, and records a failure. After a failed write, returns that write's error until a write succeeds:
-    /// an fsync in between would make RocksDB treat a transient failure as permanent.
+    /// Fsyncs the log, and records a failure. If the last write failed, skips the fsync and returns that write's error.
+    /// An fsync in that state would make RocksDB treat a transient failure as permanent.
     pub(super) fn sync(&self, database: &Database) -> Result<(), EngineError> {
         match self.state_of_refusal(|_| true) {
             Some(broken) => Err(broken.cause),
@@ -259,7 +259,8 @@ impl Monitor {
         self.lock().is_suspect = true;
     }
 
-    /// If the store refuses writes (or might) although the disk accepts them, tests the store with a write.
+    /// Queues a test write to find out whether RocksDB accepts writes. Does so only if RocksDB has had a failure, and
+    /// the last disk probe succeeded.
     fn try_store(&self, queue: &Queue) {
         let mut state = self.lock();
         let is_suspect = std::mem::take(&mut state.is_suspect) || state.refusal.is_some();

@@ -25,36 +25,37 @@ use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
 use super::options::{self, RocksOptions, SharedOptions};
 use super::salvage::{self, DOUBTS_FILE};
 
-/// How much of the log a start could replay.
+/// How much of the write-ahead log could be replayed when the store was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recovery {
     /// The whole log. Only a torn last commit may be lost, and that was never acknowledged.
     Whole,
-    /// The log was replayed only up to a damaged record, at this start or at an earlier one that has not been handled
-    /// yet. Later commits are lost, even acknowledged ones, so the vnodes of this directory are incomplete.
+    /// The log was replayed only up to a damaged record. Later commits are lost, even acknowledged ones, so the vnodes
+    /// of this directory are incomplete. Reported at every startup until `forget_cut` is called.
     CutShort(EngineError),
 }
 
-/// The file that marks a log as cut short, and holds the reason. It is written before RocksDB cuts the log,
-/// because later starts find no damage.
+/// The file that records that the log was truncated, and why. It is written before RocksDB truncates the log. Otherwise
+/// a crash in between would leave an intact-looking log, and the loss would go unnoticed.
 pub(super) const CUT_SHORT_FILE: &str = "CUT_SHORT";
 
 /// Data that is kept with an open database.
 pub(super) struct Families<'a> {
-    /// The handles, in the order of [`Space::ALL`]. A space gets its column family with its feature level, because
-    /// older releases refuse a directory that has one.
+    /// The handles, in the order of [`Space::ALL`]. A space's column family is created only once the space's feature
+    /// level is reached, because older releases refuse a directory with an unknown family.
     handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
     /// An empty family that is read in place of one that does not exist yet.
     empty: Arc<BoundColumnFamily<'a>>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
-    /// The number of memtable entries that reads have sorted since a read last triggered a flush.
+    /// The work that reads have spent on sorting unsorted memtables, in entries. Above `MOST_SORTED`, a read triggers a
+    /// flush and resets this counter.
     sorted: AtomicU64,
     /// Automatic compactions are disabled.
     is_held: AtomicBool,
     /// How many ranges were deleted since the database was opened.
     deleted_ranges: AtomicU64,
-    /// The last data file that a read found damaged. Further damaged files are found while that one is replaced.
+    /// The last data file that a read found damaged. Replacing it also detects other damaged files in its key range.
     damaged: Arc<ArcSwapOption<Broken>>,
 }
 

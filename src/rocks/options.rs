@@ -14,9 +14,9 @@ use rocksdb::{
 use starling_storage::schema::VNODE_PREFIX_BYTES;
 use starling_storage::{Durability, Space, priority};
 
-/// The compression of flushed files, of the level that they are compacted into, and of all lower levels. The lower
-/// levels hold nearly all of a store above 256 MiB, and are seldom compacted. Zstandard makes JSON documents a third
-/// smaller than LZ4 does, for five times the work: too much for data that is compacted repeatedly.
+/// The compression by LSM level: LZ4 for the two top levels, and Zstandard for all lower ones. Zstandard makes JSON
+/// documents a third smaller than LZ4 does, for five times the work. That pays off only in the lower levels, which are
+/// seldom compacted and hold nearly all data once a store exceeds 256 MiB.
 const COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::Lz4, DBCompressionType::Lz4, DBCompressionType::Zstd];
 
@@ -26,10 +26,11 @@ const MIB: usize = 1 << 20;
 /// The largest data file that a compaction writes, unless a single value is larger.
 const LARGEST_FILE: usize = 64 * MIB;
 
-/// The maximum write rate of flushes and compactions. RocksDB lowers the rate to a twentieth of this when there is
-/// little to do, and raises it by only 5 % a second. So the lowest rate has to keep up with a burst of writes after an
-/// idle period. At half this value, such writes stall for seconds. At twice this value, fsyncs wait for the first flush
-/// after an idle period.
+/// The maximum write rate of flushes and compactions. When idle, RocksDB lowers the rate to a twentieth of this, and
+/// then raises it by only 5 % a second. So even the lowest rate has to keep up with a sudden burst of writes.
+///
+/// If this constant is halved, such a burst stalls for seconds. If it is doubled, the burst's first flush delays the
+/// fsyncs of commits.
 const BACKGROUND_BYTES_PER_SECOND: i64 = 1 << 30;
 
 /// Settings of a [`RocksStore`](super::RocksStore).
@@ -171,9 +172,9 @@ pub(super) const fn is_seldom_read(space: Space) -> bool {
     matches!(space, Space::Trees)
 }
 
-/// The total number of memtable entries that reads may sort, at about 0.2 microseconds each, before the memtable is
-/// flushed. A flush costs some fsyncs, which delay clients' writes. That pays off for a repair, but not for the few
-/// reads of a transition.
+/// Once reads have sorted this many memtable entries in total, at about 0.2 microseconds each, the memtable is flushed.
+/// A flush costs some fsyncs, which delay clients' writes. So the threshold is meant to be reached by the many reads of
+/// a repair, but not by the few reads of a transition.
 pub(super) const MOST_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
@@ -210,8 +211,8 @@ pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
     family
 }
 
-/// Options of a column family that holds nothing. RocksDB recovers from a full disk only with free space for the largest
-/// memtable of any family, and by default that would be 64 MiB.
+/// Options of a column family that stays empty. Its memtable is small instead of the default 64 MiB, because RocksDB
+/// recovers from a full disk only once the largest memtable of any family fits in the free space.
 pub(super) fn unused() -> Options {
     let mut family = Options::default();
     family.set_write_buffer_size(MIB);

@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use starling_storage::{Batch, CommitError, NotAppliedCause, Syncing};
 
-/// The capacity of the queue. Further commits are refused, because they would miss their deadlines anyway. It exceeds
-/// the data that clients may have in flight on a few nodes, so one large value does not block all others.
+/// The capacity of the queue. Further commits are refused, because they would miss their deadlines anyway. The byte
+/// limit is larger than the in-flight request data of a few nodes together, so one large value can't fill the queue.
 const QUEUE_BATCHES: usize = 65_536;
 const QUEUE_BYTES: usize = 256 << 20;
 

@@ -56,8 +56,8 @@ fn prepare(database: &Database, space: Space) {
     }
 }
 
-/// Whether earlier memtables are flushed and few files wait for compaction: a flush must neither wait for
-/// another one nor bring RocksDB near the point where it slows writes down.
+/// Whether earlier memtables are flushed and few files wait for compaction. If not, an extra flush would have to wait,
+/// or could make RocksDB throttle writes.
 fn has_caught_up(database: &Database, family: &impl AsColumnFamilyRef) -> bool {
     const MOST_FILES: u64 = 8;
     let db = database.db();

@@ -18,8 +18,8 @@ type Key = Vec<u8>;
 /// A first and a last key.
 type Part = (Key, Key);
 
-/// The maximum number of bisections for a range. Data between two damaged blocks is found unless it is a very small
-/// part of the gap around it.
+/// The maximum number of bisections for a range. Intact data between two damaged blocks is missed only if its keys span
+/// a tiny part of the searched range.
 const TRIES: u32 = 1_024;
 
 pub(super) struct Readable<'a> {
@@ -133,7 +133,8 @@ impl<'a> Readable<'a> {
         if self.is_sound() {
             return;
         }
-        // Read backwards too: in a forward scan, a damaged block hides other files' keys just before it.
+        // Read backwards too. A forward scan fails as soon as one file reaches a damaged block, and so misses the keys
+        // of other files that sort just before that block.
         let is_new = |key: &[u8]| highest.as_deref().map_or(key >= first, |highest| key > highest);
         let mut rest = Vec::new();
         self.iterator.seek_for_prev(last);

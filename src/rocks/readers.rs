@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 
 use starling_storage::{ReadError, Space};
 
-/// A read that takes longer has waited for the disk.
+/// A read that takes longer than this is assumed to have waited for the disk.
 const SLOW: Duration = Duration::from_micros(200);
 /// If a read has waited this long and all threads are busy, one more thread is started: a thread may be hanging.
 pub(super) const PATIENCE: Duration = Duration::from_millis(1);
-/// How many quick reads may wait for one thread.
+/// While reads are fast, one more thread is started per this many queued reads.
 const QUICK_READS: usize = 16;
 
 /// [`HitRate`] is the mean of about this many lookups.
@@ -33,7 +33,7 @@ const LOOKS_AT_LEAST: u32 = 16;
 /// A miss costs a walk through filters and indexes, which the read from disk then repeats.
 #[derive(Default)]
 pub(super) struct HitRate {
-    /// The share of misses, in proportion to [`u32::MAX`].
+    /// The miss rate, scaled so that [`u32::MAX`] means 100 %.
     misses: AtomicU32,
     reads: AtomicU32,
 }
@@ -99,8 +99,8 @@ impl Readers {
         state.calls().then(|| Shift::new(self))
     }
 
-    /// To be called for a read that has waited for [`PATIENCE`]. If all threads are busy, returns the shift
-    /// for one more.
+    /// Call this when a read has waited for [`PATIENCE`]. If all threads are busy, returns a `Shift` for the caller to
+    /// run on a new thread.
     pub(super) fn hurry(self: &Arc<Self>) -> Option<Shift> {
         let mut state = self.lock();
         let calls = !state.waiting.is_empty() && state.called == state.reading;
@@ -140,8 +140,8 @@ impl Shift {
         next
     }
 
-    /// Notes that the read has ended, and how long it took. If one more thread is worth waking, returns the
-    /// shift for it.
+    /// Records that the read has ended, and how long it took. If one more thread is needed, returns a `Shift` for the
+    /// caller to run on it.
     pub(super) fn ended(&mut self, took: Duration) -> Option<Self> {
         let mut state = self.readers.lock();
         state.reading -= 1;

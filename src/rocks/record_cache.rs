@@ -3,9 +3,9 @@
 //! To find a key RocksDB walks a skip list or the blocks of files, which costs ten times as much as this
 //! cache; and a write reads its key's record more than once on each replica.
 //!
-//! The cache always agrees with the database. While a key is being written, its whole set reports misses, because only
-//! the database knows when the write becomes visible. The result of a database read is cached only if no write to the
-//! set has begun since the cache miss.
+//! The cache always agrees with the database. Keys are divided into *sets* by hash. While a key is being written, all
+//! lookups in its set miss, because only the database knows when the write becomes visible. The result of a database
+//! read is cached only if no write to the set has begun since the cache miss.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -32,9 +32,9 @@ struct Set {
     /// In the order of their last use, the latest last.
     entries: Vec<Entry>,
     bytes: usize,
-    /// Counts the changes that have begun, and the calls of [`RecordCache::forget`].
+    /// Incremented when a write to this set begins, and by [`RecordCache::forget`].
     begun: u64,
-    /// Changes that have begun and not ended.
+    /// The number of writes to this set that are in progress.
     under_way: u32,
 }
 
@@ -53,7 +53,7 @@ pub(super) enum Known {
     Nothing(Moment),
 }
 
-/// The set's `begun` counter at the time of a miss; `None` during a change.
+/// The set's `begun` counter at the time of a miss, used to detect later writes. `None` if a write was in progress.
 pub(super) struct Moment(Option<u64>);
 
 impl Entry {
@@ -190,7 +190,7 @@ impl Set {
         }
     }
 
-    /// Caches a copy of the value, which may be a small part of a large buffer.
+    /// Caches a copy of the value. The original may be a slice of a large buffer, which it would keep alive.
     fn put_copy(&mut self, hash: u64, key: &[u8], value: Option<&Bytes>) {
         match value {
             Some(value) if value.len() > MOST_BYTES => self.remove(hash, key),

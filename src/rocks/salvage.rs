@@ -75,8 +75,8 @@ pub(super) fn replace(
     take_out(dir, replaced.into_values())
 }
 
-/// Removes the files of an interrupted attempt. Never reuse such a file: the database may already have it under a second
-/// name.
+/// Removes the files of an interrupted salvage. They must not be overwritten instead: the database may already have
+/// imported one as a hard link.
 pub(super) fn clear(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -112,8 +112,8 @@ pub(super) fn bytes_beside(database: &Database, number: u64) -> u64 {
     live.iter().filter(is_beside).map(|other| other.size as u64).sum()
 }
 
-/// The space needed to replace a damaged file. `None` if the file is gone, or holds the node's own metadata. That can't
-/// be replaced, and the node uses its in-memory copy until it restarts.
+/// The disk space needed to replace a damaged file. `None` if the file is gone, or holds the node's own metadata. A
+/// metadata file can't be replaced, so the node runs on its in-memory metadata until it restarts.
 pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
     let live = database.db().live_files().unwrap_or_default();
     let file = live.iter().find(|file| number_of(file) == Some(number))?;

@@ -78,7 +78,8 @@ pub(super) fn compaction_bytes(database: &Database) -> u64 {
     }
 }
 
-/// The sizes of level 0 and of another one, in bytes. Each level has a line with its number, files and MiB.
+/// The sizes of level 0 and of level `other`, in bytes. `levels` is RocksDB's report, with one line per level: the
+/// level, its file count, and its size in MiB.
 fn bytes_of_levels(levels: &str, other: u64) -> (u64, u64) {
     let mib_of = |level: u64| {
         levels.lines().find_map(|line| {

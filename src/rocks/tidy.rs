@@ -5,8 +5,8 @@
 //! compacted automatically (see `options::family`), but a memtable is flushed only when it is full. So this module
 //! flushes a memtable with many deletions once the deletions stop.
 //!
-//! If a file is still being read when a compaction replaces it, only the next flush or compaction deletes it. Neither
-//! runs while a full disk refuses writes, although such files may be the reason why the disk is full.
+//! If a file is still being read when a compaction replaces it, RocksDB deletes it only at the next flush or
+//! compaction. On a full disk neither runs, so this module has such files deleted.
 //!
 //! Dropped vnodes and full disks need more than that: see [`dropped`] and [`cramped`].
 
@@ -31,8 +31,8 @@ use cramped::Cramped;
 /// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// A memtable is flushed early if it has at least one deletion per this many keys. Fewer deletions would free less
-/// space than overwritten values waste anyway.
+/// A memtable is flushed early if it holds at least one deletion per this many keys in the store. With fewer deletions,
+/// the space gained would be less than the space that overwritten values waste anyway.
 const KEYS_FOR_EACH_DELETION: u64 = 20;
 
 /// The property with the size of the data files that wait to be deleted (`DB::Properties::kObsoleteSstFilesSize`).
@@ -116,8 +116,8 @@ struct Looks {
     failures: u64,
     /// How many ranges were deleted since the start.
     ranges: u64,
-    /// The value of `ranges` at the last cleanup. `None` until the first, which also covers ranges from before the
-    /// start.
+    /// The value of `ranges` at the last cleanup. Initially `None`, which forces one cleanup for ranges that were
+    /// deleted before the store was opened.
     cleared_ranges: Option<u64>,
     cramped: Cramped,
 }
@@ -152,8 +152,9 @@ impl Looks {
     }
 }
 
-/// Counts the record deletions in the memtable. If there are many and the count still equals `before`, flushes all
-/// memtables, so that the log can be deleted too.
+/// Flushes the memtables if they hold many record deletions, and no more have arrived since the last check. Flushing
+/// all of them lets RocksDB delete the log too. Returns the number of unflushed deletions, to be passed as `before` at
+/// the next check.
 fn give_back(database: &Database, before: u64) -> u64 {
     let records = database.family(Space::Records);
     let count = |property| database.db().property_int_value_cf(records, property);
@@ -179,8 +180,8 @@ fn flush_all(database: &Database, waits: bool) {
     }
 }
 
-/// Deletes the files that compactions have replaced, if their total size still equals `before`. Returns the remaining
-/// size.
+/// Deletes the files that compactions have replaced, if their total size has not changed since the last check. Returns
+/// their remaining size, to be passed as `before` at the next check.
 fn delete_replaced(database: &Database, before: u64) -> u64 {
     let found = database.db().property_int_value(REPLACED_BYTES);
     let bytes = found.ok().flatten().unwrap_or_default();
@@ -210,7 +211,7 @@ mod tests {
         let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
         let (db, records) = (database.db(), database.family(Space::Records));
         db.disable_file_deletions().expect("it can be asked for");
-        // Files whose keys don't overlap would only be moved.
+        // Interleave the keys. If the files did not overlap, the compaction would move them instead of replacing them.
         for keys in ["ac", "bd"] {
             for key in keys.chars() {
                 db.put_cf(records, key.to_string(), "value").expect("it is stored");

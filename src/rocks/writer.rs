@@ -113,8 +113,8 @@ impl WriterThreads {
     }
 }
 
-/// A group commit and its outcome. Dropping it notifies all callers. With several callers, it is dropped on their
-/// runtime, which is cheaper than waking each from the writer thread.
+/// A group commit and its outcome. Dropping it notifies all callers. If there are several callers, a task on their
+/// runtime drops it. That is cheaper than waking each caller from the writer thread.
 struct Done {
     commit: Vec<Waiting>,
     outcome: Result<(), CommitError>,
@@ -171,7 +171,8 @@ impl Writer {
         let mut writes = WriteBatch::with_capacity_bytes(encoded_bytes(commit));
         let deleted_ranges: u64 =
             commit.iter().map(|waiting| append(&mut writes, &waiting.batch, &self.database)).sum();
-        // Counted before the write: afterwards, the number could include an unsynced write of another thread.
+        // Compute this commit's last sequence number in advance. Read afterwards, it could include another thread's
+        // unsynced write.
         let sequence = self.database.db().latest_sequence_number() + writes.len() as u64;
         let started = Instant::now();
         // RocksDB appends a batch to the log, fsyncs the log (including earlier, unsynced batches), and only then lets
@@ -253,7 +254,7 @@ impl Dirty {
         self.changed.notify_all();
     }
 
-    /// Waits for a write, then until it is [`SYNC_INTERVAL`] old; `false`: stopped.
+    /// Waits until an unsynced write is [`SYNC_INTERVAL`] old. Returns `false` if the store is closing.
     fn wait_until_due(&self) -> bool {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self

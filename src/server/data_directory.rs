@@ -63,7 +63,8 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prepares the data directory for a new cluster. No socket may be open yet: the old cluster must not hear from it.
+/// Prepares the data directory for a new cluster. Call this before opening any socket, so that this node can't talk to
+/// its old cluster.
 pub(super) async fn renew(settings: &Settings, asked: &NewCluster) -> anyhow::Result<()> {
     let random = Randomness::from_system().context("the system gives no randomness")?;
     let store = open_store(settings, None).await?;
@@ -131,7 +132,7 @@ fn keep_private(dir: &Path) {
         mode if mode & OF_OTHERS == 0 => Ok(()),
         mode => fs::set_permissions(dir, Permissions::from_mode(mode & !OF_OTHERS)),
     });
-    // A volume of a container often belongs to another user. That is no reason not to serve.
+    // Only warn: a container's volume often belongs to another user, so its permissions can't be changed.
     if let Err(error) = restricted {
         tracing::warn!(dir = %dir.display(), %error, "other users may be able to read the data directory");
     }

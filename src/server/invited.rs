@@ -188,8 +188,8 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
     bail!("no node redeems the invitation: {why}")
 }
 
-/// Stores the certificates, the key and the settings. The settings come last, because the other files have no effect
-/// without them.
+/// Stores the certificates, the key and the settings. The settings are written last, so that they never refer to files
+/// that are missing.
 fn keep(
     dir: &Path,
     (mark, mut settings): (&str, toml::Table),
@@ -206,7 +206,8 @@ fn keep(
         tls.insert(name.into(), file.into());
     }
     settings.insert("tls".into(), toml::Value::Table(tls));
-    // Keep the earlier marks: a service definition may still pass the invitation of its first start.
+    // Keep the lines that record earlier invitations. A service definition may still pass an old invitation, which must
+    // not be redeemed again.
     let before = fs::read_to_string(dir.join(INVITED_FILE)).unwrap_or_default();
     let marks = before.lines().filter(|line| line.starts_with(MARK)).chain([mark]);
     let marks = marks.collect::<Vec<_>>().join("\n");

@@ -1,7 +1,7 @@
 //! A node on a real machine: its files, its sockets, its signals. This crate puts `node`, `rocks`, `peer` and
 //! `http` together.
 //!
-//! This crate must never contain a rule of replication: the simulator does not run it.
+//! Replication logic must never live in this crate, because the simulator does not run this crate.
 
 mod admin_token;
 pub mod backup;
@@ -70,14 +70,14 @@ const LAST_AUDIT_LINES: Duration = Duration::from_millis(250);
 /// The time for sending remaining responses to peers after the node has stopped.
 const PEERS_DRAIN: Duration = Duration::from_millis(500);
 
-/// How a start treats the existing data directory.
+/// How the existing data directory is treated at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Continue with the existing data.
     GoOn,
     /// Empty the directory, and copy all data from the peers.
     Rebuild,
-    /// Found a new cluster with the data, unless that was already done under this name.
+    /// Create a new cluster from the existing data. Skipped if an earlier startup did so with the same name.
     NewCluster(NewCluster),
 }
 
@@ -132,7 +132,8 @@ async fn run_listening(
     let opened = answering(&listeners, opening, stop.as_mut()).await?;
     let Some(mut store) = opened else { return Ok(()) };
     let mut rests = Rests::default();
-    // The flag applies until the node has its first cluster state, even if the store is reopened before that.
+    // Pass `rebuild` on every iteration, because the store may be reopened early in a rebuild. The node ignores the
+    // flag once it has a cluster state.
     let rebuild = start == Start::Rebuild;
     loop {
         let opening = async { Ok(Running::open(settings, credentials, &store, rebuild).await) };
@@ -150,7 +151,8 @@ async fn run_listening(
         let broken = match (ended, store.is_damaged()) {
             (Ok(NodeEnd::Stopped), _) => return Ok(()),
             (Ok(NodeEnd::StoreBroken(broken)), _) => Some(broken),
-            // A start reads all indexes, and RocksDB may meet a damaged file as soon as it is open.
+            // Startup failed on a damaged data file, hit while reading the indexes or by RocksDB itself. Reopening the
+            // store replaces that file.
             (Err(_), Some(broken)) => Some(broken),
             (Err(error), None) if error.downcast_ref().is_some_and(StartError::starts_again) => {
                 None
@@ -197,8 +199,8 @@ fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
     }))
 }
 
-/// The backoff for reopening a broken store, during which the node still serves reads. It grows each time the store
-/// breaks again soon after a reopening.
+/// The delay before a broken store is reopened. The node still serves reads meanwhile. The delay grows each time the
+/// store breaks again soon after a reopening.
 #[derive(Default)]
 struct Rests {
     last: Option<(Instant, Duration)>,
@@ -218,8 +220,8 @@ impl Rests {
     }
 }
 
-/// The number of threads for requests, and again for background work: half the processors, and at least one. The
-/// store's own threads need the other processors.
+/// The number of threads in each of the two runtimes, for requests and for background work: half the processors, and at
+/// least one. The store's own threads need the other processors.
 pub fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
 }
@@ -378,8 +380,8 @@ impl Running {
         })
     }
 
-    /// Serves until `stop` resolves or the store breaks. A broken store keeps serving for `rest`, unless a damaged data
-    /// file is blocking its writes.
+    /// Serves until `stop` resolves or the store breaks. After the store breaks, serving continues for the backoff time
+    /// `rest`, unless a damaged data file is blocking writes.
     async fn serve(
         mut self,
         listeners: Listeners,
@@ -464,8 +466,8 @@ impl Running {
         tracing::info!("stopped");
     }
 
-    /// Stops the store from reporting its losses at later starts: by now they are on disk as incomplete
-    /// vnodes and damaged keys.
+    /// Stops the store from reporting its data loss at later startups. By now, the node has durably marked the affected
+    /// vnodes as incomplete and the affected keys as damaged.
     async fn forget_losses(&self) -> anyhow::Result<()> {
         let is_marked = self.node.phase().borrow().clone() == Phase::Serving;
         let has_lost = *self.store.recovery() != Recovery::Whole || !self.store.doubts().is_empty();

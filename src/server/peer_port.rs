@@ -75,7 +75,8 @@ impl Relay {
             Ok((envelope, _)) if envelope.request.asker() == Asker::Member => {
                 Err(Refusal::NotServing)
             }
-            // Hold greetings until the node exists: nodes that start together have to find each other.
+            // Let other requests, such as a peer's greeting, wait until the node exists. Nodes that start at the same
+            // time need them to discover each other.
             Ok((envelope, _)) => {
                 match timeout(Duration::from_millis(envelope.timeout_ms.into()), self.node.wait())
                     .await

@@ -36,7 +36,7 @@ pub(super) fn register_certificate_samples(metrics: &Metrics, credentials: &Arc<
     });
 }
 
-/// The node's clock, the last backup, and the tokens that expire.
+/// Registers gauges for the node's clock, the time of the last backup, and the expiry times of tokens.
 pub(super) fn register_time_samples(metrics: &Metrics, node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     metrics.register_samples(move || {

@@ -33,7 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter than the usual idle timeouts of nodes and proxies, so that no request meets a closing connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Each site may have an old and a new certificate authority.
+/// The maximum number of cached HTTP clients. There is one per certificate authority, and each site may have an old and
+/// a new authority.
 const MOST_CLIENTS: usize = 2 * MOST_SITES;
 
 /// The size limit for error responses, and for the response to `GET /v1/cluster`.
@@ -64,7 +65,8 @@ pub(super) struct HttpSites {
 
 impl HttpSites {
     pub(super) fn new(settings: &Settings) -> Self {
-        // A response can have some small records and then the largest one, all in base64.
+        // Twice the frame limit: a response can hold a record of the maximum size plus some small ones, and base64 adds
+        // a third.
         Self { clients: Mutex::default(), most_response_bytes: 2 * max_frame_bytes(settings) }
     }
 
@@ -160,7 +162,7 @@ fn new_client(ca: Option<&str>) -> anyhow::Result<Client> {
     Ok(builder.build()?)
 }
 
-/// A path is allowed, because a proxy may serve the site below one.
+/// Validates a site's URL. It may have a path, because a proxy may serve the site under a prefix.
 fn check_url(text: &str) -> Result<(), &'static str> {
     if !text.starts_with("http://") && !text.starts_with("https://") {
         return Err("begins with neither http:// nor https://");
@@ -225,7 +227,8 @@ async fn within<T>(
         .map_err(|error| no_response(&error))
 }
 
-/// Reads only two fields, because the site may run any release. The first release has no feature level.
+/// Parses the response to `GET /v1/cluster`. Reads only two fields, because the site may run any release. The first
+/// release reports no feature level, which is treated as level 0.
 fn identity_in(body: &[u8]) -> Option<SiteIdentity> {
     let view: Value = serde_json::from_slice(body).ok()?;
     let cluster = HexClusterId::try_from(view["cluster_id"].as_str()?.to_owned()).ok()?.0;

@@ -94,7 +94,7 @@ impl Sending {
     }
 }
 
-/// Chooses the lifespan of a value that any client may replace. Some values expire during the run.
+/// Chooses the time to live of a value, for keys that all clients write. Some values expire during the run.
 fn lifespan(value: ValueId) -> Lifespan {
     match value % 6 {
         0 => format!("{}ms", 100 + value % 37 * 300).parse().expect("a ttl"),
@@ -196,7 +196,7 @@ impl Client {
         (answer, begun_ms): (&GetAnswer, u64),
     ) -> ClientOutcome {
         let key = step.key;
-        // The clock may have gone back meanwhile.
+        // Use the earlier of the two clock readings, because the clock may have jumped back during the read.
         let clock_ms = begun_ms.min(self.world.machines[step.node].clock.wall_ms());
         let shown = shown_versions(&answer.shown);
         let mut known = Known {
@@ -205,7 +205,7 @@ impl Client {
             covers_all: self.world.kind(key) == &KeyKind::Lww,
         };
         if matches!(answer.shown, Shown::Nothing { .. }) {
-            // An empty result may hide tombstones.
+            // A "not found" response may stand for tombstones, so treat those as seen.
             known.values.push(None);
         }
         let memory = self.memory.entry(key).or_default();
@@ -257,7 +257,8 @@ impl Client {
         let claim = match (&token, with) {
             (Some(_), _) => Claim::Token(memory.known.clone()),
             (None, With::Nothing) => Claim::Nothing,
-            // A chain's first write becomes a sibling of whatever is there.
+            // The first write of a client's chain must replace nothing, so it becomes a sibling of any existing
+            // versions.
             (None, With::Context) if must_not_lose => Claim::Nothing,
             (None, _) => Claim::OwnRead,
         };
@@ -347,7 +348,7 @@ impl Client {
     fn reach(&self, acks: Acks, step: &Step) -> Reach {
         let scenario = &self.world.scenario;
         let may_resize = scenario.may_resize(scenario.keys[step.key].bucket);
-        // If n may change, only `quorum` and `all` are sure to overlap.
+        // If the bucket's replica count may change, only operations at `quorum` or `all` are sure to share a replica.
         let follows = matches!(step.level, Level::Quorum | Level::All);
         let is_thin = scenario.may_lose_all_of(scenario.keys[step.key].bucket);
         let is_strict = !step.sloppy && step.level != Level::Any && (follows || !may_resize);
@@ -393,7 +394,8 @@ impl Client {
             return (doubt, None);
         };
         let Some(token) = context.clone() else {
-            // Nothing was minted here, but the write may have been forwarded.
+            // The error has no context to retry with. The coordinator minted nothing, but may have forwarded the write
+            // to a node that did.
             self.memory.entry(key).or_default().is_lost = true;
             return (doubt, None);
         };

@@ -226,7 +226,8 @@ impl SharedDisk {
         }
     }
 
-    /// Completes the first `commit` batches of the queue. They succeed or fail together, like a single disk write.
+    /// Completes a group commit. `commit` is the number of batches to take from the queue. They succeed or fail
+    /// together, like a single disk write.
     fn finish(&self, commit: usize) {
         let (fate, batches, is_lying) = {
             let mut state = self.lock();

@@ -32,7 +32,8 @@ use starling_types::{Level, Lifespan, RequestId};
 
 const EDITORS: u64 = 6;
 
-/// Fewer editors per site, because more would reach the limit of writes per key long before the faults end.
+/// The number of editors per site in a run with several sites. With more, each key would use up its allowed writes (see
+/// `begin`) long before the faults end.
 const EDITORS_OF_A_SITE: u64 = 2;
 
 /// The maximum number of attempts per write.
@@ -162,7 +163,7 @@ impl Shared {
         }
     }
 
-    /// Enables `documents` for the bucket if `changes_it` is set. Returns whether the setting is on.
+    /// Returns whether the bucket's `documents` setting is on. If `changes_it` is true, first turns the setting on.
     async fn set_up(&self, node: usize, changes_it: bool) -> bool {
         let bucket = self.world.path(0).bucket;
         let patch = BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() };
@@ -271,7 +272,8 @@ impl Shared {
         doubts == 0
     }
 
-    /// Registers a write and returns its number. Returns `None` if more writes could evict one of the key's receipts.
+    /// Registers a write and returns its number. Returns `None` once the key has had `MOST_RECEIPTS` writes. Beyond
+    /// that, the key could forget an `Idempotency-Key`, and apply a retry twice.
     fn begin(&self, key: usize, is_delete: bool, expires: bool) -> Option<usize> {
         let mut stories = self.stories();
         let story = stories.entry(key).or_default();

@@ -187,7 +187,8 @@ impl KeyEvidence {
         settled
     }
 
-    /// Whether two versions may be shown as one: they have the same value, or both may count as deleted.
+    /// Whether a read may collapse two versions into one: they have the same value, or each is a tombstone or may have
+    /// expired.
     pub fn are_twins(&self, a: Dot, b: Dot) -> bool {
         let value = |dot| self.versions.get(&dot).map(|version| version.value);
         let are_deleted = self.may_be_deleted(a) && self.may_be_deleted(b);

@@ -14,8 +14,8 @@ use starling_types::{KeyPath, RequestId};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(u64);
 
-/// Identifies a written value: the number of the write's first attempt, which the value contains.
-/// Retries keep it. Deletes have none.
+/// Identifies a written value. It is the request number of the write's first attempt, and is embedded in the value's
+/// body. Retries use the same id. Deletes have no id.
 pub type ValueId = usize;
 
 /// The versions of a key that a client had seen when it got its context token.
@@ -32,7 +32,7 @@ pub struct Known {
 /// The context that a client sent with a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The write had no context: the coordinator's own read decides.
+    /// The write had no context, so it replaces the versions that the coordinator reads first.
     OwnRead,
     /// The context `none`.
     Nothing,
@@ -164,7 +164,8 @@ pub struct Recorded {
     pub mints: Vec<Mint>,
     /// The record's context for each read whose response is still in flight, by attempt.
     seen: BTreeMap<usize, Context>,
-    /// Maps a batch and a key to that key's attempt. A batch is identified by its first attempt.
+    /// Maps a batch and one of its keys to the index of that key's operation in `attempts`. A batch is identified by
+    /// the index of its first operation.
     batches: HashMap<(usize, KeyPath), usize>,
     clock: u64,
 }
@@ -214,7 +215,8 @@ impl History {
         attempt.outcome = outcome;
     }
 
-    /// Records that an attempt is part of a batch, whose request has the id of its first attempt.
+    /// Records that attempt `number` belongs to a batch. `first` is the batch's first attempt, from which the batch's
+    /// request id is derived.
     pub fn add_to_batch(&self, first: usize, path: KeyPath, number: usize) {
         self.lock().batches.insert((first, path), number);
     }

@@ -72,7 +72,8 @@ pub struct Running {
     /// The open store.
     pub disk: Arc<SimDisk>,
     pub metrics: Arc<Metrics>,
-    /// Set when a copy has replaced this process. Its disk is then no longer observed.
+    /// Set when another process, started from a disk snapshot, has taken over this node. This process's disk writes are
+    /// then no longer observed.
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -132,11 +133,11 @@ struct MachineState {
     disk: MemoryStore,
     faults: DiskFaults,
     starts: u64,
-    /// The next start fetches all data from the peers.
+    /// If set, the node fetches all data from its peers the next time it starts.
     is_to_rebuild: bool,
-    /// The next start finds the end of the store's log cut off.
+    /// If set, the store reports a truncated log the next time the node starts.
     has_lost_data: bool,
-    /// The next start finds damage in these ranges.
+    /// The key ranges that the store reports as damaged the next time the node starts.
     doubts: Vec<Doubtful>,
     /// The node's identity from its lost disk. Used by a planted bug.
     lost_identity: Vec<(Bytes, Bytes)>,
@@ -220,7 +221,8 @@ impl Machine {
         let disk = self.running()?.disk.memory().crash();
         let copy = Self::new(self.number, address, (0, 0));
         let mut state = copy.lock();
-        // A different start count gives the copy different random numbers.
+        // The number of startups is part of the random seed. Change it, so that the copy and the original draw
+        // different numbers.
         (state.disk, state.starts) = (disk, 1 << 16);
         drop(state);
         Some(copy)
@@ -289,7 +291,8 @@ impl Machine {
         });
         let state_key = MetaKey::ClusterState.to_bytes();
         for (_, value) in identity.iter_mut().filter(|(key, _)| *key == state_key) {
-            // The node forgets every later cluster state.
+            // Keep the node's first cluster state instead of its latest, so that the planted bug makes it forget the
+            // later ones.
             if let Some(first) = self.first_state.get() {
                 value.clone_from(first);
             }
@@ -356,7 +359,7 @@ impl Machine {
                 state.disk.damage(Space::Meta, key, value);
             }
         }
-        // The next starts rebuild too, until the node is in the cluster again.
+        // Keep rebuilding at each startup until the disk holds a cluster state again.
         state.is_to_rebuild &= !is_in_a_cluster(&state.disk);
         let rebuild = state.is_to_rebuild;
         let disk = std::mem::replace(&mut state.disk, SimDisk::empty());

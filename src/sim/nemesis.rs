@@ -16,7 +16,7 @@ use starling_peer::PeerAddress;
 use starling_storage::{MemoryStore, Space};
 use starling_types::STARTS_SINCE;
 
-/// How soon a resumed process must stop serving if a copy has replaced it.
+/// How soon a resumed process must stop serving, if a process on a copy of its disk has taken over its node.
 const REPLACED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Injects all selected faults, and returns when the last one has ended.
@@ -276,7 +276,7 @@ impl Making<'_> {
         let Some(copy) = original.copied(aside.clone()).filter(|_| serves) else { return };
         let settings = Settings { advertise_peer: aside, ..world.settings(node) };
         let started = copy.start(settings, &world.common).await;
-        // The original refuses requests once a copy has taken its place.
+        // `Refusing` also means that the original was running: it enters that phase if the copy was wrongly accepted.
         let was_there = matches!(phase(), Some(Phase::Serving | Phase::Refusing(_)));
         if !matches!(started, Err(StartError::Duplicate(_))) && was_there {
             let text = format!("a copy of {} was not rejected: {started:?}", original.name);
@@ -346,7 +346,8 @@ impl Making<'_> {
                 between.filter(|(from, to)| (*from < first) != (*to < first)).collect()
             }
             Fault::RingOfMajorities => {
-                // A node needs `nodes / 2` peers for a majority. It reaches half of them on each side.
+                // The nodes form a circle. A node needs `nodes / 2` peers for a majority, so it reaches half that many
+                // neighbours on each side.
                 let reach = (nodes / 2).div_ceil(2);
                 let is_apart = |(from, to): &(usize, usize)| {
                     let distance = from.abs_diff(*to);

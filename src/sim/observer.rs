@@ -53,12 +53,12 @@ struct ObserverState {
     /// Batches by node.
     by_node: BTreeMap<usize, u64>,
     contradictions: Vec<String>,
-    /// The purged dots of each key. Only the contexts of husks count: a version in any other queued record may never
-    /// have reached the disk.
+    /// The purged dots of each key, taken from the contexts of husks. Other records are not used, because their
+    /// versions were only seen being queued, and may never have reached the disk.
     purged: BTreeMap<KeyPath, Context>,
     /// The last husk of a key on a node.
     husks: BTreeMap<(usize, KeyPath), Context>,
-    /// The contexts of husks that were deleted after a fence, by key.
+    /// The contexts of husks that the last stage of a purge has deleted, by key.
     deleted: BTreeMap<KeyPath, Context>,
     risen: Vec<String>,
     /// The number of the batch that first brought each version to each node.
@@ -196,7 +196,8 @@ impl ObserverState {
     fn hint(&mut self, node: usize, key: &Bytes, value: &Bytes) {
         let (target, _, path) = parse_hint_key(key).expect("nodes write keys of the schema");
         if let Some(record) = record_of_hint(value) {
-            // The hint may be the only copy: this node's next write may replace the version in it.
+            // Record the hint's versions too. They may appear in no stored record, if this node's next write replaces
+            // them.
             self.versions_of(&path, &whole(&record));
         }
         if let Some(target) = target {
@@ -241,7 +242,7 @@ impl ObserverState {
             let (expires_ms, checksum) = (head.expires_ms, head.checksum);
             let seen = SeenVersion { value, expires_ms, is_done_once, checksum };
             let first = *known.entry(version.dot()).or_insert(seen);
-            // Ignore `is_done_once`, because a record forgets its oldest receipts.
+            // Ignore `is_done_once`, which can change: a record forgets its oldest `Idempotency-Key` receipts.
             if first != (SeenVersion { is_done_once: first.is_done_once, ..seen }) {
                 let dot = version.dot();
                 self.contradictions

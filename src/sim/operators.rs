@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The fewest nodes that a cluster shrinks to.
 const FEWEST: usize = 3;
 
-/// The retry delay for actions with `is_in_turn`. It is shorter than the time a former holder needs to release its
-/// data.
+/// The retry delay for actions that run in sequence. It is short, so that the next transition can begin while former
+/// holders still have data from the previous one.
 const ASKS_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Runs the planned actions at their scheduled times.
@@ -154,8 +154,8 @@ impl Helper {
         Self { seen: None, waiting_since: None }
     }
 
-    /// Aborts a stuck transition, such as one that needs a lost disk. If a node has lost its disk, makes the node
-    /// replace itself, even if no other node holds its data.
+    /// Aborts a stuck transition, such as one that needs a lost disk. Also makes a node that has lost its disk rejoin
+    /// under its old name, accepting the loss of any data that only this node held.
     pub async fn look(&mut self, world: &Arc<World>) {
         let Some((running, node)) = asked(world, 0) else { return };
         let Some(state) = node.cluster_state() else { return };

@@ -99,8 +99,8 @@ pub async fn play(
     (violations, last_state(world))
 }
 
-/// Checks that a node reports lost history only if its disk may have lost data. A false alarm needlessly retires the
-/// node's actors, and its replicas don't count until they are repaired.
+/// Checks that a node reports lost history only if its disk may have lost data. A false alarm is costly: the node needs
+/// new actors, and its replicas don't count towards quorums until they are repaired.
 fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
     let scenario = &world.scenario;
     let may_have_lost = |machine: &Machine| {
@@ -164,8 +164,8 @@ async fn recover(world: &Arc<World>) -> Result<(), String> {
     }
 }
 
-/// Restarts a node that is off, refuses to serve, or has a wedged disk. If the scenario's victim refuses because its
-/// data directory was lost, it is rebuilt from its peers.
+/// Restarts a node that is off, refuses to serve, or has a disk that fails all writes. The one node that may lose data
+/// (`Scenario::victim`) is also rebuilt from its peers if it reports a lost data directory.
 async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
     let refuses =
         machine.running().and_then(|running| running.node()).and_then(|node| {
@@ -189,7 +189,7 @@ async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
     if machine.running().is_none() {
         let (world, number) = (Arc::clone(world), machine.number);
         tokio::spawn(async move { world.power_on(number).await });
-        // Let the start begin before the next check.
+        // Let the spawned task switch the machine on before the next check.
         tokio::task::yield_now().await;
     }
 }
@@ -301,9 +301,10 @@ async fn quiet(world: &Arc<World>) -> Vec<Violation> {
     violations
 }
 
-/// Waits until replicas are equal and deletions are purged. On timeout, describes the remaining work. A transition
-/// requested during the faults may be decided only now, and a node may then need help again. In that case the wait
-/// restarts.
+/// Waits until replicas are equal and deletions are purged. On timeout, the error describes the remaining work.
+///
+/// If the epoch changed during a failed wait, recovers the nodes and waits again. A transition that was requested
+/// during the faults may have begun only now.
 async fn settled(world: &Arc<World>) -> Result<(), String> {
     const TRIES: u32 = 3;
     let mut tried = 0;
@@ -411,13 +412,14 @@ fn bounded(world: &World, violations: &mut Vec<Violation>) {
     const IDLE_TASKS: usize = 8;
     for (number, node) in serving(world) {
         let tasks = node.tasks_under_way();
-        // Readers of changes keep calls open.
+        // Skip this check if clients follow the change feed, because their long polls keep tasks running.
         if tasks > IDLE_TASKS && world.scenario.following == Following::Nobody {
             let text = format!("{} has {tasks} running tasks while idle", node_id(number));
             violations.push(Violation::new(BOUNDED, text));
         }
     }
-    // A write adds an entry only if its actor is new, and actors are new only after a start.
+    // A context has one entry per actor, and new actors appear only when a node restarts. So its size depends on the
+    // number of machines, not of writes.
     let most = 40 * world.machines.len();
     for key in last_state(world) {
         let entries = key.finals.iter().map(|(_, record)| record.context().entries()).max();

@@ -54,7 +54,8 @@ pub struct Scenario {
     pub weather: Weather,
     /// Each node's wall clock offset in ms, and its drift in parts per million.
     pub clocks: Vec<(i64, i64)>,
-    /// Each machine's upgrade time, in ms. Earlier starts run release 0.1.0, and later starts the current release.
+    /// Each machine's upgrade time, in ms. A node that starts before this time runs release 0.1.0; afterwards it runs
+    /// the current release.
     pub upgraded_at_ms: Vec<u64>,
     /// The keys that clients use.
     pub keys: Vec<KeyPlan>,
@@ -74,9 +75,9 @@ pub struct Scenario {
     /// Whether clients follow changes.
     pub following: Following,
     pub workload: Workload,
-    /// Lists read few records at once, and skip short runs of deleted keys.
+    /// Makes listings use tiny batch sizes, so that even a few keys exercise the skipping of deleted keys.
     pub has_short_lists: bool,
-    /// Peers always detect a restored disk, because nothing else fails.
+    /// Set if restoring a disk from a snapshot is the only fault, so that the peers are sure to detect the restore.
     pub are_snapshots_noticed: bool,
 }
 

@@ -22,8 +22,8 @@ const MOST_STEPS: usize = 32;
 pub struct IndexId(pub [u8; 8]);
 
 impl IndexId {
-    /// Derives the id from the declaration and the cluster state's hash. The hash alone is not unique: after a restore
-    /// of all disks, the same state can be followed by a different declaration.
+    /// Derives the id from the declaration and the cluster state's hash. The hash alone is not unique: restoring all
+    /// disks brings back an earlier cluster state, in which a different index may then be declared.
     pub fn new(name: &IndexName, definition: &IndexDefinition, state_hash: u64) -> Self {
         let declaration =
             postcard::to_stdvec(&(name, definition)).expect("plain data always encodes");

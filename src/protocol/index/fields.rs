@@ -1,7 +1,7 @@
 //! Finds fields in JSON text, and skips the rest without allocating.
 //!
-//! Fields stay text, so numbers are not rounded. Strings are read as bytes, so that a lone surrogate does not prevent
-//! indexing. JavaScript produces those when it truncates a string.
+//! Fields are returned as JSON text, so numbers are not rounded. Strings are read as bytes instead of UTF-8, so that a
+//! string with an unpaired surrogate can still be indexed. JavaScript can produce such strings by truncation.
 
 use std::fmt;
 
@@ -43,14 +43,14 @@ pub(super) fn string(json: &str) -> Option<Vec<u8>> {
     WithBytes(<[u8]>::to_vec).deserialize(&mut Deserializer::from_str(json)).ok()
 }
 
-/// Keeps the child of an object or an array at the first step of each path.
+/// Visits an object or an array. For each path, stores in `found` the child that the path's first segment names.
 struct Children<'a, 'j> {
     paths: &'a [&'a [String]],
     found: &'a mut [Option<&'j str>],
 }
 
 impl<'j> Children<'_, 'j> {
-    /// Keeps a child for all paths with this first step.
+    /// Stores `child` as the result of every path whose first segment is `step`.
     fn keep(&mut self, step: &String, child: &'j RawValue) {
         let wanted = self.found.iter_mut().zip(self.paths);
         for (found, _) in wanted.filter(|(_, path)| path.first() == Some(step)) {

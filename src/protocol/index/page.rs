@@ -17,8 +17,11 @@ pub struct RowPage {
 }
 
 impl RowPage {
-    /// Builds a page from one scan. Each row is paired with whether it is live. `next` is the position of the first row
-    /// after the scan. A position can have one row per table, so the scan's limit must exceed the number of tables.
+    /// Builds a page from one scan. Each of `rows` is a position, and whether its row is live. `next` is the position
+    /// of the first row that was not scanned. Rows at that position are left to the next page.
+    ///
+    /// A position can have one row per ring table. So the scan must read more rows than there are tables, or paging
+    /// could get stuck.
     pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
         let (mut positions, mut last) = (Vec::new(), None);
         for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {
@@ -33,8 +36,8 @@ impl RowPage {
         Self { positions, last: last.filter(|_| next.is_some()) }
     }
 
-    /// Merges the nodes' pages, up to the earliest page end. Beyond its page, a node may have rows that no other node
-    /// has.
+    /// Merges the nodes' pages. The result ends where the shortest scan ended. Going further could skip rows that only
+    /// the node with that scan has.
     pub fn merge(pages: Vec<Self>, order: Order, limit: usize) -> Self {
         let compare = |one: &Bytes, other: &Bytes| match order {
             Order::Ascending => one.cmp(other),

@@ -20,8 +20,8 @@ pub struct RecordRows {
 }
 
 impl RecordRows {
-    /// The rows of all versions, including expired ones and the losers in an `lww` bucket. A document gets rows for
-    /// every value that it will show as its versions expire.
+    /// Computes the rows of all versions, including expired ones and the losers in an `lww` bucket. A document's JSON
+    /// changes whenever one of its versions expires, so it also gets the rows for each of those future values.
     pub fn of(record: &Record, key: &Key, indexes: &[DeclaredIndex], is_document: bool) -> Self {
         let mut rows = Self::default();
         let mut add = |versions: &[Version]| {
@@ -56,7 +56,7 @@ fn values_of(versions: &[Version]) -> impl Iterator<Item = (&Value, u64)> {
     versions.iter().filter_map(|it| Some((it.value()?, it.expires_ms().unwrap_or(u64::MAX))))
 }
 
-/// The positions of a key as a read shows it.
+/// The index positions of a key, computed only from the versions that a reader sees.
 pub fn positions_shown(shown: &Shown, key: &Key, index: &IndexDefinition) -> BTreeSet<Bytes> {
     let terms = values_of(shown.versions()).map(|(value, _)| ValueTerms::of(value, &[index]));
     terms.flat_map(|terms| terms.by_index).flatten().map(|term| term.position(key)).collect()

@@ -116,7 +116,7 @@ fn write_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Returns the unescaped bytes, and the remaining input from their end mark on.
+/// Unescapes bytes up to their terminator. Returns them and the rest of the input, which starts with the terminator.
 fn read_escaped(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut bytes = Vec::new();
     loop {
@@ -167,7 +167,8 @@ impl Term {
         position.into()
     }
 
-    /// The position of the term's only key in a unique index. `None` if keys may share the term, because it has a `null`.
+    /// The position of this term in a unique index, where positions omit the key. `None` if the term contains a `null`,
+    /// because several keys may share such a term.
     pub fn unique_position(&self) -> Option<Bytes> {
         (!self.has_null).then(|| [&self.bytes[..], &[END_OF_TERM]].concat().into())
     }

@@ -33,7 +33,7 @@ fn term(fields: &str) -> Term {
     terms(fields, &["/0", "/1", "/2", "/3"][..count]).remove(0)
 }
 
-/// `parts` has equal, start, end and prefix; `-` for none.
+/// The range of a query. `parts` has its `equal`, `start`, `end` and `prefix` parameters, with `-` for an absent one.
 fn range(parts: [&str; 4]) -> Result<KeyRange, String> {
     let [equal, start, end, prefix] =
         parts.map(|it| (it != "-").then(|| Bytes::copy_from_slice(it.as_bytes())));

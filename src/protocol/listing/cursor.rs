@@ -1,7 +1,7 @@
 //! The point at which a listing resumes. Clients see it as opaque text.
 //!
-//! A cursor names a partition and a key bound, never a node, so it stays valid while the ring changes. Its tag binds it
-//! to the listing's parameters.
+//! A cursor names a partition and a key bound, never a node, so it stays valid while the ring changes. Its signature
+//! covers the listing's parameters, so it can't be used for another listing.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -83,7 +83,7 @@ impl Selection {
 }
 
 impl Cursor {
-    /// Encodes and signs the cursor. `separator` is the bucket's.
+    /// Encodes and signs the cursor. `separator` is the bucket's `group_by` setting.
     pub fn seal(
         &self,
         (selection, separator): (&Selection, Option<&Separator>),
@@ -93,8 +93,8 @@ impl Cursor {
         self.seal_for(&selection.to_bytes(separator), key, of)
     }
 
-    /// Encodes and signs the cursor for `subject`, which identifies the request. Only an index query's subject begins
-    /// with 0.
+    /// Encodes and signs the cursor. `subject` is the encoded request for which the cursor is valid. It begins with the
+    /// byte 0 only for index queries, so their cursors can't be mistaken for those of listings.
     pub fn seal_for(
         &self,
         subject: &[u8],

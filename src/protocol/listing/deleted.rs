@@ -5,8 +5,9 @@
 //! with *checkpoints*: a key, and the sum up to that key. Replicas with a common checkpoint hold the same records up to
 //! it, so the listing resumes after it.
 //!
-//! *Border keys* divide the records into runs, each with a checkpoint. So a differing record invalidates only the later
-//! checkpoints. Border keys are chosen by hash, so all replicas choose the same ones.
+//! A replica makes a checkpoint at each *border key*; the records between two border keys are a *run*. So if replicas
+//! differ in one record, the checkpoints before that record still match. Border keys are chosen by hash, so all
+//! replicas choose the same ones.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +61,8 @@ impl From<Checkpoint> for ListedRecord {
     }
 }
 
-/// Key and sum of a received checkpoint; `None` for the digest of a single record, as release 0.2.0 sends it.
+/// The key and the sum of a received checkpoint. `None` if `record` is only the digest of a single record, which
+/// release 0.2.0 sends instead of checkpoints.
 fn received(record: &ListedRecord) -> Option<(&Key, u64)> {
     let is_checkpoint = record.found.as_ref().is_some_and(|found| found.record.is_empty());
     is_checkpoint.then_some((&record.key, record.digest))

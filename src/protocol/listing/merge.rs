@@ -31,7 +31,7 @@ pub struct ListedRecord {
     pub found: Option<FoundRecord>,
 }
 
-/// A record, or its outline.
+/// A record that a replica has returned, possibly without the bodies of its values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundRecord {
     /// In its stored form.

@@ -31,7 +31,8 @@ pub trait Mergeable {
     fn is_full(&self) -> bool {
         true
     }
-    /// Whether this state has seen the given writes. Only single-key reads have a demand.
+    /// Whether this state includes all dots of the read's demand. True by default, because only single-key reads have a
+    /// demand.
     fn covers(&self, _demand: &Context) -> bool {
         true
     }
@@ -90,7 +91,7 @@ pub struct GetPlan {
     pub groups: SmallVec<[Quorum; 2]>,
     /// If any replica needs repair, a majority in each of these sets must end up with the merged state.
     pub mended: SmallVec<[Places; 2]>,
-    /// How many replicas all sets have together.
+    /// The number of distinct replicas across all replica sets.
     pub places: u8,
     /// The replicas that may be read or repaired, best first. Excludes replicas known to be down.
     pub candidates: SmallVec<[ReplicaIndex; 5]>,
@@ -116,9 +117,9 @@ pub enum GetCommand {
 /// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished<D> {
-    /// The merge of all counted responses.
+    /// The merge of all responses that count towards the consistency level.
     pub merged: D,
-    /// The number of counted responses.
+    /// The number of responses that count towards the consistency level.
     pub got: u8,
     /// Replicas that may be stale and still need a repair.
     pub stale: SmallVec<[ReplicaIndex; 5]>,
@@ -146,7 +147,8 @@ pub struct Get<D> {
     heard: SmallVec<[Heard; 5]>,
     merged: Option<D>,
     merged_digest: u64,
-    /// The number of counted responses. Set once enough are merged; only repairs follow.
+    /// The number of responses that count towards the consistency level. `None` until enough are merged. Once it is
+    /// set, the read ignores further responses and only sends repairs.
     settled: Option<u8>,
     /// Whether any repair was sent.
     was_sent: bool,
@@ -175,7 +177,7 @@ impl<D: Mergeable> Get<D> {
         self.demand = Some(Box::new(dots));
     }
 
-    /// Whether the read has met its level but not its demand.
+    /// Whether enough replicas have responded for the consistency level, but their merged state lacks a demanded dot.
     pub fn is_uncovered(&self) -> bool {
         let (Some(demand), Some(merged)) = (&self.demand, &self.merged) else { return false };
         (self.settled.is_some() || self.has_level()) && !merged.covers(demand)
@@ -265,8 +267,8 @@ impl<D: Mergeable> Get<D> {
         if self.settled.is_some() {
             return self.mend_spare().into_iter().collect();
         }
-        // If no record has arrived yet, the slow replica may be the one that owes it. So ask the spare for a full
-        // record too.
+        // If no full record has arrived yet, the slow replica may be the one that was asked for it. In that case, ask
+        // the additional replica for its full record instead of a digest.
         self.ask_spare(self.members(), self.merged.as_ref().is_some_and(D::is_full))
             .into_iter()
             .collect()
@@ -350,8 +352,8 @@ impl<D: Mergeable> Get<D> {
         commands
     }
 
-    /// The replicas whose digest matches no merged record, and whose record must therefore be fetched. If nothing is
-    /// merged and no record is in flight, returns only the first.
+    /// The replicas whose full record must be fetched, because their digest matches no record received so far. If no
+    /// record has arrived or is in flight, returns just one replica, whose record may match the other digests.
     fn unmerged(&self) -> SmallVec<[ReplicaIndex; 5]> {
         let merged = |digest: &u64| self.heard.contains(&Heard::Merged(*digest));
         let differing = self.replicas(|heard| match heard {
@@ -404,8 +406,8 @@ impl<D: Mergeable> Get<D> {
         targets.into_iter().map(GetCommand::Repair).collect()
     }
 
-    /// Whether enough replicas hold the merged state: a majority of each set in `mended` or, if no repair was sent, of
-    /// each set that was read.
+    /// Whether enough replicas hold the merged state. That takes a majority of each replica set in `plan.mended`. If no
+    /// repair was sent, a majority of each set that was read is also enough.
     fn stands(&self) -> bool {
         let is_on = |set: Places| self.standing(set) >= majority(set.count());
         (!self.was_sent && self.plan.groups.iter().all(|quorum| is_on(quorum.members)))

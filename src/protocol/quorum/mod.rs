@@ -1,16 +1,16 @@
 //! The decisions of one read and of one write, without any I/O (Dynamo, SOSP 2007, section 4.5; the
 //! shape is that of riak_kv's request cores).
 //!
-//! A coordinator reports events (a response, a failure, a slow replica) to a core, and executes the commands that it
-//! returns. Replicas are identified by their index in the replica set. Guarantees:
+//! A coordinator reports events (a response, a failure, a slow replica) to a state machine, `Get` or `Put`, and acts on
+//! its result. Replicas are identified by their index in the replica set. Guarantees:
 //!
 //! - a successful read returns the merge of at least `required` replicas' records;
 //! - with blocking repair, a read at majority level or above returns only once a majority holds its result;
 //! - a failure is reported as soon as it is certain, not at the deadline.
 //!
-//! While the ring changes, a key has an old and a new set, and a level must be reached in each of
-//! them: a [`Quorum`] for each. A replica in both counts in both (correctness, section 7, rules 10
-//! and 12).
+//! During a transition, a key has an old and a new replica set. The consistency level must be reached in each set, so
+//! each has its own [`Quorum`]. A replica that belongs to both sets counts towards both quorums (correctness, section
+//! 7, rules 10 and 12).
 
 mod get;
 mod put;

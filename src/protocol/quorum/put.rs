@@ -30,8 +30,8 @@ pub struct Put {
 }
 
 impl Put {
-    /// Tracks a write to `places` replicas, except those for which `is_down` is true. The write succeeds once every
-    /// quorum meets its level.
+    /// Starts tracking a write. `places` is the number of replicas. Replicas for which `is_down` is true are treated as
+    /// failed. The write succeeds once every quorum has its required acknowledgements.
     pub fn start(
         quorums: SmallVec<[Quorum; 2]>,
         places: u8,

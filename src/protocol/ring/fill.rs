@@ -4,8 +4,8 @@ use super::ideal::{Ideal, NodeIndex, ZoneRule};
 use super::plan::{Plan, Previous, Scatter};
 use super::ranking::Ranking;
 
-/// The cheapest rows within the zones' bounds, ignoring the nodes' bounds. Ties go to the most underloaded node, which
-/// leaves the next step little to do.
+/// Fills all rows, moving as few replicas as the per-zone bounds allow. Nodes may end up overloaded. Among equal
+/// choices the most underloaded node wins, so that `rebalance` has little left to do.
 pub(super) fn fill(ideal: Ideal, previous: Previous, partitions: usize) -> Plan {
     let mut filler = Filler::new(&ideal, &previous);
     let mut cells = Vec::with_capacity(partitions * ideal.width);
@@ -68,7 +68,8 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Drops the fewest old replicas needed to meet the zones' upper bounds, and to leave space for their lower bounds.
+    /// Returns the old replicas that stay in a row. Drops a replica only if its zone has too many, or to make space for
+    /// a zone that has too few.
     fn keep(&mut self, old: &[NodeIndex]) -> Vec<NodeIndex> {
         let mut row = old.to_vec();
         self.count(&row);

@@ -14,8 +14,8 @@ use starling_types::Zone;
 /// An index into the nodes with a weight above zero, sorted by id.
 pub(super) type NodeIndex = u16;
 
-/// Smaller differences are rounding errors. Even summed over 65,535 nodes they stay below one
-/// replica, which keeps the rounded bounds feasible.
+/// The tolerance for floating-point errors when a share is rounded. Even summed over 65,535 nodes it is less than one
+/// replica, so a table within the rounded bounds always exists.
 const NOISE: f64 = 1e-6;
 
 /// The nodes of a zone and how many of them one replica set takes.
@@ -61,7 +61,8 @@ impl Ideal {
     }
 }
 
-/// Groups members by zone, and finds the most even bounds for a set of `width` nodes.
+/// Groups members by zone. Gives each zone a minimum and a maximum number of nodes per replica set, so that a set of
+/// `width` nodes is spread as evenly as possible.
 fn zones(members: &[Member], width: usize) -> (Vec<ZoneRule>, Vec<u16>) {
     let mut by_zone: BTreeMap<&Zone, Vec<NodeIndex>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -82,14 +83,15 @@ fn zones(members: &[Member], width: usize) -> (Vec<ZoneRule>, Vec<u16>) {
     (rules, zone_of)
 }
 
-/// A zone's number of replicas at a level, clamped to its bounds.
+/// A zone's number of replicas if each node gets `level` replicas per unit of weight, clamped to the zone's bounds.
 fn zone_total(zone: &ZoneRule, weights: &[f64], level: f64, partitions: f64) -> f64 {
     let wanted: f64 =
         zone.nodes.iter().map(|&i| (level * weights[usize::from(i)]).min(partitions)).sum();
     wanted.clamp(zone.least as f64 * partitions, zone.most as f64 * partitions)
 }
 
-/// Each zone's number of replicas. Bisects for the level at which they add up to the total.
+/// Each zone's number of replicas. Uses bisection to find the water-filling level at which the zones together hold all
+/// replicas.
 fn zone_totals(zones: &[ZoneRule], weights: &[f64], width: usize, partitions: f64) -> Vec<f64> {
     let totals = |level: f64| zones.iter().map(move |z| zone_total(z, weights, level, partitions));
     let wanted = width as f64 * partitions;

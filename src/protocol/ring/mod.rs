@@ -27,8 +27,8 @@
 //!    of 65 million pairs), and one search serves many paths (`walk`).
 //! 3. `primaries`: more shortest paths choose the first node of each set.
 //!
-//! Ties are broken by hashes of positions, which spreads the partners of a node: when it dies, its
-//! load falls on many others instead of on a neighbour.
+//! Ties are broken by hashing, so each node shares replica sets with many different nodes. When a node dies, its load
+//! then falls on many others instead of on one neighbour.
 //!
 //! Garage solves the same problem (see its "optimal layout" report) with a maximum flow, followed by negative-cycle
 //! cancelling on the explicit graph of pairs. Starting from the result of `fill` makes cancelling unnecessary.

@@ -4,7 +4,7 @@ use super::Member;
 use super::ideal::{Ideal, NodeIndex};
 use super::table::Table;
 
-/// The rows of the previous table, in the new one's indexes and without the nodes that left.
+/// The rows of the previous table, without the nodes that left. Nodes are numbered as in the new table.
 pub(super) struct Previous {
     starts: Vec<u32>,
     cells: Vec<NodeIndex>,
@@ -101,15 +101,15 @@ impl Plan {
         self.excess == 0 && self.lack == 0
     }
 
-    /// Whether a path may start at this node: its load exceeds its upper bound. While the total deficit exceeds the
-    /// total excess, the lower bound is used instead.
+    /// Whether this node should give up a replica, because its load exceeds its upper bound. If the overloaded nodes
+    /// have too few extra replicas to fill the underloaded ones, any node above its lower bound qualifies.
     pub(super) fn gives(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         let floor = if self.lack > self.excess { least } else { most };
         self.loads[node] > floor
     }
 
-    /// Whether a path may end at this node. The mirror image of [`Plan::gives`].
+    /// Whether this node should receive a replica. The mirror image of [`Plan::gives`].
     pub(super) fn takes(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         let ceiling = if self.excess > self.lack { most } else { least };

@@ -1,8 +1,8 @@
 //! The third step of placement: which node of each set comes first.
 //!
-//! Each node becomes the primary of one n-th of its sets, rounded down or up. A fractional solution exists (each member
-//! gets 1/n of each set), so an integral one does too. Starting from the previous table's primaries, shortest chains of
-//! hand-overs reach it.
+//! Each node becomes the primary of one n-th of its sets, rounded down or up. That is always possible: this flow
+//! problem has a fractional solution (each member gets 1/n of each set), and therefore an integral one. The algorithm
+//! starts with the previous table's primaries, and passes the role from node to node along shortest paths.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,7 @@ impl<'a> Choice<'a> {
         i64::from(self.bounds[node].1) - i64::from(self.counts[node])
     }
 
-    /// First brings all counts down to their upper bounds, then up to their lower ones.
+    /// First relieves the nodes that are the primary of too many sets, then tops up those that have too few.
     fn balance(&mut self) {
         let is_over = |count: u32, (_, most): (u32, u32)| count > most;
         let has_room = |count: u32, (_, most): (u32, u32)| count < most;
@@ -75,7 +75,8 @@ impl<'a> Choice<'a> {
         while self.hand_over(has_spare, is_under) {}
     }
 
-    /// Moves one primary along the shortest chain from a node that gives to one that takes.
+    /// Shifts one primary role from a node that satisfies `gives` to a node that satisfies `takes`, through as few
+    /// other nodes as possible. Returns false if there is no such path.
     fn hand_over(
         &mut self,
         gives: impl Fn(u32, (u32, u32)) -> bool,

@@ -10,7 +10,8 @@ use super::plan::{Plan, Scatter, Swap};
 use super::search::Search;
 use super::walk::Walk;
 
-/// Balances a plan. The plan must have the minimum cost for its loads, and keeps that property.
+/// Brings every node's load within its bounds. Before and after the call, no other plan with the same node loads may
+/// move fewer replicas.
 pub(super) fn rebalance(plan: &mut Plan) {
     while !plan.is_balanced() {
         let search = Search::run(plan);
@@ -25,8 +26,8 @@ pub(super) fn rebalance(plan: &mut Plan) {
     }
 }
 
-/// Makes single swaps of at most this cost from nodes that give to nodes that take; returns how
-/// many.
+/// Moves replicas directly from overloaded to underloaded nodes, by swaps that each cost at most `cost`. Returns the
+/// number of swaps.
 fn take_single_swaps(plan: &mut Plan, cost: i64) -> usize {
     let mut receivers = Receivers::new(plan);
     // Visit partitions in pseudorandom order, moving one replica per set at a time, so that each node shares sets with
@@ -56,7 +57,8 @@ fn take_single_swaps(plan: &mut Plan, cost: i64) -> usize {
     taken
 }
 
-/// The nodes that can receive load, by zone. The zones' bounds admit either all nodes of a zone to a set, or none.
+/// The nodes that can receive load. They are grouped by zone, so that a zone's bounds are checked once for all of its
+/// nodes.
 struct Receivers {
     zones: Vec<(usize, Vec<NodeIndex>)>,
 }
@@ -77,7 +79,8 @@ impl Receivers {
         });
     }
 
-    /// The swap within `cost` to the receiver with the largest deficit.
+    /// Chooses the node that replaces `from` in a partition: the receiver with the largest deficit whose swap costs at
+    /// most `cost`.
     fn best_swap(&self, plan: &Plan, partition: usize, from: NodeIndex, cost: i64) -> Option<Swap> {
         let swap_to = |to| Swap { partition, from, to };
         let hunger = |to| plan.hunger(usize::from(to));

@@ -1,17 +1,18 @@
 //! Finds the cheapest chains of swaps that move load from overloaded to underloaded nodes. Cost is measured in moved
 //! replicas.
 //!
-//! The vertices are the nodes and the *pool*, which models the slack within the nodes' bounds: a path may enter the
-//! pool at a node with room, and leave it at a node with spare load. An edge from i to j is a partition in which j may
-//! replace i. It costs 1 if i held the partition before, minus 1 if j did. The plan has no negative-cost cycle, so
-//! label correcting (Bellman, Ford, Moore) terminates.
+//! The vertices are the nodes and one extra vertex, the *pool*. Through the pool, a path can jump from a node that may
+//! hold one more replica to a node that may hold one fewer.
+//!
+//! An edge from node i to node j is a partition in which j may replace i. It costs 1 if i held the partition before,
+//! minus 1 if j did. A vertex's *label* is its shortest known distance. The plan has no negative-cost cycle, so label
+//! correcting (Bellman, Ford, Moore) terminates.
 //!
 //! Among equally cheap paths, the search prefers the fewest edges. Such a path never visits a (partition, zone) twice,
 //! because that would allow a shortcut. So its swaps don't interfere with one another.
 //!
-//! Nearly every node may replace nearly every other at cost 0 or 1. Those edges are not tried one
-//! by one: the nodes whose labels can still fall are listed by zone, and a node leaves the list
-//! when its label falls.
+//! Nearly every node may replace nearly every other at cost 0 or 1, so trying each edge would be slow. Instead, the
+//! search keeps per-zone lists of the nodes whose labels it could still lower, and removes each node that it reaches.
 
 use std::collections::VecDeque;
 
@@ -26,7 +27,7 @@ impl Label {
     const START: Self = Self(0);
     const UNREACHED: Self = Self(i64::MAX);
 
-    /// One edge further.
+    /// The label of this path, extended by one edge that costs `cost`.
     pub(super) fn plus(self, cost: i64) -> Self {
         Self(self.0 + (cost << 32) + 1)
     }
@@ -50,7 +51,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Labels everything that can be reached from the nodes that give.
+    /// Computes the distance to every vertex from the nodes that should give up a replica.
     pub(super) fn run(plan: &Plan) -> Self {
         let vertices = plan.nodes() + 1;
         let mut search = Self {

@@ -110,7 +110,8 @@ fn some_members(pool: usize, zones: usize) -> impl Strategy<Value = Vec<Member>>
     })
 }
 
-/// The members after a change of about one node in three, or of everything.
+/// Generates the members before and after a change. The change affects about one node in three, or replaces all
+/// members.
 fn changed(
     members: Vec<Member>,
     zones: usize,
@@ -225,7 +226,7 @@ fn a_cluster_grows_to_a_hundred_nodes_and_back_with_the_fewest_moves() {
             let members = equal_members(0..nodes, zones);
             let next = compute(Some(&table), &members, 3, 1_024);
             check(&next, &members);
-            // The proof takes a while, so only some are checked.
+            // Computing the minimum number of moves is slow, so check only every tenth cluster size.
             if nodes % 10 == 3 {
                 let fewest = fewest_moves(&table, &next, &members);
                 assert_eq!(Table::moves(&table, &next), fewest, "{nodes} nodes");
@@ -272,7 +273,8 @@ fn the_load_of_a_dead_node_spreads_over_many() {
                 let others = table.replicas(partition).filter(|id| *id != dead);
                 others.for_each(|id| *partners.entry(id).or_default() += 1);
             }
-            // 307 partitions with 2 partners each: about 16 with each of 39.
+            // A node holds about 307 partitions, each with 2 other nodes. So it shares about 16 with each of the other
+            // 39 nodes.
             assert!(partners.len() >= 35, "{} partners", partners.len());
             assert!(partners.values().all(|&shared| shared <= 80), "{partners:?}");
         }

@@ -25,7 +25,7 @@ pub(super) struct Walk<'a> {
     nodes: BTreeMap<Label, BTreeMap<usize, Vec<NodeIndex>>>,
     /// The vertices that lead nowhere.
     dead: Vec<bool>,
-    /// How many of each node's holdings were tried and are of no more use.
+    /// For each node, how many of its partitions were already found to offer no further swap.
     spent: Vec<usize>,
 }
 
@@ -120,8 +120,8 @@ impl<'a> Walk<'a> {
         None
     }
 
-    /// A swap in this partition along a shortest path: the next label is this one plus the swap's
-    /// cost.
+    /// Finds a swap that replaces `from` in this partition and lies on a shortest path: the new node's label must equal
+    /// the label of `from` plus the swap's cost.
     fn swap_in(&self, partition: usize, from: NodeIndex) -> Option<Swap> {
         let (row, old) = (self.plan.row(partition), self.plan.previous.row(partition));
         if !row.contains(&from) {

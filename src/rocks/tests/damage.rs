@@ -144,7 +144,8 @@ async fn a_damaged_block_loses_only_its_own_entries() {
     is_sound(dir.path(), store).await;
 }
 
-/// RocksDB links a new file into the store before it removes the first name. A crash in between leaves both.
+/// RocksDB imports a file by hard-linking it, and then removing the original name. A crash in between leaves both
+/// names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_was_imported_before_a_crash_is_not_overwritten() {
     let dir = directory().await;
@@ -239,7 +240,7 @@ async fn damage_in_an_older_log_is_survived_and_reported() {
         records.iter().for_each(|key| batch.put(Space::Records, name(*key), value(*key, 0)));
         store.commit(batch, Syncing::Always).await.expect("healthy");
     }
-    // A file counts once the manifest names it, not while it is being written.
+    // Wait for a flush to finish. `disk_bytes` includes a data file only once the manifest lists it.
     while store.statistics().disk_bytes < 1 << 20 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -160,7 +160,7 @@ async fn a_damaged_block_is_reported_and_never_served() {
         matches!(read, Err(starling_storage::ReadError::Corrupt { space: Space::Records, .. })),
         "{read:?}"
     );
-    // RocksDB itself looks at the file only when it compacts it.
+    // The failed read must report the damage. RocksDB itself would notice it only when compacting the file.
     let broken =
         timeout(Duration::from_secs(60), store.broken()).await.expect("the damage is reported");
     assert!(broken.damaged.is_some(), "{broken:?}");
@@ -326,7 +326,7 @@ async fn always_syncs_whatever_the_setting_says() {
     assert_eq!(store.statistics().syncs, 2);
 }
 
-/// As with `starling server 2>data/node.log`.
+/// A user may put files there, for example by running `starling server 2>data/node.log`.
 #[tokio::test]
 async fn foreign_files_in_the_directory_are_ignored_and_kept() {
     let dir = tempfile::tempdir().expect("room");

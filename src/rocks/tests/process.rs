@@ -87,7 +87,8 @@ async fn commit_until_killed() {
 async fn a_failed_write_has_an_unknown_outcome_is_invisible_and_loses_no_earlier_commit() {
     let dir = tempfile::tempdir().expect("room");
     let Output { status, stdout, .. } = Command::new("sh")
-        // An ignored SIGXFSZ turns the limit (in units of at least 512 bytes) into an error.
+        // Ignore SIGXFSZ, so that exceeding the file size limit fails the write instead of killing the process. The
+        // limit is in blocks of at least 512 bytes.
         .args(["-c", "trap '' XFSZ; ulimit -f 4096; exec \"$0\" \"$@\""])
         .arg(std::env::current_exe().expect("known"))
         .args(["--ignored", "--exact", "--nocapture"])

@@ -70,13 +70,13 @@ pub(super) fn compact<K: AsRef<[u8]>>(
     failures(database) == before
 }
 
-/// Ends RocksDB's caution after a full disk, by running a compaction so small that even a cautious RocksDB starts it.
-/// RocksDB's next check, within 5 s, then requires only that much free space.
+/// Ends the cautious mode that RocksDB enters after a full disk. RocksDB checks every 5 s, and leaves that mode once
+/// the inputs of its last compaction fit in the free space. So this function runs a tiny compaction.
 pub(super) fn end_caution(database: &Database) {
     let mut options = CompactOptions::default();
     options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-    // This key is written only when the directory is created. A key in a memtable would need a flush first, which may
-    // have to wait for the very compactions that RocksDB refuses.
+    // Compact a key that is written only when the directory is created, and so is no longer in a memtable. Otherwise a
+    // flush would be needed first, which may wait for the very compactions that RocksDB refuses.
     let key = MetaKey::Format.to_bytes();
     let meta = database.family(Space::Meta);
     database.db().compact_range_cf_opt(meta, Some(&key), Some(&key), &options);

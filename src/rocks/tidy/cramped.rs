@@ -19,7 +19,7 @@ use super::super::open::Database;
 use super::super::statistics;
 use super::{KEYS_FOR_EACH_DELETION, Stop, compactions};
 
-/// The bottom level, with most of the data. Its files have no deletions that cover lower data.
+/// The bottom level, with most of the data. Compacting its files frees nothing, because no older data lies below them.
 const LAST_LEVEL: i32 = 6;
 
 /// The pause after a failure. Each further failure doubles it.
@@ -40,7 +40,7 @@ pub(super) struct Cramped {
     pause: Option<Duration>,
     /// The end of the pause after a failure.
     retry_at: Instant,
-    /// The end of the rest between passes.
+    /// The earliest time for the next compaction pass, unless many records change before then.
     rested_at: Instant,
 }
 
@@ -50,7 +50,7 @@ impl Cramped {
         Self { floor, failures: 0, pause: None, retry_at: now, rested_at: now }
     }
 
-    /// Ends the rest early, because a few range deletions may cover much data.
+    /// Allows the next compaction pass at once. Used after range deletions, which are few but may cover much data.
     pub(super) fn hurry(&mut self) {
         self.rested_at = Instant::now();
     }
@@ -106,7 +106,7 @@ fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
             // Files of level 0 overlap, so compacting one file's first key includes them all.
             let end = if file.level == 0 { &file.start_key } else { &file.end_key };
             if !compactions::compact(database, space, file.start_key.as_ref(), end.as_ref()) {
-                // The other spaces may need less room.
+                // Continue with the other column families, whose compactions may need less disk space.
                 is_well = false;
                 break;
             }

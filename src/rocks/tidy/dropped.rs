@@ -1,4 +1,4 @@
-//! Frees the space of dropped vnodes. Here the copy of an exact bucket counts as a vnode.
+//! Frees the disk space of dropped vnodes. In this module, "vnode" includes a node's copy of an exact bucket.
 //!
 //! A vnode is dropped by range deletions. Only a compaction frees its data, and a few range deletions don't trigger
 //! one. So this module looks for *gaps*: ranges between vnodes that have no live key. Any data in a gap belongs to
@@ -59,8 +59,8 @@ pub(super) fn clear(
     Ok(())
 }
 
-/// The gaps with data on disk, if their total size is worth compacting. There is a gap between any two vnodes, and
-/// compacting one rewrites the files around it.
+/// The gaps that still have data on disk. Returns none if that data is too little to be worth compacting: gaps are
+/// many, and compacting a gap also rewrites the files of its neighbouring vnodes.
 fn gaps_to_compact(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Error> {
     let (gaps, family) = (gaps(database, space)?, database.family(space));
     let ranges = gaps.iter().map(|gap| Range::new(&gap.start, gap.end.as_deref().unwrap_or(END)));
@@ -88,7 +88,8 @@ fn delete_files(database: &Database, stop: &Stop) -> Result<(), rocksdb::Error> 
         return Ok(());
     }
     for space in SPACES {
-        // Without compactions, new writes can't reach the files below level 0.
+        // Concurrent writes into a gap are safe: they stay in level 0 while compactions are disabled, and files of
+        // level 0 are never deleted here.
         for (first, last) in parts_to_delete(database, space)? {
             database.db().delete_file_in_range_cf(database.family(space), first, last)?;
         }
@@ -124,7 +125,8 @@ fn parts_to_delete(database: &Database, space: Space) -> Result<Vec<Part>, rocks
     let mut files = database.db().live_files()?;
     files.retain(|file| file.column_family_name == space.name());
     let gaps = gaps(database, space)?;
-    // Another node may still read a deleted copy from a snapshot, and a snapshot does not protect whole files.
+    // Keep the files: a snapshot may still be serving a deleted exact bucket to another node, and deleting whole files
+    // removes data from snapshots too.
     if OF_EXACT_BUCKETS.contains(&space) && database.has_snapshots() {
         return Ok(Vec::new());
     }
@@ -133,12 +135,14 @@ fn parts_to_delete(database: &Database, space: Space) -> Result<Vec<Part>, rocks
 
 /// The largest part of a gap in which all files can be deleted. Files of level 0 always stay.
 ///
-/// Higher levels have newer data. If a file with a key's deletion is removed while a lower file with its old value
-/// stays, the value reappears. So no file is deleted that lies above a file that reaches beyond the part. The result is
-/// valid only while no compaction runs. All files of the part are deleted atomically, so a crash does no harm.
+/// Upper levels have newer data. If the file with a key's deletion were removed, an old value in a lower file would
+/// reappear. So a file is kept if it overlaps a lower file that is kept.
+///
+/// The result is valid only while no compaction runs. Its files are deleted atomically, so a crash does no harm.
 fn part_to_delete(range: &KeyRange, files: &[LiveFile]) -> Option<Part> {
     let is_inside = |file: &&LiveFile| {
-        // Include the end: no key equals it, because the next vnode begins there, but a range deletion may end there.
+        // A file may end exactly at the gap's exclusive end. That bound is the next vnode's prefix, never a real key,
+        // so the file has only a range deletion that ends there.
         first(file) >= &range.start[..] && range.end.as_ref().is_none_or(|end| last(file) <= end)
     };
     let lower = files.iter().filter(|file| file.level > 0);

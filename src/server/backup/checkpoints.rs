@@ -1,7 +1,7 @@
 //! The checkpoints of a running node, in the folder `checkpoints` of its data directory.
 //!
-//! A checkpoint keeps the space of compacted files in use. So it is deleted when nobody has read it for a while, and at
-//! the next start.
+//! A checkpoint's hard links keep obsolete data files on the disk. So a checkpoint is deleted when nobody has read it
+//! for a while, or when the node restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -29,7 +29,7 @@ use starling_types::BackupId;
 /// A checkpoint is deleted when nobody has asked for it for this long.
 const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
 
-/// At this limit, a new checkpoint replaces the least recently used one.
+/// The maximum number of checkpoints. Beyond it, a new checkpoint replaces the least recently used one.
 const MOST_CHECKPOINTS: usize = 4;
 
 struct KeptCheckpoint {
@@ -121,8 +121,8 @@ impl NodeCheckpoints {
         Ok(())
     }
 
-    /// Creates the checkpoint's folder. A replica or Raft member is listed as complete only if it was complete both
-    /// before and after.
+    /// Creates the checkpoint's folder. A replica or Raft member is recorded as complete only if it had all its data
+    /// both before and after the files were linked.
     async fn link_files(&self, id: BackupId) -> Result<KeptCheckpoint, CheckpointError> {
         let (mut tables, mut members) =
             (self.node.complete_replicas()?, self.node.complete_members()?);

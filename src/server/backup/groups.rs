@@ -12,7 +12,8 @@ use starling_protocol::exact::MemberId;
 use starling_rocks::CheckpointReader;
 use starling_types::{GroupId, Key};
 
-/// Describes the copies that a node's members have in its checkpoint.
+/// For each exact bucket in `all`, reads the log position and the voters of this node's Raft member from the checkpoint
+/// in `folder`.
 pub(super) fn describe(
     folder: &Path,
     all: Vec<ExactMembership>,
@@ -41,7 +42,7 @@ fn describe_member(
     }))
 }
 
-/// A checkpoint's copy of a group, with all of its log applied.
+/// Opens a Raft group's exact bucket in a checkpoint, with its whole log applied. `None` if the checkpoint lacks it.
 pub(super) fn open(
     reader: &CheckpointReader,
     group: GroupId,
@@ -49,7 +50,7 @@ pub(super) fn open(
     Ok(at_once(StoredBucket::open(reader, group))?)
 }
 
-/// The keys of a copy that had a value at `now_ms`, in their order.
+/// The keys of an exact bucket that had a value at `now_ms`, in key order.
 pub(super) fn keys(
     stored: StoredBucket<'_>,
     group: GroupId,

@@ -68,7 +68,7 @@ impl MergedCheckpoints {
         Ok(merged)
     }
 
-    /// Finds where a node has keys of each bucket, with one seek for each such range.
+    /// Finds the key ranges in which a node stores each bucket, and adds them to `buckets`. Takes one seek per range.
     fn find_copies(
         &mut self,
         node: usize,
@@ -86,8 +86,9 @@ impl MergedCheckpoints {
             let prefix = key.slice(..key.len() - path.key.as_bytes().len());
             let behind = KeyRange::prefix(prefix.clone()).end;
             rest = rest.resume_at(behind.expect("the prefix ends with a zero"));
-            // Use only the bucket's current table, which has all acknowledged writes. Records in other tables are in
-            // transit, or are leftovers that would bring purged keys back.
+            // Use only records stored under the bucket's current replication factor: they include all acknowledged
+            // writes. Records under another factor are still being moved, or are leftovers that would bring purged keys
+            // back.
             if n_of(&path.bucket).is_some_and(|n| space == Space::Hints || n == vnode.table.get()) {
                 let partitions = self.buckets.entry(path.bucket).or_default();
                 partitions.entry(vnode.partition).or_default().push(Copies { node, space, prefix });
@@ -194,7 +195,8 @@ impl MergedCheckpoints {
                 let record = Record::from_stored_bytes(stored)
                     .with_context(|| format!("the record of the key {key} is damaged"))
                     .with_context(|| unreadable(id))?;
-                // Ignore alarms: the merge resolves two values under one dot as a replica would.
+                // The result reports anomalies, such as two values with the same dot. Ignore it: the merge has resolved
+                // them as a replica would.
                 let _ = merged.merge(&record);
             }
         }
@@ -219,7 +221,8 @@ impl CopyCursor {
             let page = reader.page(self.copies.space, &rest, PAGE)?;
             self.rest = page.next.map(|next| rest.resume_at(next));
             for (key, value) in page.entries {
-                // A hint without a record refers to the node's own record.
+                // Skip a hint that has no record. It refers to the node's own record, which is read from
+                // `Space::Records`.
                 let record = match self.copies.space {
                     Space::Hints => Hint::decode(&value).context("a hint is damaged")?.record,
                     _ => Some(value),

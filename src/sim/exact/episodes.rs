@@ -238,7 +238,8 @@ impl Episodes<'_> {
         Ok(())
     }
 
-    /// Empties a node's disk, and has the node replace itself once the running transition has ended.
+    /// Empties a node's disk. Then waits until the node has rejoined as a new incarnation, which happens after any
+    /// running transition has ended.
     async fn wipe(&mut self, node: usize) -> Played {
         self.kill(node);
         self.stage.note(&format!("the disk of {} is lost", node_id(node)));
@@ -263,8 +264,8 @@ impl Episodes<'_> {
         self.wipe(node).await
     }
 
-    /// A restore makes one voter forget writes, leaving the leader with the only copy. That voter must not elect the
-    /// third voter, which never got the writes.
+    /// One voter is restored from a snapshot, so only the leader still has some committed writes. The restored voter
+    /// must not help to elect the third voter, which never got those writes.
     async fn restore_a_voter(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);
@@ -287,7 +288,7 @@ impl Episodes<'_> {
         Ok(())
     }
 
-    /// Only the leader learns that a membership change is committed. It then loses its disk.
+    /// The leader loses its disk at a moment when no other member knows that a membership change is committed.
     async fn lose_the_leader_in_a_change(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);

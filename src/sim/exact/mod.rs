@@ -123,7 +123,7 @@ async fn play(
         Episodes { stage, clients, random, next_spare: stage.world.scenario.nodes, generation: 0 };
     for number in 1..=EPISODES {
         sleep(Duration::from_millis(episodes.random.random_range(200..1_000))).await;
-        // A node that has just restarted may only now discover that it needs a copy of the data.
+        // Settle before the episode too: a recently restarted node may just have found that it must copy the bucket.
         stage.settle(episodes.generation).await?;
         episodes.play(number == EPISODES).await?;
         stage.settle(episodes.generation).await?;

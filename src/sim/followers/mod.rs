@@ -29,7 +29,7 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);
 /// How a reader behaves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Habit {
-    /// Never stops, so that no reset can hide a missed change.
+    /// Never pauses. A long pause could cause a reset, whose full copy would hide a missed change.
     Steady,
     /// Crashes, and resumes a few pages earlier.
     Crashing,

@@ -62,7 +62,7 @@ async fn writes_reach_few_replicas(stage: &Stage) -> Played {
     let mut copy = stage.reader(2).await?;
     stage.hears(&mut copy, 2, stage.write(KEYS, Written::Value, &[1, 2])).await?;
     stage.hears(&mut copy, 2, stage.write(KEYS, Written::Sibling, &[0])).await?;
-    // Rounds must not wait long for a node that hangs.
+    // Freeze one node. It must not delay the reader's pages for long.
     stage.world.machines[0].running().into_iter().for_each(|running| running.process.stop());
     stage.hears(&mut copy, 2, stage.write(KEYS, Written::Sibling, &[1, 2])).await
 }
@@ -148,7 +148,8 @@ async fn a_key_is_purged_during_a_round(stage: &Stage) -> Played {
     stage.write(0..1, Written::Value, ALL).await?;
     let mut copy = stage.reader(0).await?;
     stage.write(0..1, Written::Deletion, ALL).await?;
-    // The change lists are read immediately, and the records much later.
+    // Slow down record reads, so that the key is purged after the reader finds it in the change lists, but before its
+    // record is read.
     stage.disks(ALL, |disk| (disk.miss, disk.read) = (1.0, SLOW..=SLOW));
     let purging = async {
         pause(50).await;
@@ -179,13 +180,14 @@ async fn a_list_is_damaged(stage: &Stage) -> Played {
     stage.check(&mut finder, 0).await?;
     pause(3_000).await;
     stage.check(&mut copy, 0).await?;
-    // The damaged change list works again.
+    // Check that the node with the damaged change list reports new changes again.
     stage.hears(&mut copy, 2, stage.write(KEYS, Written::Sibling, &[1])).await
 }
 
 async fn clocks_are_ahead_during_a_copy(stage: &Stage) -> Played {
     stage.write(KEYS, Written::Expiring, ALL).await?;
-    // A sibling prevents the purge, whose reset would hide a missed expiry.
+    // Add a sibling, so that the key is not purged. A purge would make the reader copy the bucket again, which would
+    // hide a missed expiry.
     stage.write(KEYS, Written::Sibling, ALL).await?;
     [1, 2].into_iter().for_each(|node| stage.world.machines[node].clock.jump(60_000));
     pause(2_000).await;

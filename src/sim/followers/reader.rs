@@ -44,7 +44,8 @@ struct ToldPage {
 #[derive(Clone, Debug)]
 pub struct Bookmark {
     since: Since,
-    /// The page count at the last reset. Cleared once the reader has caught up.
+    /// The number of the last page that had `reset`. Once the reader has caught up, it discards the keys from earlier
+    /// pages and clears this field.
     reset_at: Option<u64>,
 }
 
@@ -68,7 +69,8 @@ pub struct BucketCopy {
     world: Arc<World>,
     pub bucket: Bucket,
     pub bookmark: Bookmark,
-    /// Each key's versions, and the page count when they arrived. `None` if the reader can't know the versions.
+    /// Each key's versions, and the number of the page that brought them. The versions are `None` if the reader can't
+    /// know them (see `begin_now`).
     keys: BTreeMap<Key, (Option<ShownDots>, u64)>,
     pages: u64,
     pub resets: usize,
@@ -156,8 +158,8 @@ impl BucketCopy {
             page.keys.into_iter().map(told).collect::<Option<Vec<_>>>()
         });
         let Some(listed) = listed.await else { return false };
-        // Treat expiring values as unknown: a replica with a fast clock may have listed the expiry before the reader
-        // began.
+        // Treat expiring values as unknown. A replica with a fast clock may have put the expiry into the change feed
+        // before the reader's starting position, so the reader would never see it.
         let known = |told: ToldKey| (told.key, ((!told.expires).then_some(told.shown), self.pages));
         self.keys = listed.into_iter().map(known).collect();
         self.bookmark =

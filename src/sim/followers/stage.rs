@@ -203,7 +203,7 @@ impl Stage {
         })
     }
 
-    /// Runs a write while a reader waits at a node. The reader must be up to date within [`PROMPTLY`].
+    /// Runs a write while a reader long-polls `node` for changes. The reader must be up to date within [`PROMPTLY`].
     pub async fn hears(
         &self,
         copy: &mut BucketCopy,

@@ -78,8 +78,8 @@ pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
     targets.collect()
 }
 
-/// A machine's entries for keys that are deleted or expire soon. Skips entries far in the future, which may come from a
-/// clock that was a year ahead.
+/// The rows of a machine's purge queue (`Space::Deletes`) for keys that are deleted or expire soon. Skips rows dated
+/// far in the future, which may come from a clock that was a year ahead.
 pub(crate) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
     const SOON_MS: u64 = 3_600_000;
     let machine = &world.machines[number];
@@ -94,8 +94,8 @@ pub(super) fn is_there(world: &World, id: &NodeId) -> bool {
     world.is_in_service(node_number(id))
 }
 
-/// Whether a replica of the vnode is still incomplete. It can't be repaired if a replica that it needs is permanently
-/// gone.
+/// Whether some node's copy of the vnode is still incomplete. The checks skip such a vnode, because its repair may need
+/// a replica that is permanently gone.
 pub(super) fn is_beyond_mending(world: &World, vnode: VnodeId) -> bool {
     serving(world).any(|(_, node)| {
         node.incomplete_vnodes().iter().any(|(incomplete, _)| *incomplete == vnode)

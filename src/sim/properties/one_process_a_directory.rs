@@ -1,5 +1,8 @@
-//! If two processes run on copies of one data directory, the later one exits. No other process exits as a duplicate. If
-//! the earlier process was unreachable at that time, it stops serving when it returns.
+//! Only one process may serve as a given node:
+//!
+//! - If a second process starts on a copy of the data directory, the second process exits.
+//! - If the first process is unreachable at that time, the first one stops serving when it returns instead.
+//! - No other process exits as a duplicate.
 
 use crate::evidence::Violation;
 use crate::observer::Observer;

@@ -1,5 +1,6 @@
-//! P2: with R+W > n, every read shows each write that completed before it, or a write that covers that one. This
-//! includes the internal read of a write without a context, at that write's level.
+//! P2: with R+W > n, a read shows every write that completed before the read began, unless a later write has replaced
+//! it. The same holds for the internal read that precedes a write without a context, which uses that write's
+//! consistency level.
 
 use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
 use crate::history::{Claim, ClientOutcome};

@@ -48,7 +48,8 @@ fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
                 replaced.insert(dot);
                 continue;
             }
-            // A replica's floor adds purged dots to the context of every later write, so they count as seen.
+            // Replicas add purged dots to the context of every later write, so a write may cover them without having
+            // seen them.
             if key.purged.contains(dot) {
                 continue;
             }

@@ -1,6 +1,7 @@
-//! P6: a write is minted once. In a chain, each write sends the context of the previous one. One chain never yields
-//! siblings, and two chains on one key end in exactly two, even with retries. No response shows two values of one
-//! chain.
+//! P6: a write is minted once, and sequential writes never become siblings.
+//!
+//! A *chain* is a series of writes by one client, each with the context of the previous write. No response shows two
+//! values of one chain. So a key with two chains ends with exactly two values, even with retries.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
-//! P13: once a majority has acknowledged a write with an `Idempotency-Key`, a retry does not apply it again. Attempts
-//! with an unknown outcome count as the same write. No read shows two such attempts, and once another write has
-//! replaced one, no quorum read shows any.
+//! P13: once a majority has acknowledged a write with an `Idempotency-Key`, a retry does not apply it again.
+//!
+//! Attempts with an unknown outcome may each create a version, but these versions act as one write. No read shows two
+//! of them. Once another write has replaced one of them, no quorum read shows the others.
 
 use std::collections::BTreeSet;
 
@@ -40,13 +41,14 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     }
 }
 
-/// Checks that a read shows at most one attempt of a write, and no attempt once a visible later write has replaced any
-/// of them.
+/// Checks that a read shows at most one attempt of a retried write. If the read shows a later write that replaced one
+/// attempt, it must not show another attempt either.
 fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
     let is_named = |dot: &Dot| key.versions.get(dot).is_some_and(|version| version.is_done_once);
     let is_shown = |dot: Dot| read.shown.iter().any(|(shown, _)| *shown == dot);
     let is_seen = |dot: &Dot| read.context.contains(*dot);
-    // If two writes were both retried, the last attempt of one may have replaced the other write.
+    // Find the writes with several attempts. Replacement is checked only if there is just one: with two, a late attempt
+    // of either write may rightly have replaced the other write.
     let repeated = key
         .versions
         .keys()
@@ -84,7 +86,8 @@ fn was_on_a_quorum(key: &KeyEvidence, dot: Dot, read: &Answered<'_>) -> bool {
     })
 }
 
-/// Whether the version of `again` was minted for an attempt that began after `first` was acknowledged.
+/// Whether the retry `again` returned a new version: one minted by an attempt that began after `first` was
+/// acknowledged.
 fn is_new(key: &KeyEvidence, first: &Acknowledged<'_>, again: &Acknowledged<'_>) -> bool {
     let mint = key.mints.iter().find(|mint| mint.dot == again.dot);
     let tried = mint.and_then(|mint| {

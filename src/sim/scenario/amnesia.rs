@@ -1,5 +1,5 @@
-//! A disk is lost right after its node has voted, and no peer can tell the returning node what it
-//! voted for. If its vote counted again, one epoch would be decided twice.
+//! A node loses its disk right after voting for a new cluster state. When it returns, no reachable peer knows of that
+//! vote. If the node could vote again, two different states would be decided for one epoch.
 //!
 //! ```text
 //!           node 1                node 2                node 3

@@ -1,13 +1,14 @@
-//! Starts copies of a node's disk while the original is running. The scenario's other faults remain, unless they would
-//! stop the original or hide it from the copy. Each copy must exit before any node learns of it.
+//! Starts extra processes on copies of a running node's disk. Each of them must exit as a duplicate before any node
+//! learns of it. The scenario's other faults remain, unless they would stop the original process or make it
+//! unreachable.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, PlannedFault, Scenario, Weather};
 
-/// Mixed into the seed to get an independent random stream. This value selects none of the seeds in
-/// `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. Chosen so that the seeds in `tests/simulator/seeds.txt`
+/// keep their scenarios.
 const APART: u64 = 0x00c0_b1e5;
 
 /// The percentage of seeds that are selected, among those without another special scenario.

@@ -67,7 +67,8 @@ impl Weather {
             late: self.late,
             late_by: ms(u64::from(self.delay_ms), u64::from(self.late_ms.max(self.delay_ms))),
             duplication: self.duplication,
-            // Duplicates arrive while nodes still remember the forwarded request.
+            // Keep the delay short enough that a node still remembers a forwarded request, and recognises its
+            // duplicate.
             again_after: ms(0, 60_000),
             break_before: self.breaks,
             break_after: self.breaks,

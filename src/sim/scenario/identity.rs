@@ -13,8 +13,8 @@ use rand::{RngExt, SeedableRng};
 use super::{Fault, PlannedFault, Scenario, Weather};
 use starling_storage::Durability;
 
-/// Mixed into the seed to get an independent random stream. This value selects none of the older seeds in
-/// `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. Chosen so that the older seeds in
+/// `tests/simulator/seeds.txt` keep their scenarios.
 const APART: u64 = 0x1de2_c700;
 
 /// The percentage of seeds that are selected.

@@ -9,8 +9,8 @@
 //!  52 s   the network heals
 //! ```
 //!
-//! Thanks to indirect probes, the unreachable replicas are never marked down. So the work that follows a node's return
-//! is never triggered.
+//! The failure detector still reaches these replicas through other nodes, so they are never marked down. The repair
+//! work that follows a node's return therefore never runs.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -35,8 +35,8 @@ pub(super) struct Roles {
     pub(super) missing: Vec<usize>,
 }
 
-/// Rewrites a scenario to follow the timeline above. All `nodes` hold every key, and `spares` more wait to join. `then`
-/// adds the event under test.
+/// Rewrites a scenario to follow the timeline above. The cluster gets `nodes` members that each hold every key, and
+/// `spares` nodes that wait to join. The callback `then` adds the event under test.
 pub(super) fn turn(
     scenario: &mut Scenario,
     random: &mut StdRng,

@@ -110,8 +110,8 @@ pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     }
 }
 
-/// A site with a share of the usual faults. No disk lies or is rolled back unnoticed, as in the change feed's
-/// scenarios.
+/// A site with random faults, of which the fraction `share` is kept. Faults that lose data unnoticed are left out, as
+/// they are in the change feed's scenarios.
 fn faulty_site(random: &mut StdRng, keys: Vec<KeyPlan>, share: f64) -> Scenario {
     let nodes = random.random_range(FEWEST_NODES..=4);
     let victim = random.random_range(0..nodes);
@@ -141,7 +141,8 @@ fn faulty_site(random: &mut StdRng, keys: Vec<KeyPlan>, share: f64) -> Scenario 
     }
 }
 
-/// The usual keys in two buckets. Clients are slower and delete more, so that deletions last until they are purged.
+/// The usual keys in two buckets. Clients are slower and delete more than usual, so that keys stay deleted long enough
+/// to be purged.
 fn keys_and_clients(random: &mut StdRng) -> (Vec<KeyPlan>, Vec<ClientPlan>) {
     const SLOWER: usize = 4;
     let (mut keys, mut clients) = workload::plan(random, FEWEST_NODES, 1);

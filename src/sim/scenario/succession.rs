@@ -18,8 +18,8 @@ use rand::{RngExt, SeedableRng};
 use super::operators::RESIZED_BUCKET;
 use super::{Action, Fault, KeyKind, PlannedAction, PlannedFault, Scenario};
 
-/// Mixed into the seed to get an independent random stream. This value selects none of the older seeds in
-/// `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. Chosen so that the older seeds in
+/// `tests/simulator/seeds.txt` keep their scenarios.
 const APART: u64 = 0x5acc_e551_051c;
 
 /// The percentage of seeds that are selected, among those without another special scenario.
@@ -83,8 +83,11 @@ fn divide(scenario: &mut Scenario) {
     }
 }
 
-/// `second` moves to an unused table and leaves it again. `first` moves in before the leftovers are dropped, and leaves
-/// after keys have been purged. Then `second` moves in again.
+/// Plans resizes in which two buckets take turns in an otherwise unused replica table:
+///
+/// 1. Bucket `second` moves into the table, and out again.
+/// 2. Bucket `first` moves in, before the records that `second` left behind are removed.
+/// 3. After some keys have been purged, `first` moves out and `second` moves in again.
 fn in_its_place(
     scenario: &Scenario,
     random: &mut StdRng,
@@ -103,8 +106,9 @@ fn in_its_place(
     ]
 }
 
-/// The second bucket follows the first to a new table, before nodes with slow disks have dropped the first bucket's
-/// leftovers. Keys were purged earlier, so the two tables have different purge numbers.
+/// Plans resizes that move both buckets to a new replica table in quick succession. Slow disks ensure that the first
+/// bucket's old records still exist when the second bucket moves. Only the old table has had purges by then, so the two
+/// tables' purge counters differ.
 fn on_its_heels(
     scenario: &mut Scenario,
     random: &mut StdRng,

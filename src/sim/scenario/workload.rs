@@ -15,8 +15,8 @@ pub enum KeyKind {
     Lww,
     /// One client writes at quorum, others read at quorum: an atomic register.
     Register { writer: usize },
-    /// Each of these clients writes with the context of its own last write and never reads: each
-    /// chain ends in one value.
+    /// Each of these clients never reads, and writes with the context of its own last write. Such a series of writes is
+    /// a *chain*. The key must end up with one value per chain.
     Chains { writers: Vec<usize> },
 }
 

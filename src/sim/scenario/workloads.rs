@@ -43,7 +43,8 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
         SESSIONS_FROM.. => {
-            // Use a long grace period. Once it has passed, a session may skip a write that no replica has.
+            // Make `gc_grace` outlast the run. After that period, a session stops demanding a write that no replica
+            // has, which the check would report as a violation.
             scenario.gc_grace = Duration::from_secs(3_600);
             Workload::Sessions
         }

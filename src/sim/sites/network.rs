@@ -25,7 +25,7 @@ use starling_protocol::causality::Record;
 use starling_storage::BoxFuture;
 use starling_types::Bucket;
 
-/// A late message can outlast a whole purge, and still arrive before its caller gives up.
+/// The delay of a late message. It can exceed the duration of a whole purge, but stays below the caller's timeout.
 const LATE_MS: RangeInclusive<u64> = 1_000..=19_000;
 
 /// The purpose of a call.

@@ -81,7 +81,7 @@ pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
     let (mut random, is_lww) = (StdRng::seed_from_u64(seed), plot.kind == KeyKind::Lww);
     let bucket = if is_lww { "lww" } else { "free" };
     let key = KeyPlan { bucket, name: "k".into(), kind: plot.kind.clone() };
-    // Anti-entropy would spread a hidden value too early.
+    // In `lww` plots, run anti-entropy seldom. Otherwise a value that must stay on one replica would spread too early.
     let site = |_| Scenario { is_lazy: is_lww, ..calm_site(&mut random, vec![key.clone()]) };
     Deployment::play(&Vec::from_iter((0..plot.sites).map(site)), options, async |sites| {
         sites.trace.note("plot", plot.name);
@@ -104,7 +104,8 @@ async fn echoes_end(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[X, Y]).await
 }
 
-/// A writes x, and B fetches it. A client deletes x at `site` while the returned gate holds the response.
+/// Site A writes the value x, and site B fetches it. The response is held back until the returned gate is dropped.
+/// Meanwhile, a client deletes x at `site`.
 async fn delete_during_fetch(stage: &SiteStage<'_>, site: usize) -> Checked<Gate> {
     let fetch = stage.block(B, A, Hold(Response(Records)));
     let x = stage.put(A, X).await?;
@@ -129,7 +130,8 @@ async fn a_fetch_arrives_after_the_removal(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// The fetched record must not become a hint for the replica that is down: the hint would bypass the fence.
+/// The late record must not be stored as a hint for the replica that is down. The hint would bypass the check that
+/// rejects records fetched before a purge.
 async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
     let fetch = delete_during_fetch(stage, B).await?;
     stage.purges(B).await?;
@@ -140,7 +142,8 @@ async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
 }
 
 async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
-    // Stop polling first. Otherwise a page could cover only some of x's entries, and the next page would list x again.
+    // Pause B's polling until x is on all of A's replicas. Otherwise a later page of changes could report x again, and
+    // hide that the first fetch was lost.
     let changes = stop_polls(stage).await?;
     stage.put(A, X).await?;
     let fetch = stage.block(B, A, Hold(Response(Records)));
@@ -152,7 +155,8 @@ async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[X]).await
 }
 
-/// Holds B's requests for changes before they reach A. B counts as `following` until they time out at all URLs.
+/// Holds B's requests for changes before they reach A. B's pull keeps the state `following` until the requests have
+/// timed out at all of A's URLs.
 async fn stop_polls(stage: &SiteStage<'_>) -> Checked<Gate> {
     let changes = stage.block(B, A, Hold(Request(Changes)));
     stage.until("no request for changes is open", || changes.caught() > 0).await?;
@@ -189,7 +193,7 @@ async fn a_site_misses_a_deletion(stage: &SiteStage<'_>) -> Checked {
     let cut = stage.block(B, A, RefuseAll);
     stage.delete(A, x).await?;
     sleep(PURGE_TIME).await;
-    // The record that A now fetches has x too.
+    // B has not seen the delete. So this write makes A fetch a record that contains both y and the deleted x.
     stage.put(B, Y).await?;
     drop(cut);
     stage.ends_with(&[Y]).await
@@ -202,7 +206,8 @@ async fn a_value_is_deleted_on_its_way(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// B's tombstone is newer than x, but concurrent with it. If B stripped the tombstone, x would become visible.
+/// In an `lww` bucket, B's tombstone hides the concurrent but older value x, which B has not pulled yet. If B purged
+/// the tombstone, x would become visible.
 async fn hide(stage: &SiteStage<'_>, write_x: impl Future<Output = Checked>) -> Checked {
     let y = stage.put_everywhere(B, Y).await?;
     let changes = stop_polls(stage).await?;
@@ -223,7 +228,8 @@ async fn a_tombstone_hides_a_value_on_one_replica(stage: &SiteStage<'_>) -> Chec
     hide(stage, stage.put_on_one_replica(A, X)).await
 }
 
-/// Leaves A with a husk. B keeps the tombstone until the gate opens.
+/// Deletes a key, and lets only site A reduce its tombstone to a husk. Site B keeps the tombstone until the returned
+/// gate is dropped.
 async fn strip_only_at_a(stage: &SiteStage<'_>) -> Checked<Gate> {
     let x = stage.put_everywhere(A, X).await?;
     let strip = stage.block(B, A, Refuse(Request(MayStrip)));
@@ -273,7 +279,8 @@ async fn a_site_is_half_removed(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// A's purge request reaches C before C has copied B's tombstone, and reaches B after B has stripped the tombstone.
+/// Site C joins while A asks the other sites to confirm a purge. C gets the request before it has copied B's tombstone.
+/// B gets it after reducing that tombstone to a husk. So neither response reveals the tombstone.
 async fn a_site_joins_during_a_purge(stage: &SiteStage<'_>) -> Checked {
     let strip_at_b = strip_only_at_a(stage).await?;
     let strip_at_c = stage.block(C, A, Refuse(Request(MayStrip)));
@@ -309,7 +316,8 @@ async fn a_removed_site_returns_with_data(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// A's floor covers x. So A's write y would replace x at B without having seen it.
+/// Site A has purged x, so it adds x's dot to the context of later writes. If A could rejoin, its write y would replace
+/// x at B, although y's writer never saw x.
 async fn a_removed_site_returns_empty(stage: &SiteStage<'_>) -> Checked {
     part_and_purge(stage, A).await?;
     let _copy = stage.block(A, B, Refuse(Request(Changes)));

@@ -215,7 +215,8 @@ impl SiteStage<'_> {
         self.until("a site has purged", || self.all_hold(site, Record::is_absent)).await
     }
 
-    /// Opens a gate. If the site has purged the key, not even a tombstone may return.
+    /// Releases the messages that `gate` holds. If the site had purged the key, checks that they bring no record back,
+    /// not even a tombstone.
     pub async fn nothing_returns(&self, site: usize, gate: Gate) -> Checked {
         let (was_purged, begun) = (self.all_hold(site, Record::is_absent), Instant::now());
         drop(gate);

@@ -140,7 +140,7 @@ fn a_hedge_asks_for_the_record_while_none_has_come() {
     assert_eq!(get.answered(r(2), ReplicaAnswer::Full(held)), [GetCommand::Finish]);
 }
 
-/// Old set 0, 1, 2; new set 1, 2, 3.
+/// The plan of a read during a transition from replicas 0, 1, 2 to replicas 1, 2, 3.
 fn changing(is_switched: bool) -> GetPlan {
     let mut new = Places::default();
     [r(1), r(2), r(3)].into_iter().for_each(|replica| new.insert(replica));

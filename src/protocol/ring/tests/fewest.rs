@@ -10,7 +10,7 @@ use crate::ring::ideal::Ideal;
 use crate::ring::table::{Table, holders};
 use starling_types::NodeId;
 
-/// An edge that `left` more units can use, at `cost` each.
+/// An edge with a remaining capacity of `left` units, and a `cost` per unit.
 struct Edge {
     from: usize,
     to: usize,
@@ -31,7 +31,7 @@ impl Residual {
         self.vertices - 1
     }
 
-    /// An edge that may carry `least` to `most` and carries `flow`.
+    /// Adds an edge and its reverse. `flow` is the edge's current flow, and `least` and `most` are its bounds.
     ///
     /// # Panics
     /// If `flow` is outside these bounds.

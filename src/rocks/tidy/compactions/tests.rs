@@ -54,7 +54,8 @@ fn write(database: &Database, bytes: usize) {
     db.flush_cf(records).expect("there is room");
 }
 
-/// Resizes a ballast file to leave `bytes` free. It never frees more in between, which would end RocksDB's caution.
+/// Resizes a ballast file to leave `bytes` free. Recreating the file would briefly free more space, and RocksDB could
+/// then stop refusing compactions.
 fn leave(disk: &Path, bytes: usize) {
     let ballast = fs::File::options().create(true).append(true).open(disk.join("ballast"));
     let mut ballast = ballast.expect("it opens");

@@ -121,7 +121,7 @@ fn the_space_of_dropped_vnodes_is_freed_and_their_neighbours_are_intact() {
     assert_eq!([1, 2, 3, 4].map(|vnode| count(&database, vnode)), [400, 0, 0, 400]);
 }
 
-/// Every start looks for dropped vnodes.
+/// The search for dropped vnodes runs at every startup, so it must be cheap when there are none.
 #[test]
 fn no_file_is_rewritten_if_no_vnode_was_dropped() {
     let (_dir, database) = written();

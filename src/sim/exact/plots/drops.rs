@@ -98,8 +98,8 @@ impl Stage {
     }
 }
 
-/// After the drop, no disk may hold an older value, not even a restored disk. Later writes must survive, even against a
-/// write with a context from before the drop.
+/// After the drop, no disk may hold a value from before it, not even a disk restored from a snapshot. Values written
+/// after the drop must survive, and a context from before the drop must not replace them.
 pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let mut random = StdRng::seed_from_u64(stage.world.scenario.seed);
     stage.begin(None).await?;

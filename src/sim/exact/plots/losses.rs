@@ -53,7 +53,8 @@ pub async fn leavers_are_cut_off(stage: &Stage) -> Played {
     stage.expect(stays, "k", Some("old")).await
 }
 
-/// One member lags. The logs of the other two are cut short, or their files are damaged.
+/// One member lags, and both up-to-date members lose data. With `is_damaged` their data files are damaged; otherwise
+/// their logs are truncated.
 pub async fn the_latest_copies_are_hurt(stage: &Stage, is_damaged: bool) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "old").await?;

@@ -70,7 +70,7 @@ pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
     })
 }
 
-/// Returns a violation with the text `promise` unless `holds` is true.
+/// Returns a violation if the condition `holds` is false. `promise` is the violation's message.
 fn ensure(holds: bool, promise: impl Into<String>) -> Played {
     holds.then_some(()).ok_or_else(|| broken(promise))
 }

@@ -51,8 +51,8 @@ impl Stage {
             .ok_or_else(|| broken(format!("{} can't be followed", self.bucket)))
     }
 
-    /// Tries to overwrite a key on the condition that it still has the ETag of `wrote`. Returns whether the condition
-    /// held.
+    /// Tries to overwrite a key on the condition that it still has the ETag from the earlier response `wrote`. Returns
+    /// whether the condition held.
     async fn matches(&self, key: &str, wrote: &WriteAnswer) -> Result<bool, Violation> {
         let mut write = self.write_of(key, "replaced");
         write.mutation.conditions = vec![Condition::SetIsOneOf(wrote.set.into_iter().collect())];
@@ -64,12 +64,12 @@ impl Stage {
     }
 }
 
-/// One member is restored from a snapshot while `knowing`, the only member with the newer writes, is cut off. The
-/// restored member then commits a write with the third member.
+/// Makes the members' histories diverge. Members `restored` and `knowing` commit a write. Then `knowing` is cut off,
+/// and `restored` is rolled back to a snapshot and commits a different write with member `lagging`.
 ///
-/// With `is_restarted`, `restored` also restarts after the snapshot, so both histories may have the same term. With
-/// `retires`, a truncated log makes `knowing` give up its member id, so its writes survive only in its leftover copy (a
-/// remnant).
+/// - `is_restarted`: `restored` also restarts before the first of these writes, so both may have the same Raft term.
+/// - `retires`: the log of `knowing` is truncated, so it gives up its membership. The first write then survives only in
+///   the data left on its disk.
 pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
     stage.begin(None).await?;
     let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };

@@ -103,7 +103,7 @@ impl Stage {
         ensure(is_right, format!("{key} has {:?}, not {value:?}", got.shown))
     }
 
-    /// Waits until the status has this code.
+    /// Waits until the verdict in a node's cluster status has this code.
     pub async fn verdict(&self, node: usize, code: &str) -> Result<VerdictView, Violation> {
         let end = Instant::now() + SETTLES_WITHIN;
         loop {
