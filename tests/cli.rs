@@ -50,7 +50,8 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// A base port from which the ports of three nodes are free. No other test of this process gets the same.
+/// Finds a base port for which the ports of all three nodes are free. Never returns the same base port twice in one
+/// process.
 fn free_base_port() -> u16 {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut given = GIVEN.lock().expect("no panic");
@@ -224,7 +225,7 @@ fn values_and_siblings_round_trip_through_the_command_line() {
     put.stdin.take().expect("piped").write_all(b"\xff\0").expect("written");
     assert!(put.wait().expect("ends").success());
     assert_eq!(dev.client(3, &["get", "b", ".."]).stdout, b"\xff\0");
-    // An empty stdin may be intended, or a mistake.
+    // An empty stdin may be a mistake, so `put` warns about it. An explicit empty argument causes no warning.
     for (arguments, says_so) in [
         (&["put", "b", "empty"][..], true),
         (&["put", "b", "empty", "-"], true),
@@ -364,7 +365,7 @@ fn an_import_writes_all_of_a_good_file_and_nothing_of_a_bad_one() {
     let row = dev.client(2, &["get", "rows", "1"]);
     assert_eq!(stdout(&row), r#"{"id":"1","name":"Alan"}"#);
 
-    // The last line of each key wins, whether it is near the others or not.
+    // The last line for each key wins, whether the key's lines are adjacent or far apart in the file.
     let line = |key: usize, text: usize| format!("{{\"key\":\"{key}\",\"text\":\"{text}\"}}\n");
     let near = (0..400).map(|number| line(number / 20, number));
     let far = (400..1_600).map(|number| line(20 + number % 60, number));

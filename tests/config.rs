@@ -43,7 +43,8 @@ fn the_settings_of_the_package_load_with_and_without_their_comments() {
     let alone = load(file.to_str().expect("UTF-8"));
     assert!(alone.initial_nodes.is_empty() && alone.http.ip().is_loopback());
 
-    // Settings that are switched off have no space after the `#`, except inside a list.
+    // Uncomment the disabled settings, and drop the prose comments. Prose has a space after the `#`. Disabled settings
+    // have none, except for indented array elements.
     let text = std::fs::read_to_string(file).expect("readable");
     let lines = text.lines().filter(|line| !line.starts_with("# ") || line.starts_with("#  {"));
     let lines: Vec<_> = lines.map(|line| line.trim_start_matches('#')).collect();
@@ -88,7 +89,7 @@ fn the_page_on_limits_has_the_defaults() {
 fn the_single_node_forms_a_cluster_of_one() {
     let settings = load("single.toml");
     assert!(settings.initial_nodes.is_empty() && settings.join.is_empty());
-    // The cluster then has three replicas once other nodes have joined.
+    // The factor is 3 even for one node, so that keys get three replicas once other nodes join.
     assert_eq!(settings.replication_factor.get(), 3);
 }
 

@@ -15,7 +15,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The comments of a file in one line, so that a citation is never divided.
+/// Joins all comments of a file into one line, so that citations that wrap across lines are found.
 fn comments(text: &str) -> String {
     let comments = text.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
     let words = comments.flat_map(|line| line.trim_start_matches(['/', '!']).split_whitespace());

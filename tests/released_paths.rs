@@ -1,6 +1,7 @@
 //! The public paths of releases 0.1.0 to 0.3.0. This file compiles only while all of them exist.
 //!
-//! A renamed item keeps its old name as an alias. CHANGELOG.md names the three that are gone. Add the new paths of each release.
+//! A renamed item keeps its old name as an alias. CHANGELOG.md lists the three items that were removed. With each
+//! release, add its new public paths here.
 
 /// Imports each list of items in a scope of its own, because some names are in several modules.
 macro_rules! import {

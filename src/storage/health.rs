@@ -44,7 +44,8 @@ impl Health {
 }
 
 /// The free space in bytes below which a disk counts as full. `floor` is the configured minimum; 0 disables the check.
-/// At least half of `floor` has to remain while recent writes are compacted ([`Store::compaction_bytes`]).
+/// The result exceeds `floor` if compacting recent writes ([`Store::compaction_bytes`]) would otherwise leave less than
+/// half of `floor` free.
 ///
 /// [`Store::compaction_bytes`]: super::Store::compaction_bytes
 pub fn least_free_bytes(floor: u64, compaction_bytes: u64) -> u64 {
@@ -60,8 +61,8 @@ pub struct Broken {
     pub damaged: Option<u64>,
 }
 
-/// A key range whose damaged data file was replaced by its readable contents. Values may be missing, and overwritten or
-/// deleted values may have reappeared.
+/// The key range of a damaged data file, after the file was rebuilt from its readable parts. In this range, values may
+/// be missing, and overwritten or deleted values may have reappeared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Doubtful {
     pub space: Space,

@@ -67,7 +67,7 @@ pub enum Space {
     Deletes,
     /// Keys whose record was damaged and has not been replaced yet.
     Quarantine,
-    /// The latest change of each key, in buckets that list their changes.
+    /// The latest change of each key, in buckets that have a change feed.
     Changes,
     /// The state of exact buckets: values, receipts and indexes.
     Exact,
@@ -137,7 +137,7 @@ pub enum Durability {
 /// Whether one commit follows the store's [`Durability`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syncing {
-    /// As the setting says.
+    /// The commit is as durable as the store's `Durability` setting requires.
     AsConfigured,
     /// Triggers no fsync, and becomes durable with the next fsynced commit. For writes that a power cut may lose.
     Later,
@@ -325,8 +325,8 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// Reads the keys in order until their values total `enough` bytes, and at least one key. Keys that are not in
-    /// memory are read from disk together.
+    /// Reads the keys in order, and stops once their values total `enough` bytes. Always reads the first key. Keys that
+    /// are not in memory are read from disk together.
     fn get_first(
         &self,
         space: Space,
@@ -373,8 +373,9 @@ pub trait Store: Send + Sync + 'static {
     /// [`CommitError`]. After `Unknown`, a crash may lose earlier unsynced commits.
     fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>>;
 
-    /// Makes releases that do not support this feature level refuse the directory, for good. Durable once
-    /// this resolves. Nothing to do for a store that no other release can open.
+    /// Permanently marks the data directory as needing this feature level, so that older releases refuse to open it.
+    /// The mark is durable once the future resolves. The default does nothing, which suits a store that no other
+    /// release can open.
     ///
     /// # Errors
     /// [`CommitError`].
@@ -387,8 +388,8 @@ pub trait Store: Send + Sync + 'static {
         FeatureLevel::default()
     }
 
-    /// How many changes were ever committed: each change of a batch counts 1. Survives close and open; a
-    /// store that lost writes reports less than before. 0 for a closed store.
+    /// The total number of batch entries (puts and deletes) ever committed. The count survives a restart, so a lower
+    /// count than before means that the store has lost writes. 0 for a closed store.
     fn last_sequence(&self) -> u64;
 
     /// The sequence number of a write that is known to be fsynced, so no crash can roll the store back past it. 0 until

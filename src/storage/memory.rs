@@ -43,7 +43,7 @@ struct MemoryState {
     /// How to undo the unsynced batches, oldest first.
     unsynced: Vec<Undo>,
     next_fault: Option<CommitFault>,
-    /// Pages with a key of this range can't be read.
+    /// A simulated fault: a scan fails if its page would contain a key in this range.
     unreadable: Option<(Space, KeyRange)>,
     /// The reported free space; `None` for unlimited.
     free_bytes: Option<u64>,

@@ -45,7 +45,7 @@ pub const FORMAT: u32 = 1;
 #[doc(hidden)]
 pub const VNODE_PREFIX_BYTES: usize = 5;
 
-/// The vnode prefix of a key. For a key with a date, this includes the leading zero byte.
+/// The vnode prefix of a key. Keys in the purge date index begin with an extra zero byte, which is included.
 #[doc(hidden)]
 pub fn begin_with_vnode(key: &[u8]) -> &[u8] {
     let has_date = key.first() == Some(&0);
@@ -65,7 +65,7 @@ pub enum MetaKey {
     Format,
     /// The directory's owner: node id and data incarnation.
     Identity,
-    /// The latest start of the directory, and the history of earlier starts.
+    /// The latest boot of a node on this directory, and the history of earlier boots.
     Boot,
     /// Present only after a clean stop: store sequence number, boot number.
     CleanStop,
@@ -73,9 +73,9 @@ pub enum MetaKey {
     Formation,
     /// The cluster state.
     ClusterState,
-    /// The last start seen of a peer's data directory.
+    /// The latest boot of a peer's data directory that this node has seen.
     PeerBoot(NodeId, DataIncarnation),
-    /// The boot number before which all actors are retired.
+    /// A boot number. All actors from earlier boots are retired.
     ActorEra,
     /// Present once `Space::Trees` has the digests of all records.
     Trees,
@@ -87,19 +87,20 @@ pub enum MetaKey {
     Recovered,
     /// How much of a vnode's records this node has received.
     TakeIn(VnodeId),
-    /// Since when no older release has opened the directory.
+    /// The point since which no older release has opened the directory.
     Upgraded,
     /// Holds no value: written to test whether the store takes writes.
     Probe,
-    /// Where the earlier starts of the directory ended, and whether it is an older copy.
+    /// Where each earlier boot of the directory ended, and whether the directory is an outdated copy.
     Lineage,
-    /// The starts, positions and addresses of all peers. Takes the place of [`MetaKey::PeerBoot`] at feature level 2.
+    /// The boots, disk positions and addresses of all peers. Replaces [`MetaKey::PeerBoot`] at feature level 2.
     PeerNotes,
     /// The name of the new cluster that the directory was opened for, and the data that it contributes.
     Renewal,
-    /// This node's member id in the group of an exact bucket, and which copy of the state belongs to it.
+    /// This node's member id in the Raft group of an exact bucket, and which stored copy of the group's state the
+    /// member uses.
     Seat(GroupId),
-    /// The number of the last drop of a bucket that the directory has carried out.
+    /// The sequence number of the latest bucket drop that was applied to this directory.
     Drop,
     /// How far this cluster has pulled from other sites.
     PullNotes,

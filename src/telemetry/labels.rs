@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use starling_types::NodeId;
 
-/// A short text held inline. Callers draw it from a fixed set, which bounds the series.
+/// A short label value, stored inline. Callers must use a fixed set of values, to bound the number of series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ShortText(SmallVec<[u8; 24]>);
 

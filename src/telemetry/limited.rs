@@ -1,4 +1,4 @@
-//! Counts the requests that limits have refused.
+//! Counts the requests that were rejected because a token or bucket exceeded one of its limits.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +7,8 @@ use super::Sample;
 use super::usage::OTHER_BUCKETS;
 use starling_types::Limit;
 
-/// The limit on separate series, because tokens and buckets come and go. Further ones share one series.
+/// The maximum number of series. Without it, short-lived tokens and buckets would add series forever. Further names are
+/// counted together as "(other)".
 const MOST_SERIES: usize = 1_000;
 
 /// Refusals, by limit, token and bucket.
@@ -15,7 +16,7 @@ const MOST_SERIES: usize = 1_000;
 pub struct LimitedCounts(Mutex<BTreeMap<(Limit, [String; 2]), u64>>);
 
 impl LimitedCounts {
-    /// Counts one refusal. One of the two names is empty.
+    /// Counts one rejected request. A limit belongs to either a token or a bucket, so the other name is empty.
     pub fn count(&self, limit: Limit, token: &str, bucket: &str) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut series = (limit, [token, bucket].map(String::from));

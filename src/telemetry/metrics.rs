@@ -65,7 +65,7 @@ struct MetricFamilies {
     exact_elections: Counter,
     exact_foundings: Counter,
     index_building: Gauge,
-    /// The parts of `index_building`: of ordinary buckets, and of exact ones.
+    /// The two counts that add up to `index_building`: first for ordinary buckets, then for exact buckets.
     index_building_parts: [AtomicU64; 2],
     index_skipped: Counter,
     hedged_reads: Counter,
@@ -106,8 +106,8 @@ impl Metrics {
         Self { shared: Arc::new(shared) }
     }
 
-    /// A client's request was answered. `level` is its level as the client or the bucket named it,
-    /// or empty; `outcome` is `ok` or the code of the error.
+    /// Records a finished client request. `level` is the consistency level from the request or the bucket, or empty.
+    /// `outcome` is `ok` or the error code.
     pub fn request_finished(
         &self,
         operation: &'static str,
@@ -189,7 +189,7 @@ impl Metrics {
         self.shared.index_building.set(sum as i64);
     }
 
-    /// Counts values of which some or all terms were not indexed.
+    /// Counts values that were partly or wholly left out of an index.
     pub fn index_skipped(&self, values: u64) {
         self.shared.index_skipped.inc_by(values);
     }
@@ -199,7 +199,7 @@ impl Metrics {
         self.shared.exact_elections.inc();
     }
 
-    /// This node has founded the group of an exact bucket again, from its own copy.
+    /// This node has recreated an exact bucket's Raft group from its own copy, after the group lost its majority.
     pub fn exact_founding(&self) {
         self.shared.exact_foundings.inc();
     }

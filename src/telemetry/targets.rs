@@ -1,7 +1,7 @@
 //! The targets of log lines.
 //!
-//! A target is the path of a module. Users know the public path, such as `starling::peer::http`. `tracing` takes the path
-//! inside the crate, such as `starling_peer::http`. So filters are translated one way, and lines the other way.
+//! A target is a module path. Users know the public path, such as `starling::peer::http`, but `tracing` uses the crate
+//! path, such as `starling_peer::http`. So filters are translated to crate paths, and log lines back to public paths.
 
 /// The name of each crate that a node runs, and its public path.
 const CRATES: [(&str, &str); 14] = [
@@ -37,7 +37,8 @@ pub(crate) fn filter_for_crates(filter: &str) -> String {
     let mut directives: Vec<(&str, &str)> = filter.split(',').map(split).collect();
     // A bare `starling` needs no translation: it is a prefix of all crate names.
     directives.retain(|(target, _)| target.starts_with("starling::"));
-    // The longest target wins. Two targets can have the same translation, and then the last one wins.
+    // Two targets can translate to the same crate path, and then the later directive wins. Sort by length, so that the
+    // more specific target comes later.
     directives.sort_by_key(|(target, _)| target.len());
     let mut translated = filter.to_owned();
     for (target, rest) in directives {

@@ -13,8 +13,8 @@ pub(super) type Latencies<L> = Family<L, Histogram, fn() -> Histogram>;
 
 /// A counter and a histogram of seconds for each set of labels.
 ///
-/// Caches both metrics of a series under one lookup. Each family has its own lock, and a hash that is slower than the
-/// counting itself. Series are never removed from the families, so the cache can't become stale.
+/// Caches the counter and the histogram together, so that recording takes one lookup. Asking both families would take
+/// two locks and two slow hashes. Series are never removed from the families, so the cache can't become stale.
 #[derive(Debug)]
 pub(super) struct Timed<L> {
     counts: Family<L, Counter>,

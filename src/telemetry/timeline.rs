@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use starling_types::NodeId;
 
-/// The steps of one request. Steps of one kind with one peer share an entry, which bounds their number.
+/// The timings of one request's steps (peer calls and commits). Steps with the same name and peer share one `StepTime`,
+/// so the timeline stays small.
 #[derive(Debug, Default)]
 pub struct Timeline(Mutex<SmallVec<[StepTime; 6]>>);
 

@@ -167,8 +167,9 @@ impl Credentials {
         }
     }
 
-    /// Reloads the files if they have changed. They are not all written at once, so two checks in a row must see the
-    /// same contents first. While the new files are unusable, the old certificates stay in use. Blocks.
+    /// Reloads the files if they have changed. The files are not all replaced at the same moment, so the reload waits
+    /// until two consecutive checks see the same contents. While the new files are unusable, the old certificates stay
+    /// in use. Blocks.
     pub(super) fn look(&self) {
         self.look_at(UnixTime::now());
     }

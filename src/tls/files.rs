@@ -243,7 +243,7 @@ impl Pair {
         match fit(&chain[0]) {
             Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
             Err(Error::InconsistentKeys(_)) => {
-                // If the key matches a CA certificate, reordering the file would not help.
+                // Advise reordering the file only if the key matches a later certificate that is not a CA certificate.
                 let is_own =
                     |one: &CertificateDer<'static>| fit(one).is_ok() && !is_of_authority(one);
                 return Err(match chain.iter().position(is_own) {

@@ -20,7 +20,7 @@ use starling_types::{InvitationId, NodeId};
 /// A fixed prefix makes leaked invitations easy to search for.
 const PREFIX: &str = "starling_invitation_";
 
-/// Signed with each claim, so that the signature is not valid for any other purpose.
+/// Included in the signed bytes of each certificate request, so that the signature is not valid for any other purpose.
 const PURPOSE: &str = "a node's key for an invitation to Starling";
 
 /// The SHA-256 of a certificate.

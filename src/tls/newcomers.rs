@@ -24,7 +24,7 @@ pub struct Newcomers {
 #[derive(Debug, Default)]
 struct Waiting {
     count: u64,
-    /// Keyed by each seat's `noted` time and `number`.
+    /// The newcomers, ordered by their last recorded activity (`Seat::noted`). `Seat::number` breaks ties.
     by_silence: BTreeMap<(u64, u64), Arc<Seat>>,
 }
 

@@ -51,7 +51,7 @@ pub enum Right {
 }
 
 impl Right {
-    /// The rights that every feature level can store. `Admin` includes all later ones.
+    /// The rights that exist at every feature level. Rights that were added later are implied by `Admin`.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
     /// The name in the API.

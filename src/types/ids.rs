@@ -79,7 +79,7 @@ random_id! {
 }
 
 random_id! {
-    /// Names the holds and checkpoints of one backup on all nodes.
+    /// Identifies one backup. All nodes use this id for the backup's holds and checkpoints.
     BackupId, u128, 32
 }
 
@@ -133,8 +133,8 @@ counted_id! {
     BootNumber
 }
 counted_id! {
-    /// How often records of a vnode were purged. A replica refuses records that were read under a lower
-    /// number than its own.
+    /// Counts the purges of a vnode. A replica rejects records that were read under a lower purge number than its own,
+    /// because they may predate a purge.
     PurgeNumber
 }
 

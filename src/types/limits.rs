@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Limit {
-    /// Requests, operations of batches, and listed keys, on each node.
+    /// The request rate on each node. Each operation of a batch and each listed key also counts.
     RequestsPerSecond,
-    /// Values that are read or written, on each node.
+    /// The bytes of values read or written per second, on each node.
     BytesPerSecond,
     /// Open requests, on each node.
     RequestsAtOnce,

@@ -25,7 +25,7 @@ pub const ACCESS_SINCE: FeatureLevel = FeatureLevel(1);
 /// From this level on, clients can wait for changes.
 pub const CHANGES_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// From this level on, nodes track the starts, store positions and addresses of their peers.
+/// From this level on, nodes track the boots, disk positions and addresses of their peers.
 pub const STARTS_SINCE: FeatureLevel = FeatureLevel(2);
 
 /// From this level on, two tokens can share a name.
@@ -43,7 +43,7 @@ pub const ERAS_SINCE: FeatureLevel = FeatureLevel(3);
 /// From this level on, cursors and positions identify the history that they come from.
 pub const WITNESSES_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// From this level on, a version records whether it may have replaced another attempt of its own write.
+/// From this level on, a version records whether it may have replaced a version from another attempt of the same write.
 pub const ATTEMPTS_SINCE: FeatureLevel = FeatureLevel(3);
 
 /// From this level on, buckets can be dropped and declared, and the cluster records its last backup.
@@ -81,8 +81,7 @@ impl FeatureLevel {
         (1..=self.0).map(Self)
     }
 
-    /// The oldest release that supports this level; `None` for a level of a later release than this
-    /// one.
+    /// The oldest release that supports this level. `None` if the level is too new for this build to know.
     pub fn release_needed(self) -> Option<&'static str> {
         Self::RELEASES.get(usize::from(self.0)).copied()
     }

@@ -191,7 +191,7 @@ impl fmt::Display for ReplicationFactor {
 /// One node's replica of one partition of one table. Each vnode has its own actor, floor, hash tree and purge number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VnodeId {
-    /// Identifies the table: there is one for each replication factor in use.
+    /// The replication factor. Each factor in use has its own table, which assigns partitions to nodes.
     pub table: ReplicationFactor,
     pub partition: PartitionId,
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::duration;
 
-/// A number of milliseconds, seconds, minutes, hours or days, up to ten years. A whole number with one unit, such as
-/// `30m`, keeps its form. Any other duration gets that form: `1h30m` becomes `90m`.
+/// A time to live, at most ten years. It is stored as a whole number with one unit (`ms`, `s`, `m`, `h` or `d`). For
+/// example, `30m` is stored as written, and `1h30m` is converted to `90m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(inline, with = "String", extend("pattern" = format!("^{}$", duration::PATTERN)))]
@@ -79,7 +79,7 @@ impl FromStr for Ttl {
     fn from_str(text: &str) -> Result<Self, TtlError> {
         let ms = duration::parse_ms(text).filter(|ms| (1..=Self::MOST_MS).contains(ms));
         let ms = ms.ok_or(TtlError)?;
-        // Older releases read only a whole number with one unit, from disks and from other nodes.
+        // Convert to a whole number with one unit. Older releases can't parse any other form from disk or from peers.
         let written = text.trim_start_matches(|c: char| c.is_ascii_digit());
         let own = Unit::ALL.into_iter().find(|unit| unit.name() == written);
         let largest = || Unit::ALL.into_iter().rfind(|unit| ms.is_multiple_of(unit.ms()));

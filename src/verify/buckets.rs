@@ -18,7 +18,7 @@ use crate::workloads::BucketKind;
 /// How long the cluster has to change a bucket, and to delete the keys.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The beginning of the prefixes of all runs.
+/// Every run's key prefix starts with this text.
 const RUNS: &str = "verify-";
 
 /// A run older than this has ended. If its keys still exist, it was killed.
@@ -38,7 +38,8 @@ fn begin_of_run(key: &str) -> Option<u64> {
     key.starts_with(&prefix(begun, seed)).then_some(begun)
 }
 
-/// The properties that the promises need, whatever the cluster's defaults are.
+/// The bucket properties that the checked guarantees depend on. They are set explicitly, because the cluster's defaults
+/// may differ.
 fn properties(kind: BucketKind) -> Value {
     match kind {
         BucketKind::Exact => json!({"exact": true, "changes": true, "ttl": null}),
@@ -64,7 +65,7 @@ pub(crate) async fn feature_level(run: &Run) -> anyhow::Result<u64> {
     Ok(response.json()["feature_level"].as_u64().unwrap_or(0))
 }
 
-/// Gives the buckets their properties, unless they have them.
+/// Sets the required properties on each bucket that lacks them.
 pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
     let mut changes = Vec::new();
     for kind in run.kinds() {
@@ -81,7 +82,8 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
         if differing.is_empty() {
             continue;
         }
-        // An interrupted set-up only leaves properties switched off. Any other difference was set by a user.
+        // Don't overwrite a user's settings. An interrupted earlier setup can only have left features switched off, so
+        // any other difference comes from a user.
         let only_adds = differing.iter().all(|(name, value)| {
             **value == true || (*name == "indexes" && present[name].is_null())
         });
@@ -108,7 +110,7 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
     wait_for_indexes(run).await
 }
 
-/// A unique index promises nothing before it is ready.
+/// Waits until all indexes are built. A unique index does not guarantee uniqueness before then.
 async fn wait_for_indexes(run: &Run) -> anyhow::Result<()> {
     let is_ready = |response: &Response| {
         let properties = response.json();
@@ -133,7 +135,8 @@ async fn has_own_properties(run: &Run, bucket: &str, deadline: Instant) -> anyho
     Ok(!response.json()["buckets"][bucket].is_null())
 }
 
-/// Fails at once if the token may not read and write, and not after a whole run of failures.
+/// Checks up front that the token may read and write. Otherwise the problem would only show after a whole run of failed
+/// requests.
 async fn check_rights(run: &Run) -> anyhow::Result<()> {
     for kind in run.kinds() {
         let path = format!("/v1/kv/{}/{}none", run.bucket(kind), run.prefix);
@@ -147,7 +150,7 @@ async fn check_rights(run: &Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lists keys and values under a prefix, until it has at least `enough`. Strips the prefix from the keys.
+/// Lists keys and values under a prefix, and strips the prefix from the keys. Stops paging once it has `enough` keys.
 pub(crate) async fn list(
     run: &Run,
     kind: BucketKind,

@@ -33,7 +33,8 @@ const MOST_FAILED_PAGES: usize = 3;
 /// The share of writes outside the exact buckets that are sent once and without an `Idempotency-Key`, as with `curl`.
 const PLAIN: f64 = 0.25;
 
-/// The share of writes that are not retried if they were not applied. No read may ever show them.
+/// The share of writes that the client abandons, instead of retrying, after an error that says "not applied". The judge
+/// then checks that no read shows them.
 const GIVEN_UP: f64 = 0.25;
 
 /// How long the clients of a workload use the same keys. Short histories of many keys are quick to check.
@@ -53,7 +54,7 @@ pub(crate) struct Client<'a> {
     sessions: BTreeMap<String, OpenSession>,
 }
 
-/// A key as a response has shown it.
+/// The state of a key according to one response.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub item: Item,
@@ -68,9 +69,10 @@ pub(crate) enum Basis<'a> {
     Blind,
     /// No version: the value becomes a sibling. Only for ordinary buckets.
     Nothing,
-    /// The versions that were seen, by `Starling-Context`. In an exact bucket, this is a condition.
+    /// The versions from an earlier response, named by `Starling-Context`. An exact bucket rejects the write if the key
+    /// has changed since.
     Context(&'a Seen),
-    /// The versions that were seen, by `If-Match` or `If-None-Match`. Only for exact buckets.
+    /// The versions from an earlier response, named by `If-Match` or `If-None-Match`. Only for exact buckets.
     Etag(&'a Seen),
 }
 
@@ -86,7 +88,7 @@ impl Seen {
         Self { item, etag: header("etag"), context: header("starling-context") }
     }
 
-    /// The condition that the key is still as it was seen.
+    /// The revision that a conditional write should expect. 0 if the key had no value.
     fn if_revision(&self) -> u64 {
         if self.item.values.is_empty() { 0 } else { self.item.revision }
     }
@@ -97,7 +99,7 @@ impl Seen {
 }
 
 impl OpenWrite {
-    /// Adds the response to an attempt. Returns whether the write has now succeeded or was refused.
+    /// Records the response to one attempt. Returns true if the write has now succeeded or was refused.
     pub fn note(&mut self, response: &Response) -> bool {
         let operation = &mut self.operation;
         match response.outcome() {
@@ -131,7 +133,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Makes steps until the run stops.
+    /// Repeats the workload's `step` function until the run stops.
     pub async fn run(mut self) {
         while !self.run.progress.stop.is_cancelled() {
             (self.workload.step)(&mut self).await;
@@ -149,7 +151,7 @@ impl<'a> Client<'a> {
         format!("v{}", self.run.unique())
     }
 
-    /// The number of the period whose keys the workload uses at present.
+    /// The index of the current period. Workloads move on to fresh keys in each period of `KEY_LIFE_US`.
     pub fn period(&self) -> u64 {
         self.run.now_us() / KEY_LIFE_US
     }
@@ -160,7 +162,7 @@ impl<'a> Client<'a> {
         format!("{}{period}", self.run.prefix)
     }
 
-    /// Picks one of the current period's `keys` keys.
+    /// Picks a random key of the current period. `keys` is the number of keys per period.
     pub fn present_key(&mut self, keys: u64) -> String {
         format!("k{}", self.period() * keys + self.random.random_range(0..keys))
     }
@@ -196,7 +198,7 @@ impl<'a> Client<'a> {
         self.read_entries(Kind::Read, &request, "results", keys).await
     }
 
-    /// Like `get_all`, but uses a list. The workload must have no other keys.
+    /// Like `get_all`, but reads by listing the workload's key prefix. `keys` must include all keys of the workload.
     pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
         let (bucket, prefix) =
             (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
@@ -204,7 +206,7 @@ impl<'a> Client<'a> {
         self.read_entries(Kind::List, &request, "keys", keys).await
     }
 
-    /// Reads all pages of a query, each through another node. Gives the query its id.
+    /// Assigns the query a unique id and reads all of its pages, switching nodes for each page.
     pub async fn find(&mut self, query: Query) {
         let query = Query { id: self.run.unique(), ..query };
         let (bucket, prefix) =
@@ -310,7 +312,8 @@ impl<'a> Client<'a> {
         Request::new(Method::POST, "/v1/batch".into()).json(&body)
     }
 
-    /// Reads keys from the entries in a field of the response. A key without an entry has no value.
+    /// Sends a read, and looks up each key in the response's JSON array named `field`. A key that is missing from the
+    /// array has no value.
     async fn read_entries(
         &mut self,
         kind: Kind,
@@ -350,14 +353,16 @@ impl<'a> Client<'a> {
         seen
     }
 
-    /// Sends a write, and repeats it through other nodes. Returns the response that has acknowledged it.
+    /// Sends a write, and retries it through other nodes after a failure. Returns the response if the write was
+    /// acknowledged.
     async fn send_write(
         &mut self,
         mut request: Request,
         items: Vec<Item>,
         guarantee: Option<Guarantee>,
     ) -> Option<Response> {
-        // At `one`, a repeated write may miss its first attempt, and take effect twice.
+        // Session writes to ordinary buckets are never retried. At `one`, a retry might not see the first attempt, and
+        // the write would take effect twice.
         let is_plain =
             !self.workload.is_exact() && (guarantee.is_some() || self.random.random_bool(PLAIN));
         if !is_plain {
@@ -375,7 +380,8 @@ impl<'a> Client<'a> {
                 self.run.record(write.operation);
                 return Some(response).filter(|response| response.outcome() == Outcome::Ok);
             }
-            // This attempt may still arrive. Switch to a new sender, so that the write's receipt is not overwritten.
+            // The failed attempt may still arrive, and only its receipt prevents a duplicate. Use a new sender id for
+            // later edits, so that they don't overwrite that receipt.
             self.sender = self.run.unique();
             let is_given_up = gives_up && write.operation.outcome == Outcome::Failed;
             if is_plain || is_given_up || response.is_final() || !self.pause(attempts * 20).await {

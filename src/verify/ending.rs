@@ -1,4 +1,4 @@
-//! The end of a run: settles the writes in doubt, compares the replicas, and reads all keys once more.
+//! The end of a run: retries writes with an unknown outcome, compares the replicas, and reads all keys once more.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -19,24 +19,26 @@ use crate::workloads::Workload;
 /// How many requests of one workload run at once.
 const AT_ONCE: usize = 8;
 
-/// The minimum time for the final lists and the followers, even if earlier steps have used up `settle`.
+/// The minimum time for listing the keys and letting the followers catch up, even if the `Plan::settle` time is already
+/// used up.
 pub(crate) const LAST_CHANCE: Duration = Duration::from_secs(10);
 
-/// How often replicas are compared after a read at `all`. The read does not wait for the repair of all replicas.
+/// How many times to repeat the replica comparison after a read at `all`. The read can return before it has repaired
+/// all replicas.
 const LOOKS_AFTER_A_READ: usize = 10;
 
 /// Records the cluster's final state. Observations that miss the deadline are left out of the history.
 pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: Instant) {
     settle_writes(run, deadline).await;
     let each = followers.into_iter().map(async |follower| {
-        // A list repairs replicas, so it has to come second.
+        // Compare first: listing the keys repairs replicas, which would hide their differences.
         compare_replicas(run, follower.workload, deadline).await;
         list_and_follow(run, follower, deadline.max(Instant::now() + LAST_CHANCE)).await;
     });
     join_all(each).await;
 }
 
-/// Repeats the writes in doubt until their outcome is known. The check of an exact bucket needs all revisions.
+/// Retries exact bucket writes until their outcome is known. The judge needs the revision of every applied write.
 async fn settle_writes(run: &Run, deadline: Instant) {
     let open = std::mem::take(&mut *run.open_writes.lock().unwrap_or_else(PoisonError::into_inner));
     let settled = stream::iter(open).for_each_concurrent(AT_ONCE, async |mut write| {
@@ -141,7 +143,7 @@ fn have_diverged(replicas: &[Item]) -> bool {
 async fn compare(run: &Run, workload: &Workload, key: &str) -> Comparison {
     let is_there =
         |replica: &&Value| !replica["versions"].is_null() && replica["incomplete"] == false;
-    // A node that is cut off sees only itself.
+    // Accept only a response that covers a majority of the replicas. A partitioned node reports just its own replica.
     let sees_most = |response: &Response| {
         let view = response.json();
         2 * elements(&view["replicas"]).iter().filter(is_there).count()
@@ -171,8 +173,9 @@ async fn compare(run: &Run, workload: &Workload, key: &str) -> Comparison {
     }
 }
 
-/// Lists the workload's keys, and lets the follower catch up with that list. A write in doubt may still arrive between
-/// the two, so both are repeated while they differ. Each list that shows something new is recorded.
+/// Lists the workload's keys, and then lets the follower catch up. A write with an unknown outcome may land between
+/// these two steps, so they are repeated until the follower's state matches the listing. Each listing that differs from
+/// the previous one is recorded.
 async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instant) {
     let (workload, mut recorded) = (follower.workload, None);
     let record = |kind, begun_us, items| {

@@ -72,7 +72,8 @@ pub(crate) fn of_node(history: &History, node: &str) -> NodeFigures {
     }
 }
 
-/// The longest time from the beginning of a request until any request succeeded, or until the end.
+/// The longest time from the start of a request to the next success of any request. If no success follows, the outage
+/// lasts until `end_us`.
 fn longest_outage_us<'a>(attempts: impl Iterator<Item = &'a Attempt> + Clone, end_us: u64) -> u64 {
     let succeeded = attempts.clone().filter(|attempt| attempt.error.is_none());
     let mut successes: Vec<u64> = succeeded.map(|attempt| attempt.ended_us).collect();

@@ -1,4 +1,4 @@
-//! Follows the changes of one workload's keys, through another node for each page.
+//! Follows the change feed for one workload's keys, switching nodes for each page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::workloads::Workload;
 /// The time between two pages.
 pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 
-/// The sizes of pages, which are used in turn. Small pages leave positions in the middle of the changes.
+/// The page sizes, used in rotation. Small pages test resuming from the middle of the feed.
 const LIMITS: [usize; 4] = [3, 1_000, 30, 1_000];
 
 const BEGINNING: &str = "beginning";
@@ -24,9 +24,10 @@ pub(crate) struct Follower<'a> {
     pub workload: &'static Workload,
     position: String,
     requests: usize,
-    /// The keys that have values.
+    /// The follower's copy of the data, built from the feed. Deleted keys are removed.
     copy: BTreeMap<String, Item>,
-    /// During a reset, the keys that have come since its beginning.
+    /// The keys received since the feed was reset. All other keys are removed once the follower has caught up. `None`
+    /// outside a reset.
     renewed: Option<BTreeSet<String>>,
 }
 

@@ -46,7 +46,7 @@ pub struct RunFacts {
     pub repaired_by_reads: u64,
     /// Keys whose replicas still differed or were unreachable at the end. An ongoing fault could explain either.
     pub unsettled_keys: u64,
-    /// How often a follower got a reset, besides its first one.
+    /// How often the change feed told a follower to start over. The reset on a follower's first page is not counted.
     pub resets: u64,
     /// Why the run's keys could not be removed.
     pub left_behind: Option<String>,
@@ -76,18 +76,18 @@ pub struct Operation {
     /// When the last attempt ended.
     pub ended_us: u64,
     pub outcome: Outcome,
-    /// The keys, which were read or written atomically, except in the last list of an ordinary bucket.
+    /// The keys that were read or written. The access was atomic, except for the final listing of an ordinary bucket.
     pub items: Vec<Item>,
     /// The requests that were sent for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
-    /// Set for a list that is a page of a query. Its items are the results, in their order.
+    /// Set if the operation read one page of an index query. `items` then has the results, in response order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub page: Option<QueryPage>,
     /// Set in the workloads of sessions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub guarantee: Option<Guarantee>,
-    /// The number of its site, from 1, if there are several.
+    /// The site that the operation was sent to, counted from 1. `None` in a run with a single site.
     #[serde(default, skip_serializing_if = "is_default")]
     pub site: Option<usize>,
 }
@@ -117,7 +117,7 @@ pub struct QueryPage {
     pub is_last: bool,
 }
 
-/// A query of an index with two fields: a group, and a number.
+/// A query on an index with two fields: the text `group`, and a numeric tag or claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Query {
@@ -160,7 +160,8 @@ pub enum Kind {
     LastList,
     /// The follower's copy of all keys at the end.
     FollowerCopy,
-    /// The replicas of one key, which differ at the end. Each item is a replica, and its values name versions.
+    /// A key whose replicas still differ at the end of the run. Each item describes one replica, with version ids in
+    /// `values`.
     Replicas,
     /// All keys of the workload at one site, when no change was on its way between the sites.
     SiteCopy,
@@ -191,10 +192,10 @@ pub struct Item {
     /// The condition of a write in an exact bucket: the revision of the value, or 0 for no value.
     #[serde(default, skip_serializing_if = "is_default")]
     pub if_revision: Option<u64>,
-    /// Whether that condition did not hold.
+    /// Whether the `if_revision` condition failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub refused: bool,
-    /// The node of a replica.
+    /// For `Kind::Replicas`: the node that stores this replica.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: Option<String>,
     /// The values that the context of a write covers. Only in the workload `shared-keys`.
@@ -235,7 +236,7 @@ impl Operation {
         matches!(self.kind, Kind::Write | Kind::Read | Kind::ReadAtOne | Kind::List)
     }
 
-    /// Whether it is a successful read that has to show all writes before it.
+    /// Whether this is a successful read that must reflect all writes acknowledged before it began.
     pub(crate) fn is_fresh_read(&self) -> bool {
         self.outcome == Outcome::Ok && matches!(self.kind, Kind::Read | Kind::List | Kind::LastList)
     }

@@ -1,7 +1,7 @@
 //! The values of the workloads with indexes, and a naive model of their terms.
 //!
-//! Each index has two fields. The first, `group`, is shared by a few keys, and each query fixes its value. So "term"
-//! here means only the second field.
+//! Each index has two fields. The first field, `group`, has the same value for a few keys, and each query asks for
+//! exactly one such value. Only the second field varies within a query, so "term" here means just the second field.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +66,7 @@ impl Query {
         target
     }
 
-    /// The terms of a value that match.
+    /// Returns the terms of `value` that match this query.
     pub(crate) fn terms(&self, value: &IndexedValue) -> BTreeSet<Term> {
         let mut terms = match self.index.as_str() {
             BY_CLAIM => BTreeSet::from([value.claim]),

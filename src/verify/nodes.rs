@@ -157,7 +157,7 @@ impl Response {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// The code of an error. Proxies send none.
+    /// Starling's error code. `None` for a success, or for an error that comes from a proxy.
     pub fn code(&self) -> Option<&str> {
         self.header("starling-error")
     }

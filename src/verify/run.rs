@@ -56,7 +56,7 @@ pub struct Progress {
     pub succeeded: AtomicU64,
     /// The operations that have failed.
     pub failed: AtomicU64,
-    /// Cancelled when the workloads begin.
+    /// Signals that the workloads have started: the token is cancelled at that moment.
     pub begun: CancellationToken,
     /// Cancelled when the workloads end. Cancel it to end them early.
     pub stop: CancellationToken,
@@ -68,7 +68,7 @@ pub(crate) struct Run {
     /// The number of the site, from 1, if there are several.
     pub site: Option<usize>,
     pub progress: Arc<Progress>,
-    /// The beginning of all keys.
+    /// The prefix of all keys of the run.
     pub prefix: String,
     /// The workloads that the cluster can run.
     pub workloads: Vec<&'static Workload>,
@@ -173,7 +173,8 @@ impl Run {
         self.site.map_or(0, |site| site - 1)
     }
 
-    /// The nodes of this site. A client never changes sites: a write that is repeated at another one may be done twice.
+    /// The nodes of this site. A client never switches sites, because a write that is retried at another site could be
+    /// applied twice.
     pub fn nodes(&self) -> &Nodes {
         self.plan.sites().nth(self.place()).expect("each run is made for a site of its plan")
     }
@@ -199,7 +200,8 @@ impl Run {
         self.history().run.duration_us = self.now_us();
     }
 
-    /// The number of clients of a workload at each site: at least one for each node. Edits never conflict, so many clients share their keys.
+    /// The number of clients of a workload at each site: at least one for each node. Document workloads get more
+    /// clients, because concurrent edits of a key never conflict.
     pub fn clients(&self, workload: &Workload) -> usize {
         let least: usize = if workload.bucket == BucketKind::Documents { 16 } else { 3 };
         let share = least.div_ceil(self.plan.sites().count());
@@ -226,8 +228,8 @@ impl Run {
         format!("{}{suffix}", self.plan.bucket)
     }
 
-    /// The buckets that the workloads use, in the order of their set-up. Indexed buckets take longest. They come first
-    /// because `scripts/chaos.sh` starts its faults once the ordinary bucket has its properties.
+    /// The buckets that the workloads use, in setup order. `scripts/chaos.sh` starts injecting faults as soon as the
+    /// ordinary bucket is set up. So the indexed buckets, whose setup takes longest, come first.
     pub fn kinds(&self) -> impl Iterator<Item = BucketKind> {
         let all = [
             BucketKind::Unique,
@@ -239,12 +241,12 @@ impl Run {
         all.into_iter().filter(|kind| self.workloads.iter().any(|it| it.bucket == *kind))
     }
 
-    /// The beginning of a workload's keys.
+    /// The prefix of a workload's keys.
     pub fn prefix_of(&self, workload: &Workload) -> String {
         format!("{}{}/", self.prefix, workload.name)
     }
 
-    /// The path of a key for a call such as `kv`. Keys have only characters that need no encoding.
+    /// The URL path of a key. `call` names the endpoint, such as `kv`. The run's keys never need percent-encoding.
     pub fn path(&self, call: &str, workload: &Workload, key: &str) -> String {
         format!("/v1/{call}/{}/{}{key}", self.bucket(workload.bucket), self.prefix_of(workload))
     }

@@ -56,7 +56,8 @@ async fn names_of_others(runs: &[Run]) -> anyhow::Result<Vec<Vec<String>>> {
     Ok(all)
 }
 
-/// Refuses nodes of several clusters, whose responses would contradict each other.
+/// Returns the site's cluster id. Fails if the site's nodes belong to different clusters, because their responses would
+/// contradict each other.
 async fn cluster_id(run: &Run) -> anyhow::Result<Value> {
     let id = read(run, "/v1/cluster").await?["cluster_id"].clone();
     let (nodes, request) = (run.nodes(), Request::get("/v1/cluster".into()));
@@ -95,7 +96,8 @@ pub(crate) async fn wait(runs: &[Run], patience: Duration) -> bool {
     let (since, request) = (Instant::now(), Request::get("/v1/sites".into()));
     let each = runs.iter().map(async |run| {
         while since.elapsed() < patience {
-            // Taken before the request, so that a slow response can't make a site look recent.
+            // A site has caught up if its lag is shorter than the time waited so far. Measure that time before the
+            // request, so that a slow response can't inflate it.
             let waited = since.elapsed();
             let is_good = |response: &Response| {
                 let view = response.json();
@@ -120,9 +122,11 @@ fn recent_pulls(view: &Value, bucket: &str, limit: Duration) -> usize {
     behind.filter(|seconds| *seconds < limit.as_secs_f64()).count()
 }
 
-/// Records each site's keys once they are equal, or differ in a way that no delay explains. Otherwise records nothing.
+/// Lists the keys at every site until the sites agree, and records the listings for the judge. Listings that differ are
+/// recorded only if replication lag can't explain the difference.
 ///
-/// A write in doubt may reach a quorum only now. So a difference counts only if it outlasts a whole pull, and the deadline.
+/// A write with an unknown outcome may have reached a quorum only just now. So a difference is recorded only after the
+/// deadline, and only if the listings stayed the same while all sites completed another pull.
 pub(crate) async fn compare(runs: &[Run], workload: &Workload, deadline: Instant) {
     let (deadline, mut before) = (deadline.max(Instant::now() + LAST_CHANCE), None);
     loop {

@@ -13,7 +13,7 @@ use crate::process::{eventually, run};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// The lines of a file that contain a text, each from its operation on.
+/// Returns the audit lines that contain `text`, without their leading timestamp and the word "audit".
 fn grep(text: &str, file: &Path) -> Vec<String> {
     let log = fs::read_to_string(file).unwrap_or_default();
     let lines = log.lines().filter(|line| line.contains(text));

@@ -61,7 +61,7 @@ fn text(value: &Value) -> &str {
 #[derive(Debug, Default)]
 struct Mirror {
     since: String,
-    /// `None` for a key that came as deleted.
+    /// The value of each key. `None` if the feed reported the key as deleted.
     values: BTreeMap<String, Option<String>>,
     resets: usize,
 }
@@ -114,7 +114,7 @@ impl Events {
         Self(BufReader::new(stream).lines())
     }
 
-    /// The rest of the next line that begins with this; `None` when the stream ends.
+    /// Finds the next line with the prefix `start`, and returns the rest of that line. `None` when the stream ends.
     pub async fn line(&mut self, start: &str) -> Option<String> {
         loop {
             let line =
@@ -180,7 +180,7 @@ async fn follow_all_kinds_of_changes(cluster: Cluster) {
     assert_eq!(some.has(), [("a/1", Some("second")), ("a/2", None)]);
     assert_eq!((all.resets, some.resets), (0, 0));
 
-    // The value was written before the bucket's change feed was enabled.
+    // The feed must report the expiry of `brief`, although that value was written before the feed was enabled.
     while copy.values.get("brief").is_some_and(Option::is_some) {
         let page = page(&cluster, 2, &format!("since={}&values=true&wait=50s", copy.since)).await;
         assert!(page["changes"] != json!([]) || page["caught_up"] == false, "no expiry came");
@@ -335,7 +335,7 @@ async fn wait_for_all_kinds_of_changes(cluster: Cluster) {
     assert!(begun.elapsed() < Duration::from_secs(50), "only the end of a wait showed the change");
 }
 
-/// Counts keys up, and deletes them now and then. Each write is repeated until it is acknowledged.
+/// Writes increasing numbers to a set of keys, with occasional deletes. Each write is retried until it is acknowledged.
 async fn count_up(
     nodes: Vec<SocketAddr>,
     writer: u64,
@@ -438,7 +438,7 @@ async fn a_follower_ends_with_the_bucket_while_nodes_are_killed_and_one_joins() 
     assert_eq!((mirror.resets, mirror.values), (0, held));
 }
 
-/// How many calls about changes node 0 has made, waits included.
+/// The number of `changes` and `wait` requests that node 0 has sent to replicas.
 async fn calls(cluster: &Cluster) -> f64 {
     let metrics = cluster.ask(0, Request::get("/metrics")).await.expect(200).text();
     let is_counted = |line: &&str| {

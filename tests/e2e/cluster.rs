@@ -108,7 +108,7 @@ impl Cluster {
         i
     }
 
-    /// The entry of a joining node in a change of the layout.
+    /// The JSON that describes node i in the `join` field of a transition request.
     pub fn joiner(&self, i: usize) -> Value {
         let node = &self.nodes[i];
         serde_json::json!({"id": node.id, "peer": node.peer.address().to_string()})
@@ -145,7 +145,8 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until node i sees the transition from `layout` reach or pass `phase`.
+    /// Waits until node i sees the transition reach or pass `phase`. `layout` is the layout version before the
+    /// transition.
     pub async fn wait_phase(&self, i: usize, layout: u64, phase: &str) {
         const PHASES: [&str; 3] = ["prepare", "switch", "finish"];
         let place = |phase: &str| PHASES.iter().position(|known| *known == phase);
@@ -242,8 +243,8 @@ impl Cluster {
     async fn state(&self, i: usize, other: usize) -> Option<String> {
         let answer = ask(self.http(i), &Request::get("/v1/cluster")).await.ok()?;
         let nodes = answer.json()["nodes"].as_array().cloned().unwrap_or_default();
-        // A node whose disk was lost is listed twice until it is filled: first its old entry, which
-        // is down for good, and then its new one.
+        // Take the last match. A node that lost its disk is listed twice until it has received its data again: first
+        // its old entry, which stays down, and then its new entry.
         let node = nodes.into_iter().rfind(|node| node["id"] == self.nodes[other].id.as_str())?;
         node["state"].as_str().map(str::to_owned)
     }

@@ -92,7 +92,7 @@ async fn take(
             spans.push(Received { span, attributes });
         }
     }
-    // An answer without fields is an empty message.
+    // In protobuf, a response without fields is encoded as zero bytes.
     ([(CONTENT_TYPE, "application/x-protobuf")], Vec::new())
 }
 

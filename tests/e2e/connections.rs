@@ -52,7 +52,7 @@ async fn five_thousand_connections_are_served_or_turned_away() {
 /// The child process: this test binary, with `CROWD_ADDRESS` set.
 struct Crowd {
     child: Child,
-    /// Held open, so that the crowd can print the rest.
+    /// Keeps the child's stdout pipe open, so that its later output does not fail.
     _lines: Lines<BufReader<ChildStdout>>,
     connected: usize,
     turned_away: usize,

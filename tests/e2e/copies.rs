@@ -56,7 +56,8 @@ async fn a_copy_of_a_running_node_exits_and_names_the_original() {
     cluster.ask(2, Request::put("/v1/kv/b/k?consistency=all", "after")).await.expect(204);
     let read = cluster.ask(2, Request::get("/v1/kv/b/k")).await;
     assert_eq!(read.expect(200).text(), "after");
-    // The peers would not confirm the last clean stop if they had recorded the copy's start.
+    // Check that the peers did not record the copy's boot. If they had, they would not confirm the original's clean
+    // stop, and the original would retire its actors.
     assert!(cluster.sigterm(2).await.success());
     cluster.launch(2);
     cluster.wait_ready().await;

@@ -73,7 +73,7 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
         write(&cluster, (0..KEYS).step_by(2), 1, "quorum").await;
     }
     cluster.wait_ready().await;
-    // The other nodes replace what was lost with the block. Only then is node 3 read alone.
+    // Wait until the peers have replaced the data lost with the block, before reading from node 3 alone.
     eventually("nothing is missing", Duration::from_secs(90), || async {
         let repair = cluster.ask(2, Request::get("/metrics")).await.text();
         repair.lines().any(|line| line == "starling_quarantined_keys 0")

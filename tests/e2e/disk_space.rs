@@ -14,7 +14,7 @@ use crate::process::eventually;
 const DISK: &str = "size=160m";
 /// Allows slightly more files than a node needs.
 const DISK_FOR_FEW_FILES: &str = "size=160m,nr_inodes=200";
-/// More than the test writes between two checks of the free space.
+/// The minimum free space. It exceeds what the test writes between two of the node's free space checks.
 const FLOOR: &str = "storage.min_free_bytes = \"64MiB\"\n";
 const NO_FLOOR: &str = "storage.min_free_bytes = 0\n";
 const BALLAST: usize = 32 << 20;
@@ -70,7 +70,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A cluster whose last node has a small disk, with a ballast on it.
+/// Starts a cluster whose last node has a small disk. The disk has a ballast file, which tests delete to free space.
 async fn cluster_on_small_disk(nodes: usize, settings: &str) -> Option<(Cluster, SmallDisk)> {
     cluster_on_disk(nodes, settings, DISK).await
 }
@@ -109,7 +109,7 @@ async fn fill(cluster: &Cluster, i: usize, query: &str) -> (usize, Answer) {
         if answer.status != 204 {
             return (number, answer);
         }
-        // A tmpfs fills faster than the disks that `min_free_bytes` is designed for.
+        // Slow down: a tmpfs fills faster than the disks that `min_free_bytes` is designed for.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     panic!("the disk does not fill up");
@@ -184,7 +184,8 @@ async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
         let answer = cluster.ask(0, Request::get(format!("/v1/kv/full/{number}"))).await;
         assert_eq!(answer.expect(200).body.len(), VALUE);
     }
-    // Startup has flushed the log into data files. Until the log is deleted, the two may fill the disk.
+    // Startup has flushed the write-ahead log into data files. Until the log is deleted, the data exists twice and may
+    // fill the disk.
     eventually("writes go on", Duration::from_secs(30), || async {
         cluster.ask(0, Request::put("/v1/kv/full/again", "value")).await.status == 204
     })
@@ -192,8 +193,8 @@ async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
     drop(cluster);
 }
 
-/// Deletes all that was written. A flush needs space until its log is deleted, and may take the disk below the limit
-/// for deletions meanwhile.
+/// Deletes all written keys, with retries. A flush takes extra space until its write-ahead log is deleted, so the disk
+/// may briefly be too full even for deletes.
 async fn delete_all(cluster: &Cluster, written: usize) {
     for number in 0..written {
         let target = format!("/v1/kv/full/{number}");
@@ -222,7 +223,7 @@ async fn deleting_values_from_a_full_disk_lets_writes_resume() {
     drop(cluster);
 }
 
-/// A node briefly refuses connections while it reopens its store.
+/// Whether the node accepts a write. Tolerates connection errors, which occur briefly while the node reopens its store.
 async fn takes_writes(cluster: &Cluster) -> bool {
     let request = Request::put("/v1/kv/full/again", "value");
     ask(cluster.http(0), &request).await.is_ok_and(|answer| answer.status == 204)

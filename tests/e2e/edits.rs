@@ -278,7 +278,8 @@ async fn the_command_edits_and_the_benchmark_counts_every_increment() {
     let (code, why) = starling("edit exact k --increment /n=-1 --at-least /n=0").await;
     assert!(code == Some(1) && why.contains("at_least or at_most; nothing"), "{why}");
     assert_eq!(starling("edit documents k --set /a={").await.0, Some(2));
-    // A busy node may refuse requests beyond 32 at once, and the benchmark does not repeat them.
+    // Use only 16 connections. A busy node may reject requests beyond 32 at once, and the benchmark does not retry
+    // them.
     let bench = "bench counter --keys 1 --count 300 --warm-up 0 --connections 16";
     for (bucket, option) in [("bench-counter", ""), ("exact", " --bucket exact")] {
         let (code, printed) = starling(&format!("{bench}{option}")).await;

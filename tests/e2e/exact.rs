@@ -263,7 +263,7 @@ async fn a_leader_whose_disk_hangs_holds_up_no_write() {
     cluster.wait_ready().await;
     let cluster = make_exact(cluster).await;
     wait_for_voters(&cluster, 0, &["node-1", "node-2", "node-3"]).await;
-    // Each node leads at some time, or hangs while another one does.
+    // The leader is unknown, so hang each node's disk in turn.
     for (i, hangs) in hangs.iter().enumerate() {
         fs::write(hangs, "").expect("written");
         cluster

@@ -62,7 +62,7 @@ async fn a_node_that_is_up_again_can_be_asked_at_once() {
     cluster.pause(2);
     cluster.wait_state(0, 2, "down").await;
     cluster.ask(0, Request::put("/v1/kv/back/k", "meanwhile")).await.expect(204);
-    // Long enough for other nodes to retry it only seldom.
+    // Wait until the peers' reconnect backoff for the paused node has grown long.
     tokio::time::sleep(Duration::from_secs(15)).await;
     cluster.resume(2);
     cluster.wait_state(0, 2, "up").await;

@@ -36,7 +36,8 @@ fn nonsense() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Sends bytes. Every third `turn` then half-closes and checks the response. Other turns disconnect at once.
+/// Sends bytes on a new connection. If `turn` is a multiple of 3, half-closes the connection and checks the response.
+/// Otherwise disconnects at once.
 async fn throw(address: SocketAddr, bytes: &[u8], turn: usize) {
     let mut connection = Connection::open(address).await.expect("the node accepts");
     // The node may close the connection midway.

@@ -252,7 +252,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// A chunked body of JSON lines, which never have a carriage return.
+    /// Reads a chunked body of JSON lines. They contain no carriage return, so each chunk ends at the next CRLF.
     async fn chunks(&mut self) -> io::Result<Vec<u8>> {
         let mut body = Vec::new();
         loop {

@@ -165,7 +165,7 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
         .all(&[r#"put plain 1 {"v":1}"#, "bucket set timed --ttl 1h", "backup create saved"])
         .await;
     assert!(terminal.words("backup show saved").await.contains("indexes=by-mail(/mail, unique)"));
-    // The two keys swap their terms, so the present index would refuse either of them.
+    // Swap the two mail addresses. Restoring either key alone would then violate the unique index.
     terminal
         .all(&[
             "delete users ada",
@@ -191,7 +191,8 @@ async fn a_restore_ends_with_the_indexes_of_the_backup() {
         [Value::Null, Value::Null]
     );
 
-    // Now no property differs, and the index is in the way again.
+    // Swap the mail addresses again. This time the bucket's properties already match the backup, but the restore must
+    // still keep the unique index from rejecting the keys.
     terminal
         .all(&[
             "delete users ada",

@@ -144,7 +144,7 @@ async fn small_values_with_megabytes_of_rows_are_indexed_except_in_one_atomic_ba
     let cluster = Cluster::start(3).await;
     let names: Vec<String> = (0..35).map(|number| format!("{number:01000}")).collect();
     let tags = |first: u32| json!({"tags": Vec::from_iter(first..first + 256)});
-    // Each key comes twice, so its two writes fall into different batches of the store.
+    // Each key is written twice. The index rows are so large that the two writes land in different storage batches.
     let writes = [0, 100].map(|first| names.iter().map(move |name| (name.as_str(), tags(first))));
     let writes: Vec<(&str, Value)> = writes.into_iter().flatten().collect();
     for (bucket, is_exact) in [("ordinary", false), ("exact", true)] {

@@ -82,7 +82,7 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
     let invitation = invite(&secured, "node-2").await;
     let invitation = invitation.to_str().expect("UTF-8");
     let place = Place::new(secured.cluster.folder(), "second");
-    // A start in the directory of another, uninvited node does not use up the invitation.
+    // Starting with the invitation in another node's data directory fails, and leaves the invitation usable.
     let other = Place::new(secured.cluster.folder(), "other");
     let mut process = other.start(&["--id", "node-9"]);
     let url = format!("http://{}/readyz", other.http.address());
@@ -148,7 +148,7 @@ async fn an_invitation_needs_a_node_with_the_key_of_the_certificate_authority() 
     secured.cluster.kill9(0);
     let id = secured.cluster.nodes[0].id.clone();
     let without_key = secured.certificates.cert(&["node", &id, "--force"]).await;
-    // The manual adds this line to the printed table.
+    // Append `plain = true` to the settings that `starling cert` printed, as the manual tells operators to do.
     secured.cluster.write_settings(0, &format!("{without_key}plain = true\n"));
     secured.cluster.launch(0);
     secured.wait_ready(0).await;

@@ -33,7 +33,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Whether a read may show this as the greatest value.
+    /// Whether it is correct for a read to return `newest` as the key's highest value.
     fn may_show(&self, newest: u64) -> bool {
         (self.acknowledged..=self.sent).contains(&newest) || self.given_up.contains(&newest)
     }
@@ -183,7 +183,7 @@ impl Worker {
                 Some(answer)
             }
             _ if is_set(&self.shared.may_fail, node) => {
-                // A node that is gone refuses at once.
+                // Pause to avoid a busy loop, because connections to a dead node fail instantly.
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 None
             }
@@ -204,7 +204,7 @@ impl Worker {
             if !is_set(&self.shared.avoided, self.turn) {
                 return self.turn;
             }
-            // The node may have a new process when it is asked again.
+            // Drop the connection to an avoided node, because the node may be restarted before it is used again.
             self.clients[self.turn].disconnect();
         }
     }
@@ -241,8 +241,8 @@ async fn reached(cluster: &Cluster, i: usize, request: &Request) -> Answer {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let answer = cluster.ask(i, request.clone()).await;
-        // A 503 may mean that a node is not known to be up yet. A node that is known to be up has
-        // to answer.
+        // Retry only a 503, which may mean that the coordinator still considers a restarted peer down. Any other
+        // failure is real.
         if answer.status != 503 || Instant::now() > deadline {
             return answer;
         }

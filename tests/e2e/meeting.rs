@@ -91,7 +91,8 @@ async fn conditional_writes_succeed_while_a_node_is_paused() {
         cluster.ask(0, Request::put(target(key), "old")).await.expect(204);
     }
     cluster.pause(2);
-    // A node that has responded a moment ago gets writes without a probe.
+    // Wait, so that the coordinator probes the paused node before forwarding writes to it. The probe is skipped for a
+    // node that responded very recently.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let write = |key| cluster.ask(0, Request::put(target(key), "new").header("If-Match", "*"));
     let written = join_all((0..30).map(write)).await;

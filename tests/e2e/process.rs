@@ -20,7 +20,7 @@ pub struct Process {
     log: PathBuf,
 }
 
-/// A command without the settings of this environment.
+/// Builds a command for the binary, without the inherited `STARLING_*` environment variables.
 pub fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(arguments).stdin(Stdio::null());
@@ -53,8 +53,8 @@ impl Process {
         log: &Path,
         variables: &[(&str, &Path)],
     ) -> Self {
-        // The node exits with this process, even after a kill. The kernel watches the spawning thread, so a test must
-        // start nodes from its own thread.
+        // `--parent-pid` makes the node exit when this process dies, even by SIGKILL. The kernel actually watches the
+        // spawning thread, so a test must start nodes from its main thread.
         let parent = std::process::id().to_string();
         let settings = settings.to_str().expect("UTF-8");
         let arguments = ["server", "--config", settings, "--parent-pid", &parent];

@@ -34,7 +34,8 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Starts `nginx` or `haproxy` in one process. Only the ports differ from the page.
+    /// Starts `nginx` or `haproxy` as a single process, with the configuration from docs/proxies.md and this test's
+    /// ports.
     async fn start(program: &str, cluster: &Cluster) -> Self {
         Self::before(program, [0, 1, 2].map(|i| cluster.http(i)), cluster.folder()).await
     }
@@ -145,7 +146,8 @@ async fn send_requests(proxy: SocketAddr, number: u64, counts: Arc<Counts>) {
     }
 }
 
-/// A stream and a wait for a key outlast the proxy's usual timeout, and the event is not held back.
+/// Checks that an event stream and a long poll survive the proxy's usual timeout, and that the proxy does not buffer
+/// events.
 async fn wait_for_changes(cluster: &Cluster, proxy: &Proxy) {
     switch(cluster, "followed", true).await;
     let mut events = Events::open(proxy.port.address(), Request::get("/v1/changes/followed")).await;
@@ -171,7 +173,7 @@ async fn restart_all_then_hang_one(program: &str) {
     }
     clients.stop().await;
 
-    // A new proxy has marked no node as failed.
+    // Restart the proxy, so that it forgets which nodes it has marked as failed.
     drop(proxy);
     let proxy = Proxy::start(program, &cluster).await;
     cluster.pause(2);

@@ -70,7 +70,8 @@ async fn a_directory_of_the_first_release_opens_whole() {
 /// The files that `tests/fixtures/make.py` has written with a release.
 struct Fixture {
     folder: PathBuf,
-    /// Contexts, a cursor and positions, the ports of the nodes, and the time at which they were killed.
+    /// The contents of `given.json`: contexts, a cursor and change feed positions that the old release returned, the
+    /// nodes' ports, and the time at which the nodes were killed.
     given: Value,
 }
 
@@ -99,7 +100,7 @@ impl Fixture {
         ]
     }
 
-    /// Plans three nodes on copies of the data directories.
+    /// Configures three nodes on copies of the fixture's data directories, without starting them.
     async fn cluster(&self) -> Cluster {
         let mut cluster = Cluster::planned(3, "");
         let ports: Vec<u16> =

@@ -18,7 +18,8 @@ use crate::http::{Answer, Client, Request};
 
 const BUYERS: usize = 10;
 const STOCK: usize = 140;
-/// Each of the six faults has this many sales. Buyers then wait, so that the stock lasts through all faults.
+/// The number of sales allowed for each of the six faults. Buyers then wait for the next fault, so that the stock does
+/// not run out early.
 const SALES_OF_A_FAULT: usize = 20;
 /// How long a buyer waits for one node.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -72,7 +73,8 @@ impl Buyer {
         self
     }
 
-    /// Sends a request to one node after the other until it is settled. Also says whether the failed node got it.
+    /// Tries the nodes in turn until one gives a definite response. Also returns whether any attempt went to the failed
+    /// node.
     async fn send(&mut self, request: &Request) -> (Answer, bool) {
         let is_failed = |node| node == self.shop.failed.load(Ordering::Relaxed);
         let mut met_failed_node = false;
@@ -95,7 +97,8 @@ impl Buyer {
     }
 }
 
-/// Takes an item from the stock that was read, and writes its order.
+/// Builds an atomic batch that decrements the stock and writes an order, provided that the stock is unchanged since it
+/// was read.
 fn sale(stock: &Answer, left: usize, order: &str) -> Request {
     let batch = json!({"atomic": true, "operations": [
         {"method": "PUT", "bucket": "shop", "key": "left", "json": left - 1, "if_match": stock.header("ETag")},

@@ -87,7 +87,8 @@ async fn stop_dev(mut dev: Process) {
     assert!(dev.wait(PATIENCE).await.success(), "{}", dev.log());
 }
 
-/// Runs the tested blocks of the page. `nodes` are the values of its variables.
+/// Runs the tested code blocks of docs/sites.md. `nodes` gives the node address for each environment variable that they
+/// use.
 async fn run_page(folder: &Path, nodes: [(&str, SocketAddr); 4]) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = tokio::process::Command::new("python3");

@@ -19,7 +19,7 @@ use crate::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Each site has this name for the other one.
+/// The API path of the remote site. Each of the two sites calls the remote one "other".
 const OTHER: &str = "/v1/sites/other";
 
 fn put_site(target: &str, nodes: &[SocketAddr]) -> Request {
@@ -31,7 +31,8 @@ fn patch_bucket(bucket: &str, properties: &Value) -> Request {
     Request::json("PATCH", &format!("/v1/buckets/{bucket}"), properties)
 }
 
-/// On a busy machine, a new cluster serves before it has raised its feature level.
+/// Whether to retry after this response. That includes `upgrade-unfinished`: on a busy machine, a new cluster serves
+/// before it has raised its feature level.
 fn is_temporary(answer: &Answer) -> bool {
     [429, 503, 504].contains(&answer.status)
         || answer.header("Starling-Error") == Some("upgrade-unfinished")
@@ -76,7 +77,7 @@ async fn wait_state(site: &Cluster, bucket: &str, state: &str) {
     eventually(state, PATIENCE, || async { pull(site, bucket).await["state"] == state }).await;
 }
 
-/// Waits until the status promises every write that the other site has acknowledged so far.
+/// Waits until this site reports that it has pulled every write that the other site acknowledged before this call.
 async fn wait_caught_up(site: &Cluster, bucket: &str) {
     let begun = Instant::now();
     loop {
@@ -292,9 +293,11 @@ async fn after_a_cut_with_dying_nodes_sites_are_equal_counters_exact_and_deletio
     increment(&nyc.http_all(), 35..40).await;
     assert_merged(&fra, &nyc, 40).await;
 
-    // A replica that got a deletion only after the shift would keep it for another day.
+    // Let all replicas receive the deletions before the clocks are moved forward. A deletion that arrived afterwards
+    // would be kept for another day.
     tokio::join!(wait_replicas_equal(&fra), wait_replicas_equal(&nyc));
-    // Shared buckets keep deletions for a day, and a running node does not count a jump of its clock.
+    // Shared buckets keep deletions for a day, so move the clocks three days forward. Stop the nodes first, because a
+    // running node does not count a clock jump as elapsed time.
     tokio::join!(fra.sigterm_all(), nyc.sigterm_all());
     fs::write(shift.path(), (3 * 24 * 3_600_000).to_string()).expect("it is written");
     for i in 0..3 {

@@ -50,7 +50,7 @@ impl SharedNode {
         )
     }
 
-    /// Repeats a request until it has a status.
+    /// Repeats a request until the response has the given status.
     async fn until(&self, token: &str, request: Request, status: u16) -> Answer {
         for _ in 0..600 {
             match self.ask(token, request.clone()).await {
@@ -130,7 +130,7 @@ async fn each_key_counts_as_a_request_and_a_stream_waits_instead_of_failing() {
     assert_eq!(node.until(&node.admin, stream, 200).await.text().lines().count(), 301);
     let page = node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 200).await;
     assert_eq!(column(page, "keys", "key").len(), 200, "one second's worth");
-    // Far fewer than 200 requests use up the rate.
+    // Each listed key counts as a request, so a few list requests exhaust the limit of 200 per second.
     node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 429).await;
 }
 
@@ -144,7 +144,8 @@ async fn a_wait_or_a_stream_holds_a_slot_until_its_client_disconnects() {
             .header("Accept", "text/event-stream")
             .header("Authorization", format!("Bearer {token}"));
         let mut connections = Vec::new();
-        // The probe may hold the slot when the wait arrives. The wait is then rejected, so retry.
+        // Open waiting requests until a plain GET is rejected. This may take extra tries: a waiting request is itself
+        // rejected if the GET occupies the last slot at that moment.
         while node.get(&token, "/v1/kv/own/k").await.status != 429 {
             assert!(connections.len() < 200, "{target} holds no place");
             let mut connection = Connection::open(node.cluster.http(0)).await.expect("it listens");

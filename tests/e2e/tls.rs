@@ -57,7 +57,7 @@ async fn expired(certificates: &Certificates, name: &str) -> PairFiles {
     let pair = certificates.pair("expired");
     fs::write(&pair.certificate, issued.certificate).expect("written");
     fs::write(&pair.key, key.to_pem()).expect("written");
-    // Certificates are valid to the second.
+    // Wait until the certificate has expired. Expiry times have a resolution of one second.
     sleep(Duration::from_millis(2_100)).await;
     pair
 }
@@ -263,7 +263,7 @@ async fn a_node_at_its_connection_limit_still_authenticates_metrics_requests() {
     // Each client keeps its connection open.
     let crowd: Vec<_> = (0..PLACES).map(|_| certificates.client(None)).collect();
     for client in &crowd {
-        // The last ones find the node full.
+        // Ignore errors: the last clients exceed the connection limit.
         let _ = client.get(secured.url(0, "/healthz")).send().await;
     }
     // A node at its connection limit gives new clients a short timeout, so retry on a busy machine.

@@ -1,4 +1,4 @@
-//! Writes that read the key first: a touch, and a write with `If-Unmodified-Since`.
+//! Writes that read the key first: a touch (a PATCH that only changes the TTL), and a write with `If-Unmodified-Since`.
 
 use tokio::task::JoinSet;
 
@@ -69,7 +69,7 @@ async fn a_write_that_is_guarded_by_a_date_replaces_only_what_was_read() {
     let guarded = |target: &str, date: &str| {
         Request::put(target, "guarded").header("If-Unmodified-Since", date)
     };
-    // All of this may happen within one second.
+    // The overwrite must be detected even if both writes fall within one second, the resolution of HTTP dates.
     let target = "/v1/kv/docs/overwritten";
     cluster.ask(0, Request::put(target, "first")).await.expect(204);
     let seen = date(target).await;

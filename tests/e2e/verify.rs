@@ -21,7 +21,8 @@ const BUCKETS: [&str; 5] = [
     "starling-verify-unique",
 ];
 
-/// A run that the test ends when it has seen enough, however slow the machine is.
+/// A running `starling verify`. The test stops it after enough operations instead of after a fixed time, so that slow
+/// machines pass too.
 struct Verification<'a> {
     cluster: &'a Cluster,
     process: Process,
@@ -57,7 +58,7 @@ impl<'a> Verification<'a> {
         .await;
     }
 
-    /// Returns the exit code, and the report that the history gets.
+    /// Stops the run. Returns its exit code, and the report from checking its saved history.
     async fn finish(&mut self) -> (Option<i32>, Value) {
         self.process.signal(Signal::INT);
         let code = self.process.wait(PATIENCE).await.code();

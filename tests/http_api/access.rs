@@ -65,7 +65,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
     match template {
         "/healthz" | "/readyz" | "/" | "/ui" | "/ui/" | "/ui/{file}" | "/openapi.json"
         | "/errors/{code}" => "nothing",
-        // The invitation itself is the proof.
+        // Needs no token, because the invitation authenticates the caller.
         "/v1/invitations/{id}" => "nothing",
         "/v1/tokens" | "/v1/tokens/{id}" | "/v1/invitations" => "admin always",
         "/v1/certificates/{serial}" => "admin always",

@@ -179,14 +179,14 @@ async fn oversized_values_are_413_with_or_without_a_content_length() {
     assert_eq!((reply.status, reply.problem().as_str()), (413, "value-too-large"));
     assert_eq!(reply.json()["maybe_applied"], false);
     assert_eq!(reply.header("connection"), Some("close"));
-    // If all of it is sent at once, the client still sees the answer.
+    // A client that sends the whole oversized body before reading still receives the 413.
     let mut client = server.client().await;
     let body = vec![0; 5_000_000];
     let reply = client.ask_with(("PUT", "/v1/kv/b/k"), &[], &body).await;
     assert_eq!((reply.status, reply.problem().as_str()), (413, "value-too-large"));
     client.finish_sending().await;
     client.closed().await;
-    // A body of unknown length is counted.
+    // A chunked body is rejected once the received bytes exceed the limit.
     let mut client = server.client().await;
     client.send(head("PUT", "/v1/kv/b/k", &[("Transfer-Encoding", "chunked")])).await;
     for _ in 0..20 {
@@ -197,7 +197,7 @@ async fn oversized_values_are_413_with_or_without_a_content_length() {
     let reply = client.reply("PUT").await;
     assert_eq!((reply.status, reply.problem().as_str()), (413, "value-too-large"));
     assert!(server.script.writes.lock().expect("no panic").is_empty());
-    // The limit itself fits.
+    // A value of exactly the maximum size is accepted.
     let mut client = server.client().await;
     let body = vec![0; 1_000_000];
     assert_eq!(client.ask_with(("PUT", "/v1/kv/b/k"), &[], &body).await.status, 204);
@@ -329,7 +329,7 @@ async fn the_largest_request_of_another_site_reaches_a_busy_node() {
     let body = json!({"from": "1", "to": "2", "feature_level": 3, "ask": "holds", "keys": keys});
     let (mut site, headers) = (server.client().await, [("Content-Type", "application/json")]);
     let reply = site.ask_with(("POST", "/v1/replication/b"), &headers, body.to_string()).await;
-    // The scripted node gives this response to all sites.
+    // This error comes from the scripted node, which proves that the request was not rejected as overload.
     assert_eq!(reply.problem(), "upgrade-unfinished");
 }
 

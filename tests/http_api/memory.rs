@@ -12,7 +12,7 @@ use crate::node::{SHORT, Server, limits, one};
 
 const LARGE: usize = 900_000;
 
-/// A server whose clients may hold one large value at once.
+/// A server whose memory budget fits only one large value at a time.
 async fn small_server(limits: HttpLimits) -> Server {
     Server::within(Memory::new(2 << 20), limits).await
 }
@@ -137,7 +137,8 @@ async fn a_slow_upload_gives_way_once_others_wait() {
     assert!(reply.json()["detail"].as_str().is_some_and(|text| text.contains("too slowly")));
 }
 
-/// The upload reserves memory for the largest value, but earns time only for the bytes that it sends.
+/// A chunked upload reserves memory for the largest possible value. Its allowed time must still depend on the bytes
+/// actually sent, not on that reservation.
 #[tokio::test]
 async fn a_slow_upload_of_unknown_length_gives_way_soon() {
     let limits = HttpLimits { body_timeout: SHORT, least_bytes_per_second: 40_000, ..limits() };
@@ -187,7 +188,8 @@ async fn a_slow_reader_of_a_streamed_response_gives_way_too() {
     let mut slow = server.client().await;
     slow.send(head("GET", "/v1/cluster/ring", &[])).await;
     assert!(slow.receive(1).await > 0, "it begins");
-    // The kernel wakes the server only after the client has read a third of a buffer.
+    // Read in large pieces: the kernel lets the server write again only after a third of the socket buffer has been
+    // drained.
     let begun = Instant::now();
     while begun.elapsed() < 4 * SHORT {
         assert!(slow.receive(256 << 10).await > 0, "nobody waits");

@@ -88,7 +88,7 @@ async fn same_origin_pages_and_non_browser_clients_are_unrestricted() {
     for headers in [
         &[][..],
         &[("Sec-Fetch-Site", "same-origin"), ("Origin", "http://localhost")],
-        // By another name, through a proxy.
+        // The node's own page, reached through a proxy under another host name.
         &[("Sec-Fetch-Site", "same-origin"), ("Origin", "https://store.example")],
         &[("Sec-Fetch-Site", "none")],
         &[("Origin", "http://localhost")],

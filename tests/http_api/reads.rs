@@ -118,7 +118,8 @@ async fn siblings_are_300_as_json() {
 async fn siblings_are_300_as_multipart_where_that_is_wanted() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    // The node's first random boundary is 32 zeros, which occurs in this value.
+    // This value contains the first multipart boundary that the scripted node generates (32 zeros), so the server must
+    // pick another boundary.
     let body = b"\xff\r\n--starling-00000000000000000000000000000000\r\n\r\nx\r\n";
     server.script.then(siblings(body));
     let headers = [("Accept", "multipart/mixed, application/json;q=0.5"), ("X-Request-Id", "r")];

@@ -90,7 +90,7 @@ async fn the_page_is_sent_once_and_may_run_nothing_foreign() {
         let reply = client.ask("PUT", target, &[]).await;
         assert_eq!((reply.status, reply.header("allow")), (405, Some("GET, HEAD")));
     }
-    // A proxy may have put the node under a path of its own, which only relative paths keep.
+    // The redirect must be relative, because a proxy may serve the node under a path prefix.
     let reply = client.ask("GET", "/ui/", &[]).await;
     assert_eq!((reply.status, reply.header("location")), (303, Some("../ui")));
     for target in ["/ui/nothing.mjs", "/ui/page.html", "/ui/mod.rs", "/ui/../ui"] {

@@ -43,7 +43,8 @@ fn runs_are_as_large_as_promised() {
     for seed in 0..20 {
         let scenario = Scenario::from_seed(seed);
         assert!((3..=7).contains(&scenario.nodes));
-        // Runs of deleted keys are long only if there are few partitions.
+        // Scenarios with `has_short_lists` use fewer partitions, to get long sequences of deleted keys within one
+        // partition.
         assert!((16..=64).contains(&scenario.partitions) || scenario.has_short_lists);
         assert!(scenario.operations() >= 2_000);
         let outcome = play(seed, Detail::Hash);

@@ -1,4 +1,4 @@
-//! Each property can fail: a bug that is planted in the node is found.
+//! Shows that the simulator's checks work: each bug that is deliberately planted in the node must violate a property.
 
 use std::fs;
 use std::ops::Range;
@@ -18,8 +18,8 @@ const LAST_SEEDS: &str =
 
 const HEADING: &str = "# The seed that found each planted bug last. planted_bugs.rs writes this file: commit it when it changes.\n";
 
-/// The property that fails when a node raises an alarm. It does not count as finding a bug, because the test has to
-/// show that the other properties can fail.
+/// The property that is violated when a node raises an alarm. An alarm alone does not count as finding a bug, because
+/// this test must show that the simulator's own checks detect the bug.
 const ALARM: &str = "no false alarm";
 
 /// The bug whose only harm is false alarms.

@@ -19,7 +19,7 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
     for bug in PlantedBug::OF_SITES {
         let first = sites::plot_against(bug).expect("each bug has a plot");
         let options = Options { bug: Some(bug), ..Options::default() };
-        // Background repair can hide the bug, so each plot gets several seeds.
+        // Background repair can hide the bug, so each scripted scenario (plot) runs with several seeds.
         let seeds = (0..4).map(|round| first + round * sites::PLOT_COUNT);
         let mut violations = seeds.flat_map(|seed| sites::run(seed, &options).violations);
         assert!(violations.any(|it| it.property.starts_with('P')), "{bug:?} was not found");
@@ -28,7 +28,7 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
 
 #[test]
 fn sites_converge_after_random_faults() {
-    // With seed 1136, two nodes have notes that name each other as the puller.
+    // Seed 1136 covers a special case: each of two nodes has a pull note saying that the other node does the pulling.
     (0..7).chain([1136]).for_each(assert_good);
 }
 

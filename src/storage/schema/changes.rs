@@ -7,23 +7,24 @@ use crate::KeyRange;
 use starling_protocol::changes::{ChangeStamp, FeedId};
 use starling_types::{Key, VnodeId};
 
-/// The length of the list's id plus the letter for the kind of row.
+/// The length of a row key's prefix: the change feed's id, and one letter for the kind of row.
 const HEAD_BYTES: usize = 9;
 
-/// Makes and reads the keys of one bucket's rows. Each begins with the id of the bucket's list (8 bytes) and a letter.
+/// Builds and parses the row keys of one bucket's change feed. Each key begins with the feed's id (8 bytes) and a
+/// letter for the kind of row.
 ///
 /// | letter | rest of the key | value |
 /// |---|---|---|
-/// | `e` | stamp (start and count, 8 bytes each) | [`frame`](crate::frame): vnode and key of an entry |
+/// | `e` | stamp (boot and count, 8 bytes each) | [`frame`](crate::frame): vnode and key of an entry |
 /// | `k` | n, partition, key | [`frame`](crate::frame): the stamp of the key's entry, and its expiries |
 /// | `x` | date (8), n, partition, key | empty: a value of the key expires then |
 /// | `l` | n, partition, stamp | empty: the greatest stamp is the vnode's limit |
-/// | `s` | n, partition | one byte: how far the vnode's records are listed |
+/// | `s` | n, partition | one byte: progress of adding the vnode's records to the feed |
 #[derive(Clone, Copy, Debug)]
 pub struct FeedRows(pub FeedId);
 
 impl FeedRows {
-    /// The list to which a row belongs.
+    /// The change feed that a row belongs to.
     pub fn of_row(row: &[u8]) -> Option<Self> {
         row.first_chunk().map(|id| Self(FeedId(*id)))
     }
@@ -33,7 +34,7 @@ impl FeedRows {
         (self.row(0, &[]), self.row(0xff, &[]))
     }
 
-    /// The entry with this stamp.
+    /// The row key of the feed entry with this stamp.
     pub fn entry(self, stamp: ChangeStamp) -> Bytes {
         self.row(b'e', &[&stamp_bytes(stamp)])
     }
@@ -86,12 +87,13 @@ impl FeedRows {
         Some((u64::from_be_bytes(*date), vnode, key))
     }
 
-    /// A limit of a vnode. The stamp is in the key, so that two batches may raise the limit in either order.
+    /// The row for a vnode's *limit*: the stamp up to which the vnode's feed entries may be missing. The stamp is part
+    /// of the row key and the greatest one wins, so two batches can raise the limit in either order.
     pub fn limit(self, vnode: VnodeId, stamp: ChangeStamp) -> Bytes {
         self.row(b'l', &[&vnode_key(vnode), &stamp_bytes(stamp)])
     }
 
-    /// All limits.
+    /// The limit rows of all vnodes.
     pub fn limits(self) -> KeyRange {
         KeyRange::prefix(self.row(b'l', &[]))
     }
@@ -102,7 +104,7 @@ impl FeedRows {
         Some((parse_vnode_key(vnode)?, parse_stamp(stamp)?))
     }
 
-    /// The row that says how far a vnode's records are listed.
+    /// The row that tracks the scan that adds a vnode's existing records to the feed.
     pub fn scan(self, vnode: VnodeId) -> Bytes {
         self.row(b's', &[&vnode_key(vnode)])
     }

@@ -101,7 +101,7 @@ impl CopyKeys {
         }
     }
 
-    /// The dated rows, in one range for each kind. Each range begins with its earliest date.
+    /// The rows that schedule something for removal, in one range for each kind. Each range is sorted by date.
     pub fn dated(self) -> [KeyRange; 4] {
         [0, 1, 2, 3].map(|kind| KeyRange::prefix(self.key(&[b"d", &[kind]])))
     }
@@ -119,12 +119,12 @@ impl CopyKeys {
         KeyRange::new(entry(positions.start.clone()), entry(end))
     }
 
-    /// The position in the key of an index's entry.
+    /// Extracts the index position from the storage key of an index entry.
     pub fn position_of_entry(key: &Bytes) -> Bytes {
         key.slice((PREFIX_BYTES + size_of::<IndexId>() + 2).min(key.len())..)
     }
 
-    /// The client's key in the key of a value.
+    /// Extracts the client's key from the storage key of a value.
     pub fn key_of_value(key: &Bytes) -> Option<Key> {
         Key::new(key.slice((PREFIX_BYTES + 1).min(key.len())..)).ok()
     }
@@ -134,7 +134,7 @@ impl CopyKeys {
         KeyRange::prefix(self.key(&[b"c"])).resume_behind(&self.row(&RowName::Change(revision)))
     }
 
-    /// The revision in the key of a change.
+    /// Extracts the revision from the storage key of a change feed row.
     pub fn revision_of_change(key: &[u8]) -> Option<u64> {
         key.last_chunk().copied().map(u64::from_be_bytes)
     }
@@ -144,7 +144,7 @@ impl CopyKeys {
         self.key(&[b"l", &index.to_be_bytes()])
     }
 
-    /// The entries with these indexes.
+    /// The key range of the log entries with these log indexes.
     pub fn entries(self, indexes: Range<u64>) -> KeyRange {
         KeyRange::new(self.entry(indexes.start), self.entry(indexes.end))
     }

@@ -17,7 +17,8 @@ const ID_BYTES: usize = size_of::<IndexId>();
 /// | 0 | the record at which the build resumes; none once it has ended |
 /// | position, n (1) | the latest expiry of a value with this term |
 ///
-/// A key has a row for each table, because a node holds it twice while its bucket's `n` changes.
+/// The row key includes the replication factor `n`. While a bucket's `n` changes, a node can store a record under both
+/// the old and the new `n`, and each copy needs its own row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexRows(pub IndexId);
 
@@ -45,7 +46,7 @@ impl IndexRows {
         [&self.0.0[..], position, &[table.get()]].concat().into()
     }
 
-    /// The position and the table in the key of a row.
+    /// Extracts the index position and the replication factor from a row key.
     pub fn parse(row: &Bytes) -> Option<(Bytes, ReplicationFactor)> {
         let (table, position) = row.get(ID_BYTES..)?.split_last()?;
         Some((row.slice_ref(position), ReplicationFactor::new(*table).ok()?))

@@ -73,7 +73,7 @@ impl AuditLog {
         self.sink.reopen();
     }
 
-    /// Writes the remaining lines, and waits for that for a limited time.
+    /// Flushes the remaining lines, waiting at most `within`.
     pub async fn close(&self, within: Duration) {
         self.sink.close(within).await;
     }

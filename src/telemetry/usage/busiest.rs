@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 /// How many names are counted at once.
 pub(super) const MOST_NAMES: usize = 512;
 
-/// How many names survive an eviction because they have the most bytes.
+/// When the table is full, this many names with the most bytes are kept, even if they have few requests.
 const KEPT_FOR_BYTES: usize = 100;
 
 /// How much a bucket, a key or a token was used.
@@ -42,8 +42,9 @@ impl AddAssign for Traffic {
     }
 }
 
-/// Names by their hashes. When the table is full, its less used half is dropped, except the names with the most bytes.
-/// So counts are never too high, and names that are used often are counted exactly.
+/// The traffic of each name, keyed by the name's hash. When the table is full, the half with the fewest requests is
+/// evicted, except the names with the most bytes. So a rarely used name may be undercounted, but a frequently used name
+/// is counted exactly.
 #[derive(Debug)]
 pub(super) struct Busiest<Name>(HashMap<u64, (Name, Traffic), foldhash::fast::RandomState>);
 
@@ -70,7 +71,8 @@ impl<Name: Clone + Ord> Busiest<Name> {
         self.0.retain(|_, (_, it)| it.requests() > median || it.bytes() > few_bytes);
     }
 
-    /// Merges several tables, and returns the names in the top `most` by requests or by bytes, sorted by requests.
+    /// Merges several tables, and returns the busiest names, sorted by request count. `most` is how many names are
+    /// picked by request count, and also how many are picked by bytes.
     pub(super) fn top<'a>(
         tables: impl Iterator<Item = &'a Self>,
         most: usize,

@@ -25,20 +25,21 @@ pub const MOST_BUCKETS: usize = 100;
 /// The label of all further buckets. No bucket can have this name.
 pub const OTHER_BUCKETS: &str = "(other)";
 
-/// A bucket that was not used for this long gives its series to another one.
+/// When all series are taken, a bucket that has been idle this long loses its series, to make room for another bucket.
 const IDLE: Duration = Duration::from_secs(3_600);
 
 /// The last minute is counted in periods of this length.
 const PERIOD: Duration = Duration::from_secs(10);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A key with this many siblings is listed.
+/// A key with at least this many siblings is reported in `Top::siblings`.
 const MANY_SIBLINGS: usize = 10;
 
-/// How long such a key stays listed after its last request. The alert's waiting period is longer than this.
+/// How long a key with many siblings is still reported after its last request. The siblings alert waits longer than
+/// this before it fires.
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
-/// Each list has this many top names by requests, and this many by bytes.
+/// Each ranking in `Top` has this many names with the most requests, and this many with the most bytes.
 const MOST_LISTED: usize = 100;
 
 /// The kind of a client's operation.
@@ -60,7 +61,7 @@ const OPERATIONS: [&str; 4] = ["read", "write", "delete", "list"];
 pub struct KeyUse<'a> {
     pub kind: UseKind,
     pub bucket: &'a Bucket,
-    /// `None` for a list.
+    /// `None` for a request that lists keys.
     pub key: Option<&'a Key>,
     /// The size of the values that were read or written.
     pub bytes: u64,

@@ -9,7 +9,8 @@ use crate::nodes::{Request, Response};
 
 const HEADER: &str = "starling-session";
 
-/// A session ends after this many failures in a row. It may have seen a write that was lost with a disk.
+/// The client abandons a session after this many failures in a row. If the session has seen a write that was then lost
+/// with a disk, its requests would keep failing.
 const MOST_FAILURES: u32 = 3;
 
 pub(super) struct OpenSession {

@@ -10,7 +10,8 @@ use super::{Evidence, KeyUse};
 use crate::history::{Item, Kind, Operation, Outcome};
 use crate::report::{Anomaly, Finding};
 
-/// The whole check needs the outcome of every write, and a list at the end. Otherwise only revisions are compared.
+/// Runs the full linearizability check if every write's outcome is known and the keys were listed at the end. Otherwise
+/// only checks that no read has an older revision than a preceding write.
 pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     let has_doubts = evidence.operations.iter().any(|it| it.outcome == Outcome::Unknown);
     if has_doubts || evidence.last(Kind::LastList).is_none() {
@@ -63,7 +64,7 @@ fn first_contradiction(evidence: &Evidence<'_>) -> Option<Finding> {
     Some(evidence.finding(anomaly, key.as_deref(), found))
 }
 
-/// Gives each value a number, as the checker needs it.
+/// Maps each distinct value to an integer, because the checker works on integers.
 #[derive(Default)]
 struct Numbers<'a>(HashMap<&'a [String], u64>);
 

@@ -1,4 +1,5 @@
-//! For a follower, a key never goes back to an older state, and the last state is that of the bucket.
+//! Checks that a change feed follower never sees a key return to an older state, and ends with the bucket's final
+//! state.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     found.collect()
 }
 
-/// Finds a page that shows an older state of the key than the previous page. If the workload adds siblings on purpose,
-/// a slow delete may remove a later sibling and keep an earlier one.
+/// Finds a page that shows an older state of the key than the previous page did. Workloads that create siblings get one
+/// exception: a slow delete may remove a newer sibling and leave an older one, which only looks like going back.
 fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Operation>> {
     let adds_siblings = workload.bucket == BucketKind::Indexed || workload.records_replaced();
     let writes = writes_by_value(uses);
@@ -65,7 +66,7 @@ fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Ope
     None
 }
 
-/// Returns the last list and the follower's copy, if they differ in the key.
+/// Returns the final key listing and the follower's final state, if they disagree about this key.
 fn differs<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
     let last = |kind| uses.iter().rev().find(|it| it.operation.kind == kind);
     let (list, copy) = (last(Kind::LastList)?, last(Kind::FollowerCopy)?);

@@ -29,11 +29,12 @@ pub(crate) struct Evidence<'a> {
     workload: &'static Workload,
     /// In the order in which they began.
     pub operations: Vec<&'a Operation>,
-    /// The operations grouped by key. The final lists and copies count as uses of every key.
+    /// The operations grouped by key. Final listings, follower copies and site copies appear under every key, because
+    /// omitting a key says that it has no value.
     pub keys: BTreeMap<&'a str, Vec<KeyUse<'a>>>,
 }
 
-/// An operation, and its values of one key.
+/// An operation, with the values that it read or wrote for one key.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyUse<'a> {
     pub operation: &'a Operation,
@@ -212,7 +213,7 @@ impl<'a> Evidence<'a> {
             self.finding(Anomaly::ReplicasDiffer, key, [*operation])
         });
         let mut findings: Vec<Finding> = replicas.collect();
-        // No client writes the whole value of a document.
+        // Skip this check for documents: their values result from merged edits, so no single write matches them.
         if self.workload.bucket != BucketKind::Documents {
             findings.extend(values::check(self));
         }
@@ -224,7 +225,7 @@ impl<'a> Evidence<'a> {
         findings
     }
 
-    /// Why the workload proves too little.
+    /// Returns a reason for the verdict "not proved", if the workload produced too little evidence.
     fn doubt(&self, figures: &WorkloadFigures) -> Option<String> {
         let WorkloadFigures { reads, writes, unknown, .. } = figures;
         if *reads.min(writes) < ENOUGH {
@@ -287,13 +288,13 @@ impl KeyUse<'_> {
         self.operation.items.iter().any(|item| item.replaces.contains(value))
     }
 
-    /// Whether it ended before another one began.
+    /// Whether this operation ended before `other` began.
     pub const fn precedes(&self, other: &Self) -> bool {
         self.operation.ended_us < other.operation.begun_us
     }
 }
 
-/// The write of each value of a key.
+/// Maps each written value of a key to the write that produced it.
 fn writes_by_value<'a>(uses: &[KeyUse<'a>]) -> BTreeMap<&'a String, KeyUse<'a>> {
     let writes = uses.iter().filter(|it| it.operation.kind == Kind::Write);
     writes.filter_map(|write| Some((write.values.first()?, *write))).collect()

@@ -51,7 +51,7 @@ fn out_of_order<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
 
     let (writes, reads): (Vec<&KeyUse>, Vec<_>) = found.iter().partition(|it| is_write(it));
     let last_read = reads.last()?;
-    // `values.rs` reports a value that was not written.
+    // Skip values that nobody wrote: `values.rs` already reports them.
     let is_written = |value| writes.iter().any(|write| write.values.contains(value));
     if !last_read.values.is_empty() && !last_read.values.iter().any(is_written) {
         return None;
@@ -88,12 +88,14 @@ fn came_back<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
     })
 }
 
-/// Finds a read that lacks a value, and shows only siblings of it. Siblings don't replace each other.
+/// Finds a sibling that vanished: one read shows several siblings, and a later read shows only some of them and no new
+/// value. That is wrong, because siblings don't replace each other.
 fn sibling_gone<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
     let writes = writes_by_value(uses);
     let reads: Vec<&KeyUse> = uses.iter().filter(|it| it.operation.is_fresh_read()).collect();
     reads.iter().filter(|both| both.values.len() > 1).find_map(|both| {
-        // A later attempt of the same write may replace what its first attempt did not.
+        // Ignore values whose write may still be retried: a retry can replace a sibling that the first attempt left
+        // alone.
         let is_settled = |value| {
             writes.get(value).is_some_and(|write| {
                 write.operation.attempts.len() <= 1

@@ -1,4 +1,5 @@
-//! A session never misses its own writes and never goes back. No read is older than its bound.
+//! Checks that a session always sees its own writes and never sees an older state than before. Also checks that no read
+//! is staler than its `max_staleness`.
 //!
 //! Each operation of these workloads has one key, and none deletes it.
 
@@ -36,7 +37,8 @@ pub(crate) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Why the workload proves too little. A proxy may drop the tokens, for example.
+/// Returns a reason for the verdict "not proved" if sessions or `max_staleness` were never exercised, for example
+/// because a proxy drops the session tokens.
 pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<String> {
     let is_bounded =
         |it: &KeyUse<'_>| matches!(it.operation.guarantee, Some(Guarantee::MaxStalenessMs(_)));
@@ -49,7 +51,8 @@ pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<String> {
     }
 }
 
-/// The successful operations of each session, in the order of their ends. A write that was settled after the run comes last.
+/// The successful operations of each session, sorted by end time. So a write whose outcome was only learned after the
+/// run comes last.
 fn by_session<'a: 'b, 'b>(uses: impl Iterator<Item = &'b KeyUse<'a>>) -> Vec<Vec<KeyUse<'a>>> {
     let mut sessions: BTreeMap<u64, Vec<KeyUse<'a>>> = BTreeMap::new();
     for used in uses.filter(|it| it.operation.outcome == Outcome::Ok) {
@@ -61,7 +64,8 @@ fn by_session<'a: 'b, 'b>(uses: impl Iterator<Item = &'b KeyUse<'a>>) -> Vec<Vec
     sessions.into_values().collect()
 }
 
-/// Whether a read shows neither a write nor a value that may have replaced it. A write in doubt may arrive at any later time.
+/// Whether `read` shows only values that are definitely older than `write`. A value from an unacknowledged write never
+/// counts as older, because that write may have landed at any later time.
 fn misses<'a>(read: &KeyUse<'a>, write: &KeyUse<'a>, writes: &ValueWrites<'a>) -> bool {
     let is_older = |shown: &KeyUse<'a>| shown.is_acknowledged() && shown.precedes(write);
     read.values.iter().all(|value| writes.get(value).is_some_and(is_older))
@@ -72,7 +76,8 @@ fn behind(earlier: &KeyUse<'_>) -> Anomaly {
     if earlier.is_acknowledged() { Anomaly::StaleRead } else { Anomaly::WentBack }
 }
 
-/// Finds a read that misses a write at `quorum` from before its bound. The last list has a bound of zero.
+/// Finds a read that misses a `quorum` write, although the write was acknowledged more than `max_staleness` before the
+/// read. The final listing may not be stale at all.
 fn beyond_bound<'a>(uses: &[KeyUse<'a>], writes: &ValueWrites<'a>) -> Option<SessionFault<'a>> {
     uses.iter().rev().find_map(|read| {
         let (anomaly, bound_ms) = match (read.operation.kind, read.operation.guarantee) {

@@ -1,7 +1,7 @@
 //! Judges each site as a cluster of its own, and compares the sites.
 //!
-//! Each site treats a remote write as a slow local write, which ends when the site has caught up. So the single-cluster
-//! checks apply.
+//! When judging one site, each write at another site is treated as a slow local write that ends when this site has
+//! caught up. This lets the single-cluster checks run unchanged.
 
 use super::Evidence;
 use crate::figures;

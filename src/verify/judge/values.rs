@@ -1,4 +1,4 @@
-//! Each value that a response shows was written, by a write that was not reported as refused or as not applied.
+//! Checks that every value read comes from a write, and that this write was not reported as refused or not applied.
 
 use super::{Evidence, writes_by_value};
 use crate::history::Kind;

@@ -18,7 +18,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 const ACCOUNTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const FIRST_BALANCE: i64 = 100;
 
-/// A value is a balance and a unique word.
+/// Parses an account's balance. The stored value is the balance, a space, and a unique word.
 fn balance(account: &Item) -> i64 {
     let number = |value: &String| value.split(' ').next()?.parse::<i32>().ok();
     account.values.first().and_then(number).unwrap_or(0).into()

@@ -1,6 +1,7 @@
 //! Edits in a document bucket. Each one increments two counters, adds to two sets, and may remove from one of them.
 //!
-//! A document is `{"count": 2, "sum": 12, "all": ["v5", "v7"], "open": ["v7"]}`. The counters have to match `all` in every read.
+//! An example document is `{"count": 2, "sum": 12, "all": ["v5", "v7"], "open": ["v7"]}`. In every read, `count` must
+//! equal the length of `all`, and `sum` the sum of the numbers in `all`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +23,8 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 const KEYS: u64 = 2;
 
-/// Each retried write uses up one of a key's 128 receipts, and the active senders need the rest. Beyond this many
-/// retried writes, an increment may count twice.
+/// With more retried writes than this on one key, the check tolerates increments that were counted twice. A key keeps
+/// only 128 receipts to detect duplicates. Each retried write uses up one, and the active senders need the rest.
 const MOST_REPEATED: usize = 64;
 
 #[derive(Default, Deserialize)]
@@ -129,7 +130,8 @@ impl<'a> KeyEdits<'a> {
                 Some(_) if !open.contains(element) => (!removes
                     .any(|it| it.operation.may_have_written()))
                 .then(|| (Anomaly::LostWrite, format!("nobody removed {element} from open"), add)),
-                // A late attempt of an add may bring its element back.
+                // Check only adds that were sent once. A delayed duplicate of an add may legitimately restore a removed
+                // element.
                 Some(it) if is_sent_once(it) && read.operation.is_fresh_read() => removes
                     .find(|remove| {
                         it.precedes(remove)

@@ -30,14 +30,14 @@ pub(super) const CLAIMS: Workload = Workload {
 /// How many keys share one value of the `group` field.
 const KEYS: i64 = 5;
 
-/// The values of tags and claims. The range is small, so that keys share values. It sorts differently as numbers and as
-/// text.
+/// The values of tags and claims. The range is small, so that keys share values. Its numeric order differs from its
+/// text order, which exposes an index that sorts numbers as text.
 const NUMBERS: Range<i64> = -2..12;
 
 /// One step in this many is a query.
 const STEPS_OF_A_ROUND: u64 = 4;
 
-/// The sizes of pages, which are used in turn. The largest holds a whole group.
+/// The page sizes, used in rotation. The largest fits all results of a query on one page.
 const LIMITS: [usize; 3] = [2, 1_000, 3];
 
 async fn step_in_ordinary(client: &mut Client<'_>) {
@@ -76,8 +76,8 @@ fn key(period: u64, number: i64) -> String {
     format!("k{period}-{}", number % KEYS)
 }
 
-/// Picks a key of the current period, and a value without a claim. Most values of a key share one tag, so a query has
-/// to find the key even while it is overwritten.
+/// Picks a key of the current period, and creates a value without a claim. Most values include the key's own number as
+/// a tag. This tag survives overwrites, so queries for it must find the key even during a write.
 fn new_value(client: &mut Client<'_>) -> (String, IndexedValue) {
     let (period, number) = (client.period(), client.random.random_range(0..KEYS));
     let mut tags = Vec::from_iter(client.random.random_bool(0.7).then_some(number));
@@ -102,7 +102,8 @@ async fn swap_claims(client: &mut Client<'_>) {
     client.replace_all(&writes).await;
 }
 
-/// Queries mostly the group that is being written. Older groups show the damage of earlier faults.
+/// Queries the keys of one period, usually the current one. Querying older periods can reveal damage from earlier
+/// faults.
 async fn query(client: &mut Client<'_>, index: &str) {
     let (now, turn) = (client.period(), (client.steps / STEPS_OF_A_ROUND) as usize + client.number);
     let period = match client.random.random_range(0..5) {

@@ -1,7 +1,7 @@
 //! The workloads. To add one, write its file and name it in [`WORKLOADS`].
 //!
-//! Each workload also gets a follower, the comparison of replicas, the check of the values that reads show, and in an
-//! exact bucket the check of its one history.
+//! Some checks apply to every workload: a follower reads the change feed, the replicas are compared, and values read
+//! are traced to their writes. Exact buckets are also checked for linearizability.
 
 use futures_util::future::LocalBoxFuture;
 
@@ -55,7 +55,7 @@ impl BucketKind {
     }
 }
 
-/// The operations of some clients, and their check.
+/// Defines what a set of clients does, and how the results are checked.
 pub(crate) struct Workload {
     pub name: &'static str,
     pub bucket: BucketKind,

@@ -17,7 +17,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 const KEYS: u64 = 4;
 
-/// A value is the elements with spaces between them.
+/// Returns the elements of all siblings. Each value is a space-separated set.
 fn elements(values: &[String]) -> BTreeSet<&str> {
     values.iter().flat_map(|value| value.split(' ')).collect()
 }
@@ -64,13 +64,13 @@ pub(super) fn check_growth(evidence: &Evidence<'_>, elements: Elements) -> Vec<F
     found.chain(shrunk).collect()
 }
 
-/// Finds the last read that lacks an element of an operation which had ended before. Returns the element, that
-/// operation and the read.
+/// Finds the last read that lacks an element, although an earlier operation had already written or read that element.
+/// Returns the element, the earlier operation and the read.
 fn missed_element<'a>(
     uses: &[KeyUse<'a>],
     elements: Elements,
 ) -> Option<(&'a str, &'a Operation, &'a Operation)> {
-    // For each element, the acknowledged write and the read that ended first.
+    // For each element, the earliest-ending acknowledged write and the earliest-ending read that contain it.
     let mut first: BTreeMap<(bool, &str), &Operation> = BTreeMap::new();
     for KeyUse { operation, values, .. } in uses {
         let is_read = operation.is_fresh_read();

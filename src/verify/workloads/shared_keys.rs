@@ -1,4 +1,5 @@
-//! Clients at all sites replace and delete the same keys, with contexts. A value has to stay until a write names it as replaced.
+//! Clients at all sites replace and delete the same keys, with contexts. A value must survive until a write's context
+//! covers it.
 
 use rand::RngExt as _;
 
@@ -42,7 +43,8 @@ fn fault_of<'a>(write: &KeyUse<'a>, uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec
         if read.values.contains(value) {
             let successor =
                 successors.iter().find(|it| it.is_acknowledged() && it.precedes(read))?;
-            // Another attempt may have made a version that the successor has not seen.
+            // Report this only if the write was sent once. A retry may have stored a second version, which the
+            // replacing write never saw.
             let is_sent_once = write.operation.attempts.len() <= 1;
             return is_sent_once.then(|| (Anomaly::CameBack, vec![*write, **successor, *read]));
         }

@@ -20,7 +20,7 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     let (shell, backups) = (Shell::new(cluster.folder()), cluster.folder().join("b"));
     let target = backups.to_str().expect("UTF-8");
     make_exact(&cluster, "stock").await;
-    // As if this cluster's clocks were far ahead of the new one's.
+    // Raise the revisions, as if this cluster's clocks were far ahead of those of the cluster that restores the backup.
     let ahead: u64 = 1 << 52;
     shell.at(&cluster, 0).ends(0, &format!("bucket set stock --min-revision {ahead}")).await;
     fill(&cluster, "stock", 120, "quorum").await;

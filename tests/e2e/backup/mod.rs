@@ -29,7 +29,7 @@ struct Shell {
 }
 
 impl Shell {
-    /// Restores keep their work in this folder.
+    /// Creates a shell whose restores keep their temporary files under `folder`.
     fn new(folder: &Path) -> Self {
         Self::default().with("XDG_CACHE_HOME", folder.join("cache").display())
     }
@@ -39,7 +39,7 @@ impl Shell {
         self
     }
 
-    /// Commands ask this node.
+    /// Returns a shell whose commands connect to node `i`.
     fn at(&self, cluster: &Cluster, i: usize) -> Self {
         self.clone().with("STARLING_NODE", cluster.http(i))
     }
@@ -98,7 +98,8 @@ async fn contents(shell: &Shell, bucket: &str) -> BTreeMap<String, Value> {
     fn lasting(mut entry: Value) -> Value {
         let fields = entry.as_object_mut().expect("an object");
         fields.remove("modified");
-        // The nodes compute the date again, from the time that is left.
+        // Compare only whether there is an expiry. A restore recomputes the date from the remaining TTL, so it may
+        // shift.
         fields.entry("expires").and_modify(|date| *date = true.into());
         if let Some(Value::Array(versions)) = fields.get_mut("versions") {
             *versions = versions.drain(..).map(lasting).collect();
@@ -204,7 +205,7 @@ impl BusyClient {
     }
 }
 
-/// Five nodes with data, of which the last is down, while a client writes.
+/// The cluster to back up: five nodes with data. The last node is down, and a client keeps writing.
 struct Source {
     cluster: Cluster,
     client: BusyClient,
@@ -233,8 +234,8 @@ impl Source {
         Self { cluster, client }
     }
 
-    /// Restores the latest backup into three new nodes, and checks them. The first `acknowledged` keys of the client
-    /// were written before the backup began.
+    /// Restores the latest backup into three new nodes, and checks their data. `acknowledged` is the number of keys
+    /// that the busy client had written before the backup began.
     async fn assert_restored(self, shell: &Shell, target: &str, acknowledged: usize) {
         let Self { cluster, client } = self;
         client.stop().await;

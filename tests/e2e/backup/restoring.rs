@@ -14,7 +14,7 @@ use super::{Shell, contents, fill, filling, with_json, write_all_kinds};
 use crate::cluster::Cluster;
 use crate::http::Request;
 
-/// One node, a shell for it, and a target.
+/// Starts one node. Also returns a shell that connects to it, and a folder for backups.
 async fn start() -> (Cluster, Shell, String) {
     let cluster = Cluster::start(1).await;
     let (shell, target) =
@@ -275,7 +275,7 @@ async fn a_backup_leaves_out_a_bucket_that_is_being_dropped() {
     for bucket in ["gone", "kept"] {
         fill(&cluster, bucket, 3, "quorum").await;
     }
-    // The node removes nothing during a hold.
+    // Keep the drop unfinished: a node removes no data while a backup hold is active.
     let hold = format!("/v1/holds/{}", "1".repeat(32));
     cluster.ask(0, Request::put(&hold, "")).await.expect(200);
     let begun =

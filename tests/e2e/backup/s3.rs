@@ -36,8 +36,8 @@ async fn serve(root: &Path, port: &Port) -> Child {
     server
 }
 
-/// Passes connections on to the server, until clients have sent `bytes`. Nothing more gets through after that. Returns
-/// its address, and how many bytes may still pass.
+/// Starts a proxy for `server` that stalls once clients have sent `bytes` bytes. Returns the proxy's address, and the
+/// number of bytes that may still pass.
 async fn stalling(server: SocketAddr, bytes: usize) -> (SocketAddr, watch::Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let (address, (left, watched)) = (listener.local_addr().expect("bound"), watch::channel(bytes));

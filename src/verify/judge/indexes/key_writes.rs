@@ -1,7 +1,7 @@
 //! Infers from the timing of a key's writes which values it must hold, and which it can no longer hold.
 //!
-//! A write replaces all values that a quorum read would return, unless it adds a sibling. A write in doubt may do so at
-//! any later time.
+//! A write replaces all values that a quorum read would return, unless it adds a sibling. A write with an unknown
+//! outcome may take effect at any later time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -23,7 +23,7 @@ struct KeyWrite<'a> {
     operation: &'a Operation,
     /// `None` for a delete.
     json: Option<&'a String>,
-    /// A delete has the default, which matches no query.
+    /// The parsed value. For a delete this is the default value, which matches no query.
     value: IndexedValue,
     /// From this time on, a majority has the write: it was acknowledged, or a read has shown it.
     stored_us: Option<u64>,
@@ -76,7 +76,8 @@ impl<'a> KeyWrites<'a> {
         }
         let writes = uses.iter().filter(|it| it.operation.may_have_written()).map(|write| {
             let (operation, json) = (write.operation, write.values.first());
-            // Until the client gives up, another attempt may store the value again.
+            // Even if a read showed the value earlier, count it as stored only from the end of the write. Until then, a
+            // retry may store the value again.
             let shown_us =
                 json.and_then(|json| first_shown.get(json)).map(|us| operation.ended_us.max(*us));
             let stored_us =
@@ -91,14 +92,16 @@ impl<'a> KeyWrites<'a> {
         self.writes.iter().map(|write| write.value.group.as_str()).collect()
     }
 
-    /// The latest write that was acknowledged before a time, and has replaced all values that were stored when it began.
+    /// The latest overwrite or delete that was acknowledged before `time_us`. It replaced all values that were stored
+    /// when it began.
     fn last_replacement(&self, time_us: u64) -> Option<&KeyWrite<'a>> {
         let done =
             self.writes.iter().filter(|it| !it.value.sibling && it.is_acknowledged_before(time_us));
         done.max_by_key(|write| write.operation.begun_us)
     }
 
-    /// The values that were stored before a time, and were not surely replaced by then.
+    /// The values that the key may hold at the start of the interval: those already stored, and not known to be
+    /// replaced.
     pub fn holdings(&self, time_us: &RangeInclusive<u64>) -> Vec<Holding<'a, '_>> {
         let replaced_us =
             self.last_replacement(*time_us.start()).map_or(0, |it| it.operation.begun_us);
@@ -119,7 +122,7 @@ impl<'a> KeyWrites<'a> {
         holdings.collect()
     }
 
-    /// Finds a page or a last list that shows this key with a replaced value, or without a value that it holds.
+    /// Finds a query page or final listing that shows an already replaced value of this key, or omits a current value.
     pub fn wrong_read(&self) -> Option<Violation<'a>> {
         let mut reads = self.uses.iter().filter(|it| it.operation.is_fresh_read());
         reads.find_map(|read| self.replaced_value(read).or_else(|| self.missed_value(read)))

@@ -52,7 +52,8 @@ pub(crate) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Why the queries prove too little. Some promises apply only to one kind of query.
+/// Returns a reason for the verdict "not proved" if some kind of query never finished. Each kind is needed, because
+/// some guarantees apply to one kind only.
 pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<String> {
     let mut finished = queries(evidence);
     finished.retain(|query| query.is_finished);

@@ -1,6 +1,8 @@
-//! In an exact bucket, each page shows one moment, and no moment has two keys with one claim.
+//! Checks that each query page of an exact bucket is a consistent snapshot, and that no two keys ever share a *claim*
+//! (the value of the uniquely indexed field).
 //!
-//! The revisions give the order of the writes, and so all states that the bucket had. State `n` follows the first `n` writes.
+//! Sorting the writes by revision reconstructs every state that the bucket had. State `n` is the state after the first
+//! `n` writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +12,12 @@ use crate::indexed::IndexedValue;
 use crate::judge::Evidence;
 use crate::report::Anomaly;
 
-/// A key's value from state `since` on.
+/// A key's value after one write. `since` is the number of the first bucket state with this value.
 struct KeyState<'a> {
     since: usize,
     write: &'a Operation,
     item: &'a Item,
-    /// A deleted key has the default, which is in no group.
+    /// The parsed value. For a deleted key this is the default value, whose `group` field is empty.
     value: IndexedValue,
 }
 
@@ -23,7 +25,7 @@ struct BucketStates<'a> {
     /// The acknowledged writes, in the order of their revisions.
     writes: Vec<&'a Operation>,
     keys: BTreeMap<&'a str, Vec<KeyState<'a>>>,
-    /// The keys that were ever in each group.
+    /// For each value of the `group` field, the keys that ever had that value.
     groups: BTreeMap<String, BTreeSet<&'a str>>,
 }
 
@@ -31,7 +33,8 @@ pub(super) fn check<'a>(evidence: &Evidence<'a>) -> Vec<Violation<'a>> {
     let all = || evidence.operations.iter().copied();
     let in_doubt: Vec<&Operation> = all().filter(|it| it.outcome == Outcome::Unknown).collect();
     let states = BucketStates::of(evidence);
-    // A write in doubt has no revision, so the states are not all known. The verdict is then never "sound".
+    // Skip this check if any write has an unknown outcome: without its revision, the states can't be reconstructed.
+    // Such a run is never judged "sound" anyway.
     let unexplained = in_doubt.is_empty().then(|| states.unexplained(all())).flatten();
     states.double_claim(&in_doubt).into_iter().chain(unexplained).collect()
 }
@@ -65,7 +68,7 @@ impl<'a> BucketStates<'a> {
         Self { writes, keys, groups }
     }
 
-    /// The keys of a group in a state.
+    /// The keys whose `group` field has this value in the given bucket state.
     fn group(&self, group: &str, state: usize) -> Vec<&KeyState<'a>> {
         let keys = self.groups.get(group).into_iter().flatten().filter_map(|key| {
             let all = &self.keys[key];
@@ -88,7 +91,7 @@ impl<'a> BucketStates<'a> {
         })
     }
 
-    /// Finds an acknowledged claim of a term that another key surely had.
+    /// Finds an acknowledged write that broke uniqueness: another key definitely had the same claim at that time.
     fn double_claim(&self, in_doubt: &[&Operation]) -> Option<Violation<'a>> {
         (1..).zip(&self.writes).find_map(|(state, write)| {
             let may_have_changed = |key: &str| {
@@ -111,14 +114,14 @@ impl<'a> BucketStates<'a> {
         })
     }
 
-    /// Finds a page, or a refusal by the unique index, that no state explains. An operation can't see an older state
-    /// than one that ended before it began. The search picks the earliest state that fits, which leaves the most choice
-    /// to later operations.
+    /// Finds a query page or a uniqueness rejection that fits no bucket state. Each operation must see a state at least
+    /// as new as any state seen by an operation that ended before it began. The search assigns the earliest state that
+    /// fits, which leaves the most choice for later operations.
     fn unexplained(
         &self,
         operations: impl Iterator<Item = &'a Operation>,
     ) -> Option<Violation<'a>> {
-        // The states of the operations that have begun, by the times of their ends.
+        // The end time and the assigned state of each operation in flight, sorted by end time.
         let mut running: BTreeSet<(u64, usize)> = BTreeSet::new();
         let mut reached = 0;
         for operation in operations {
@@ -166,8 +169,9 @@ impl<'a> BucketStates<'a> {
         write.items.iter().any(|item| self.rival(write, &value_of(item), state).is_some())
     }
 
-    /// Whether the results are a contiguous range of a state's matches. Cursors are opaque, so only the start of the
-    /// first page and the end of the last page are known.
+    /// Whether `results` is a contiguous slice of the query's matches in this state. The first page must start at the
+    /// first match, and the last page must end at the last match. Other page boundaries can't be checked, because
+    /// cursors are opaque.
     fn shows(&self, state: usize, page: &QueryPage, results: &[Item]) -> bool {
         let keys = self.group(&page.query.group, state).into_iter();
         let matches = keys

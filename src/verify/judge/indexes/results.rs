@@ -1,6 +1,8 @@
-//! The results of one query match, are sorted, and include each term that a key had all the time.
+//! Checks the results of one index query. They must match the query and be sorted. A key must appear for each matching
+//! term that it had throughout the query.
 //!
-//! A result does not say which of its terms matched. So a query is wrong only if no choice of terms explains it.
+//! A value can have several terms, and a result does not say which one matched. So the results are wrong only if every
+//! assignment of terms to results breaks these rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use crate::report::Anomaly;
 /// A place in an index.
 type Position<'a> = (Term, &'a str);
 
-/// The positions that a query must have, each with the operation that proves it.
+/// The index positions that must appear in a query's results. Each maps to the operation that proves that the position
+/// exists.
 type Required<'a> = BTreeMap<Position<'a>, &'a Operation>;
 
 struct QueryResult<'a> {

@@ -67,7 +67,8 @@ fn found(workload: &str, parts: &[&[Operation]]) -> Vec<Anomaly> {
     judge(&history(workload, parts), false).anomalies.into_keys().collect()
 }
 
-/// The anomalies of a query of all tags at 100 µs, in the ordinary bucket.
+/// Runs the judge on `writes`, followed at 100 µs by a query for all tags that returns `results`. Returns the
+/// anomalies. The bucket is ordinary.
 fn after(writes: &[Operation], results: &[&[&Item]]) -> Vec<Anomaly> {
     found("queries", &[writes, &pages(&by(BY_TAG), 100, results)])
 }
