@@ -54,7 +54,10 @@ impl Answer {
     /// [`Error::Invalid`] if the body is not JSON of this type.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| {
-            Error::Invalid(format!("the response ({}) can't be read: {error}", self.status.as_u16()))
+            Error::Invalid(format!(
+                "the response ({}) can't be read: {error}",
+                self.status.as_u16()
+            ))
         })
     }
 

@@ -317,11 +317,7 @@ fn single_parameters() -> Map<String, Value> {
         ),
         (
             "TasksNode",
-            query(
-                "node",
-                "Ask another node, which must be up. Default: the one that answers",
-                text(),
-            ),
+            query("node", "Another node, which must be up. Default: the one that answers", text()),
         ),
         (
             "RingNext",
