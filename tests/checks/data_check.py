@@ -96,7 +96,10 @@ class DataCheck:
         if self.pictures:
             browser.wait_for("#requests", "/s")
         browser.check_looks("buckets", self.pictures)
+        self.type_into("path", "1045")
+        browser.wait_for("#view", "order/1045")
         self.type_into("path", "order")
+        browser.wait_for("#view", "order/1042")
         browser.wait_for("#summary", "Searched 5 buckets")
         browser.check_looks("search", self.pictures)
         browser.click("order/1042")

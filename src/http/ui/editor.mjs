@@ -2,7 +2,7 @@
 
 import { fill, make, notice } from "./dom.mjs";
 import { keyLink } from "./route.mjs";
-import { isJson } from "./text.mjs";
+import { jsonError } from "./text.mjs";
 import { preview } from "./value.mjs";
 import { VERBATIM, button, isConfirmed, small } from "./widgets.mjs";
 import { prepareWrite } from "./write.mjs";
@@ -103,8 +103,9 @@ export class Editor {
    * @param {string} text
    */
   async #prepare(text) {
-    const breaksJson = this.source.isJson && !isJson(text);
-    if (breaksJson && !(await isConfirmed("The text is no longer valid JSON. Save it anyway?", "Save it"))) return null;
+    const error = this.source.isJson && jsonError(text);
+    const question = "The text is no longer valid JSON. Save it anyway?";
+    if (error && !(await isConfirmed(question, "Save it", error))) return null;
     // The key may change again while the dialog is open. Only the quoted state may be replaced.
     const seen = this.latest;
     if (this.isOutdated()) {

@@ -1,17 +1,19 @@
-// The search field: opens `bucket/key`, or looks for a name and a key prefix in all buckets.
+// The search field: opens `bucket/key`, or looks for a text in the names and keys of all buckets.
 
 import { describe } from "./api.mjs";
 import { keyText } from "./bytes.mjs";
 import { bucketNames, catalog, loadContents, may } from "./catalog.mjs";
 import { at, fill, make } from "./dom.mjs";
-import { addPreviews, fetchKeys, keyTable, prefixQuery } from "./listing.mjs";
+import { addPreviews, fetchKeys, keyTable, nameOf, prefixQuery } from "./listing.mjs";
 import { bucketLink, go, keyLink, parsePath } from "./route.mjs";
-import { button, heading } from "./widgets.mjs";
+import { button, heading, small } from "./widgets.mjs";
 import { count } from "./words.mjs";
 
 /** A list of an ordinary bucket reads all its partitions, so one click searches only this many buckets. */
 const MAX_BUCKETS = 25;
 const KEYS_PER_BUCKET = 5;
+/** Nodes search only by prefix. The page looks inside this many keys of a bucket. */
+const SCANNED_KEYS = 1000;
 
 export function searchOnSubmit() {
   at("find").addEventListener("submit", (event) => {
@@ -53,11 +55,14 @@ export function searchView(text, signal) {
     const isEmpty = !results.hasChildNodes();
     fill(
       summary,
-      `Searched ${count(end, "bucket")} by name and by the beginning of their keys. `,
+      `Searched ${count(end, "bucket")} by name, by the beginning of all keys, and inside ${count(SCANNED_KEYS, "key")} of each. `,
       catalog.countError && "The list of buckets may be incomplete. ",
       isEmpty && "Nothing was found. ",
       // The bucket may be new, or the token may not list it.
-      isEmpty && path && may("read", path.bucket) && make("a", { href: linkOf(path) }, `Open ${text}`),
+      isEmpty &&
+        path &&
+        may("read", path.bucket) &&
+        make("a", { href: linkOf(path) }, `Try “${path.bucket}” as the name of a bucket`),
       " ",
       end < names.length && button("Search more buckets", () => search(names, end)),
     );
@@ -75,8 +80,8 @@ export function searchView(text, signal) {
   return make("section", {}, heading(`Search for “${text}”`), summary, results);
 }
 
-/** @type {(bucket: string, text: string) => boolean} */
-const hasInName = (bucket, text) => bucket.toLowerCase().includes(text.toLowerCase());
+/** @type {(name: string, text: string) => boolean} */
+const hasInName = (name, text) => name.toLowerCase().includes(text.toLowerCase());
 
 /**
  * @param {string} bucket
@@ -94,10 +99,16 @@ async function searchBucket(bucket, text, signal) {
       limit: KEYS_PER_BUCKET,
       signal,
     });
-    if (entries.length === 0 && !cursor && !isNamed) return null;
+    let unshown = 0;
+    if (entries.length === 0 && !isNamed) {
+      const scanned = await fetchKeys(`v1/keys/${bucket}?${prefixQuery(granted)}`, { limit: SCANNED_KEYS, signal });
+      entries.push(...scanned.entries.filter((entry) => hasInName(nameOf(entry), text)));
+      unshown = entries.splice(KEYS_PER_BUCKET).length;
+      if (entries.length === 0 && !cursor) return null;
+    }
     await addPreviews(bucket, entries, signal);
     const more = cursor && make("a", { href: bucketLink(bucket, { prefix }) }, `Search further in ${bucket}`);
-    return make("div", {}, title, keyTable(bucket, entries), more);
+    return make("div", {}, title, keyTable(bucket, entries), unshown > 0 && small(`and ${unshown} more`), more);
   } catch (error) {
     return make("div", {}, title, make("p", {}, describe(error)));
   }

@@ -11,15 +11,21 @@ const MAX_DEPTH = 32;
 /** Indenting more tokens gives so many lines that the browser stalls. */
 const MAX_TOKENS = 20_000;
 
-/** @param {string} text */
-export function isJson(text) {
+/**
+ * The parser's message, which names the position of the error. Empty for valid JSON.
+ * @param {string} text
+ */
+export function jsonError(text) {
   try {
     JSON.parse(text);
-    return true;
-  } catch {
-    return false;
+    return "";
+  } catch (error) {
+    return String(error);
   }
 }
+
+/** @param {string} text */
+export const isJson = (text) => !jsonError(text);
 
 /** @param {string} json */
 const tokensOf = (json) => [...(json.match(TOKEN) ?? [])];

@@ -4,6 +4,7 @@ import { asHex, asText } from "./bytes.mjs";
 import { make } from "./dom.mjs";
 import { MAX_TEXT_BYTES, isPicture } from "./read.mjs";
 import { canIndent, indent } from "./text.mjs";
+import { size } from "./words.mjs";
 
 /** @typedef {import("./read.mjs").Version} Version */
 
@@ -25,8 +26,9 @@ export function fitsPage({ data, isWhole }) {
  * The beginning of a value, as text if possible.
  * @param {Version} version
  */
-export function preview({ deleted, data, bytes }) {
+export function preview({ deleted, data, bytes, content_type: type }) {
   if (deleted || bytes === 0) return deleted ? "(deleted)" : "(empty)";
+  if (isPicture(type)) return `(a picture of ${size(bytes)})`;
   const text = asText(data.subarray(0, PREVIEW_BYTES), undefined, data.length > PREVIEW_BYTES);
   const isCut = Math.max(bytes, data.length) > (text === null ? HEX_BYTES : PREVIEW_BYTES);
   return `${text ?? asHex(data.subarray(0, HEX_BYTES))}${isCut ? " …" : ""}`;

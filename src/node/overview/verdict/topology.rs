@@ -124,7 +124,7 @@ pub fn candidate(facts: &Facts) -> Option<Finding> {
     let finding = Finding::new(Severity::Info, "candidate", facts.data(), act);
     let command = format!("starling cluster apply --join {id} --yes");
     let finding = finding.because("It holds nothing until then.");
-    Some(finding.advise("Take it in", "Its share of the data then moves to it.", Some(command)))
+    Some(finding.advise("Add it", "Its share of the data then moves to it.", Some(command)))
 }
 
 pub fn suspect(facts: &Facts) -> Option<Finding> {

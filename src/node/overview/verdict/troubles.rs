@@ -159,7 +159,7 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
         0 | 1 => "If a disk is lost, so is data.",
         _ => "The data survives fewer disk failures than intended.",
     };
-    let why = format!("There are {fewest} of {wanted} copies. {risk}");
+    let why = format!("Some data has only {fewest} of {wanted} copies. {risk}");
     let finding = Finding::new(Severity::Warn, "too-few-nodes", TOO_FEW, act).because(why);
     let command = Some("starling cluster apply --join NAME --yes".into());
     Some(finding.advise("How", "Start a node with `--join`, and add it to the cluster.", command))
