@@ -62,13 +62,13 @@ pub struct PairView {
     pub vnodes: usize,
     /// The longest time since any shared vnode was last proven equal on both nodes.
     pub oldest_proof_seconds: f64,
-    /// Records that this node has exchanged with it since its start.
+    /// The number of records exchanged with the peer since this node started.
     pub records_repaired: u64,
     /// Bytes of hashes, keys and records that this node has exchanged with the peer for repair.
     pub bytes_moved: u64,
 }
 
-/// The comparison has begun.
+/// The response to a request that starts a repair.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RepairBegun {
     /// Keys that were given up because their only copies were damaged.

@@ -110,8 +110,8 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
             | Answer::Batch(_))
     );
     let time_ms = is_read.then(|| runtime.shared_ms());
-    // Report the strain on this node's clients, so that the peer can throttle its bulk transfer. The peer may have no
-    // clients of its own by which to notice the load.
+    // Report how much client requests are slowed down here, so that the peer can throttle its bulk transfer. A peer
+    // without clients can't measure that slowdown itself.
     let moves_data = matches!(
         reply,
         Ok(Answer::Page(_)
@@ -166,8 +166,8 @@ impl Node {
         aside: Aside,
     ) -> Reply {
         let deadline = deadline_of(&envelope);
-        // Record a forwarded write's id before any other check can reject it. The sender may then use another replica,
-        // so a late duplicate must not be accepted here.
+        // Record a forwarded write's id before the checks below. If a check rejects the write, the sender may retry on
+        // another replica, so this node must also reject a late duplicate.
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }

@@ -48,7 +48,7 @@ impl Weight {
     /// Rounds to the nearest thousandth.
     ///
     /// # Errors
-    /// [`WeightError`] where the number is not 0 and not 0.001 to 1000.
+    /// [`WeightError`] if the number is outside 0 to 1000, or is positive but rounds to 0.
     pub fn new(weight: f64) -> Result<Self, WeightError> {
         if !(0.0..=1000.0).contains(&weight) {
             return Err(WeightError::OutOfRange(weight));

@@ -6,7 +6,7 @@ use starling_client::{Client, Error};
 
 type Cart = BTreeMap<String, u32>;
 
-/// Makes one cart of two that were written at the same time: of each item, the greater number counts.
+/// Merges two carts that were written concurrently. Keeps the larger quantity of each item.
 fn merge(mut one: Cart, other: Cart) -> Cart {
     for (item, count) in other {
         let known = one.entry(item).or_default();

@@ -2,7 +2,7 @@
 
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
 
-/// A sentence for each node that is down and waited for.
+/// Returns advice for each node that blocks the transition because it is down.
 pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
     let Some(transition) = &cluster.transition else { return Vec::new() };
     let is_down = |id: &&String| {

@@ -57,7 +57,8 @@ pub(super) struct FinishedRound {
     pub round: FeedRound,
     /// The result for each key that was read.
     pub reads: BTreeMap<Key, Result<Arc<KeyChange>, OperationError>>,
-    /// The hub's `news` counter before the round began.
+    /// The value of the hub's `news` counter when the round began. If the counter has risen since, another round may
+    /// find more changes.
     pub news: u64,
     /// Whether every live node has sent its change list.
     pub has_all_lists: bool,
@@ -106,7 +107,7 @@ impl Asking<'_> {
     }
 
     /// Reads changed keys at quorum. `listers` maps each key to the replicas that reported its change. If the result
-    /// lacks such a replica's record, reads the key again, including that replica.
+    /// lacks data from any of those replicas, a second read includes the replicas that were missed.
     async fn read(
         &self,
         keys: &mut BTreeMap<Key, RoundKey>,

@@ -55,7 +55,7 @@ impl GroupFounder {
         Self { runtime, layout, register: Arc::clone(register), exact: Arc::clone(exact) }
     }
 
-    /// Founds groups as they need it, until the node stops.
+    /// Starts a task that founds new groups and refounds lost ones. The task runs until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(FoundingRounds(Arc::clone(self)));
     }
@@ -73,7 +73,7 @@ impl GroupFounder {
     /// Refounds a group from the copy on the node that an operator has chosen.
     ///
     /// # Errors
-    /// [`TopologyError`]; nothing is changed then, unless the error says that it may be.
+    /// [`TopologyError`]. The group is unchanged, unless the error says that the choice may have been applied.
     pub async fn choose(&self, bucket: &Bucket, node: &NodeId) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         let survey = self.exact.survey(&layout, bucket).await;

@@ -7,8 +7,8 @@
 //! a later one, because another survivor may have been down meanwhile.
 //!
 //! Survivors are asked one at a time in name order, each after the previous one has stored the state. If two operators
-//! name different nodes as lost, the recovery that reaches their first common survivor first wins. The other recovery
-//! stops at that node.
+//! name different nodes as lost, their recoveries race to the first survivor that is on both lists. That survivor
+//! stores the recovery that arrives earlier. The other recovery stops there.
 //!
 //! A starting node does not begin a recovery. The end of a recovery resumes serving, which could then happen before
 //! startup is complete.
@@ -275,7 +275,7 @@ impl ForcedRecovery {
         self.peers.call_address(&address, outgoing).await.map_err(|failure| failure.to_string())
     }
 
-    /// Stores a recovery's state, and confirms it from then on.
+    /// Handles a peer's request to store a recovery. Also reports success if the recovery is already stored.
     pub async fn answer_recover(self: &Arc<Self>, recovery: Recovery) -> Reply {
         if self.layout.get().is_none() || *self.runtime.phase.borrow() == Phase::Stopping {
             return Err(Refusal::NotServing);
@@ -357,8 +357,8 @@ impl ForcedRecovery {
                 {
                     return Some(later);
                 }
-                // The nodes that were declared lost may be back and accepting writes. The return of the last survivor
-                // must not discard those writes.
+                // The nodes that were declared lost may be back and accepting writes. Completing the recovery would
+                // discard those writes, so keep waiting even if all survivors are now up.
                 if self.is_refuted(&recovery.state, true).await {
                     self.runtime.say(REFUTED);
                     tokio::time::sleep(ASK_EVERY).await;

@@ -4,7 +4,7 @@ use super::{ChangeError, ClusterState, Features};
 use crate::changes::FeedId;
 use starling_types::Bucket;
 
-/// Field number: the feed id of each such bucket.
+/// The number of the `Features` field that maps buckets to their feed ids.
 pub(super) const FEEDS: u32 = 40;
 
 impl Features {
@@ -32,7 +32,7 @@ impl Features {
 /// Switches `changes` on or off in `next`, the proposed successor of `state`.
 ///
 /// # Errors
-/// The error in `next`. [`ChangeError::Nothing`] only if `changes` is also unchanged.
+/// Passes on an error in `next`, but ignores [`ChangeError::Nothing`] if this call switches `changes`.
 pub fn with_changes(
     state: &ClusterState,
     next: Result<ClusterState, ChangeError>,

@@ -58,12 +58,12 @@ impl DocumentState {
     }
 }
 
-/// Clears the expired siblings that belong to an earlier life of the document, before it expired and was created again.
-/// A cleared state adds no data to a join, but still removes the writes that it has seen.
+/// A document can expire and be created again. This function clears the expired siblings of the old document. A cleared
+/// state adds no data to a join, but still removes the writes that it has seen.
 ///
-/// `markers` are the writes that created the root objects of the live siblings. An expired sibling is kept if it shares
-/// one of these writes, or expired after one of them. Its own root markers are then added to `markers`. `expired` pairs
-/// each state with its expiry, in ms since 1970.
+/// A marker is a write that created a sibling's root object. `markers` starts with the live siblings' markers. An
+/// expired sibling is kept if it has a marker in this set, or expired after the earliest marker in the set. Each kept
+/// sibling adds its markers to the set. `expired` pairs each state with its expiry, in ms since 1970.
 fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<WriteTime>) {
     let mut ended = Vec::from_iter(expired);
     loop {
@@ -100,7 +100,7 @@ impl Field {
     }
 }
 
-/// Keeps the parts that both sides hold, and those that the other side has not seen. Both lists are sorted.
+/// Merges two sorted lists of parts. Drops a part if one side has seen it but no longer holds it.
 fn join_parts<P: FieldPart>(ours: Vec<P>, theirs: Vec<P>, seen: SeenSlots<'_>) -> Vec<P> {
     let (mut ours, mut theirs) = (ours.into_iter().peekable(), theirs.into_iter().peekable());
     let mut joined = Vec::new();

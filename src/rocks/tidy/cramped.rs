@@ -28,7 +28,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause after failures. Each attempt may fill the disk for a moment.
 const LONGEST_PAUSE: Duration = Duration::from_secs(40);
 
-/// With only a few new deletions, the next pass waits this many times as long as the last pass took.
+/// The delay between compaction passes, as a multiple of the last pass's duration. Skipped if many records change.
 const REST: u32 = 10;
 
 pub(super) struct Cramped {
@@ -119,8 +119,8 @@ fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
     is_well
 }
 
-/// The next data file whose deletions may cover data below it. Higher levels come first, as they have the latest
-/// deletions.
+/// Picks the next data file to compact. Starts at level 0, which has the latest deletions. Skips the last level,
+/// because no older data lies below it.
 fn next_to_merge(database: &Database, space: Space, merged: &BTreeSet<String>) -> Option<LiveFile> {
     let files = database.db().live_files().unwrap_or_default();
     let files = files.into_iter().filter(|file| {
@@ -131,7 +131,7 @@ fn next_to_merge(database: &Database, space: Space, merged: &BTreeSet<String>) -
     files.min_by_key(|file| file.level)
 }
 
-/// Whether many of the records were changed since the last levels were compacted.
+/// Whether a large enough share of the records has not been compacted into the last level yet.
 fn has_much_to_merge(database: &Database) -> bool {
     let records = database.family(Space::Records);
     let in_memory = database.db().property_int_value_cf(records, NUM_ENTRIES_ACTIVE_MEM_TABLE);

@@ -14,7 +14,7 @@ use crate::evidence::Violation;
 
 pub const NAME: &str = "P18 whole queries";
 
-/// Terms are the numbers below this one.
+/// The number of distinct terms. Each term is a number in `0..TERMS`.
 pub const TERMS: u8 = 5;
 
 /// One write of a key. Each key has a single writer.

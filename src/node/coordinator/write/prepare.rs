@@ -95,7 +95,8 @@ impl WriteBundle {
         }
     }
 
-    /// Asks the next live replica before this node for a write's turn. False if there is none.
+    /// Requests a write's turn from the next live replica. Only replicas that precede this node in the replica set are
+    /// asked. Returns false if none is left.
     fn ask_next_giver(&mut self, index: usize, calls: &mut Option<TurnCalls>) -> bool {
         let writing = &self.writes[index];
         let after = if let WriteTurn::Asked(replica) = writing.turn { Some(replica) } else { None };
@@ -252,7 +253,7 @@ pub(super) fn needs_read(writing: &Writing) -> bool {
         || write.lifespan == Lifespan::Kept
 }
 
-/// Asks a replica of the present set for a write's turn, or tells it that the turn is over.
+/// Builds the request that asks a current replica for a write's turn. With `is_over`, the request ends the turn.
 fn turn_request(writing: &Writing, is_over: bool) -> Request {
     Request::Turn { path: writing.path().clone(), table: writing.set.vnode.table, is_over }
 }

@@ -1,8 +1,8 @@
 //! A deliberately naive second implementation. Each replica stores the set of all write events that it knows, and each
 //! event stores the set of events that it had seen.
 //!
-//! An event survives unless it was stripped or a known event has seen it. The model needs no counters, contexts or
-//! runs.
+//! An event survives on a replica unless it was purged, or the replica knows another event that has seen it. The model
+//! needs no counters, contexts or ranges of dots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
