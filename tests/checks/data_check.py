@@ -98,6 +98,7 @@ class DataCheck:
         browser.check_looks("buckets", self.pictures)
         self.type_into("path", "1045")
         browser.wait_for("#view", "order/1045")
+        browser.run("document.getElementById('path').value = ''")
         self.type_into("path", "order")
         browser.wait_for("#view", "order/1042")
         browser.wait_for("#summary", "Searched 5 buckets")

@@ -28,8 +28,8 @@ export function fitsPage({ data, isWhole }) {
  */
 export function preview({ deleted, data, bytes, content_type: type }) {
   if (deleted || bytes === 0) return deleted ? "(deleted)" : "(empty)";
-  if (isPicture(type)) return `(a picture of ${size(bytes)})`;
   const text = asText(data.subarray(0, PREVIEW_BYTES), undefined, data.length > PREVIEW_BYTES);
+  if (text === null && isPicture(type)) return `(a picture of ${size(bytes)})`;
   const isCut = Math.max(bytes, data.length) > (text === null ? HEX_BYTES : PREVIEW_BYTES);
   return `${text ?? asHex(data.subarray(0, HEX_BYTES))}${isCut ? " …" : ""}`;
 }
