@@ -222,7 +222,7 @@ async fn a_restore_and_an_import_wait_for_increments_of_another_site() {
     let restore = format!("backup restore {folder}/backups --work-dir {folder}/work");
     for (line, sum) in [(restore, 5), (format!("import views {folder}/export"), 10)] {
         local.kill9(0);
-        fra.ok("edit views home --increment n=5").await;
+        fra.ok("edit views home --increment /n=5").await;
         fra.ok(&format!("backup create {folder}/backups")).await;
         fra.ok(&format!("export views {folder}/export --fresh")).await;
         remote.kill9(0);
