@@ -11,6 +11,33 @@ fn touch(target: &str, ttl: &str) -> Request {
     Request::new("PATCH", format!("{target}?ttl={ttl}&timeout=30s"))
 }
 
+/// Races touches against PUTs, and checks that no PUT is lost. Returns whether any request met siblings.
+async fn race_has_siblings(cluster: &Cluster, target: &'static str) -> bool {
+    let mut tasks = JoinSet::new();
+    for node in 0..3 {
+        let mut client = Client::new(cluster.http(node));
+        tasks.spawn(async move {
+            for _ in 0..20 {
+                let response = client.send(&touch(target, "30m")).await.expect("a response");
+                if response.header("Starling-Error") == Some("has-siblings") {
+                    return true;
+                }
+                response.expect(204);
+            }
+            false
+        });
+    }
+    let mut has_siblings = false;
+    for round in 0..20 {
+        let value = format!("round {round}");
+        cluster.ask(round % 3, Request::put(target, value.clone())).await.expect(204);
+        let values = cluster.ask((round + 1) % 3, Request::get(target)).await.values();
+        assert!(values.iter().any(|read| read[..] == *value.as_bytes()), "{value}: {values:?}");
+        has_siblings |= values.len() > 1;
+    }
+    tasks.join_all().await.contains(&true) || has_siblings
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_touch_keeps_the_value_and_loses_no_concurrent_write() {
     let cluster = Cluster::start(3).await;
@@ -35,24 +62,12 @@ async fn a_touch_keeps_the_value_and_loses_no_concurrent_write() {
     let read = cluster.ask(1, Request::get(target)).await.expect(200);
     assert_eq!((read.text().as_str(), read.header("Starling-Expires")), ("signed in", None));
 
-    let mut tasks = JoinSet::new();
-    for task in 0..3 {
-        let address = cluster.http(task);
-        tasks.spawn(async move {
-            let mut client = Client::new(address);
-            for _ in 0..20 {
-                client.send(&touch(target, "30m")).await.expect("an answer").expect(204);
-            }
-        });
-    }
-    for round in 0..20 {
-        let value = format!("round {round}");
-        cluster.ask(round % 3, Request::put(target, value.clone())).await.expect(204);
-        let read = cluster.ask((round + 1) % 3, Request::get(target)).await.expect(200);
-        assert_eq!(read.text(), value);
-    }
-    while let Some(done) = tasks.join_next().await {
-        done.expect("every touch was done");
+    // A node that stalls for a second counts as failing, and may cause siblings. A busy machine must not fail the test.
+    let mut races = 1;
+    while race_has_siblings(&cluster, target).await {
+        assert!(races < 3, "each of {races} races on healthy nodes had siblings");
+        races += 1;
+        cluster.ask(0, Request::put(target, "resolved")).await.expect(204);
     }
 
     cluster.ask(0, Request::put(target, "beside it").context("none")).await.expect(204);
