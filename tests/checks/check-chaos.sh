@@ -13,11 +13,18 @@ export TMPDIR="$WORK/tmp"
 # An unoptimised binary can't take the usual rate.
 CHAOS=("$ROOT/scripts/chaos.sh" --keep "$WORK/kept")
 GENTLE=(-- --rate 80)
+readonly NOT_PROVED=4
 
 # ends_with CODE TEXT ARGUMENT...: whether a run has this exit code, and prints this text.
 ends_with() {
-    local status=0
-    "${CHAOS[@]}" "${@:3}" >"$WORK/output" 2>&1 || status=$?
+    local status
+    # A scenario races with the nodes, and may lose on a busy machine. A run that has found an anomaly is never repeated.
+    for _ in {1..4}; do
+        status=0
+        "${CHAOS[@]}" "${@:3}" >"$WORK/output" 2>&1 || status=$?
+        [[ $status -eq $NOT_PROVED ]] || break
+        grep '^Not proved: the scenario missed its moment' "$WORK/output" || break
+    done
     [[ $status -eq $1 ]] && grep -qF -- "$2" "$WORK/output"
 }
 
