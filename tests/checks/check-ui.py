@@ -278,6 +278,26 @@ def check_data(browser: Browser, cluster: Cluster, pictures: Path | None) -> Non
         cluster.run("down")
 
 
+def check_sites(browser: Browser, cluster: Cluster, pictures: Path | None) -> None:
+    """Checks the card for sites while the other site dies, returns and stops sharing its bucket."""
+    try:
+        cluster.run("up", "1", "--sites", "fra,nyc")
+        # The ports count on, so the second node is that of nyc.
+        browser.driver.get(cluster.url(2, "/ui"))
+        browser.wait_for("#sites", "demo from fra: following", 60)
+        cluster.run("--site", "fra", "kill", "1")
+        browser.wait_for("#sites", "demo from fra: failing", 60)
+        browser.check_looks("sites", pictures)
+        cluster.run("--site", "fra", "restart", "1")
+        browser.wait_for("#sites", "demo from fra: following", 60)
+        cluster.send_json("PUT", "/v1/buckets/demo", sites=[])
+        browser.wait_for("#sites", "does not share this bucket", 60)
+        assert not (complaints := browser.complaints()), complaints
+    finally:
+        browser.driver.get("about:blank")
+        cluster.run("down")
+
+
 def check_node(node: str, token_file: Path, weak_token_file: Path | None) -> None:
     """Looks at the page of a node that asks for a token."""
     token = token_file.read_text().strip()
@@ -311,6 +331,7 @@ def main() -> None:
         browser = Browser()
         try:
             check_single_node(browser, Cluster(f"{folder}/single", arguments.base_port + 70))
+            check_sites(browser, Cluster(f"{folder}/sites", arguments.base_port + 60), arguments.pictures)
             check_data(browser, Cluster(f"{folder}/data", arguments.base_port + 60), arguments.pictures)
             cluster.run("up", "5")
             for start in range(0, 5000, 500):
