@@ -34,7 +34,7 @@ Usage: scripts/cluster.sh [--site NAME] COMMAND
   remove I    remove node I: it hands over its data and stops
   replace I   give node I's place to a new node; if node I does not run, it is declared dead
 
-Network faults add up until heal. Clients still reach all nodes. The first fault restarts the nodes behind a relay.
+Network faults add up until heal or down. Clients still reach all nodes. The first fault restarts the nodes behind a relay.
 
   cut A B     drop all traffic between nodes A and B; with --one-way, only that from A to B
   isolate I   cut node I from all other nodes
