@@ -1,10 +1,11 @@
 //! Waits for a condition of the cluster, also while nodes restart.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use http::StatusCode;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{Client, json, problem, send};
 use crate::exit::Unanswered;
@@ -12,6 +13,9 @@ use crate::output::tell;
 use starling_types::Ttl;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// The shortest time before a reason is printed again.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// A node that takes longer to respond is asked again.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
@@ -21,6 +25,26 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 #[error("{0}")]
 pub(crate) struct NotYet(pub(crate) String);
 
+/// The reasons that were printed. Some alternate, for example if each names one of several failing nodes.
+#[derive(Default)]
+struct Printed {
+    last: String,
+    recent: HashMap<String, Instant>,
+}
+
+impl Printed {
+    /// Returns whether to print a reason now, and remembers it if so.
+    fn admit(&mut self, reason: &str) -> bool {
+        self.recent.retain(|_, at| at.elapsed() < REPEAT_AFTER);
+        let is_new = self.last != reason && !self.recent.contains_key(reason);
+        if is_new {
+            reason.clone_into(&mut self.last);
+            self.recent.insert(reason.to_owned(), Instant::now());
+        }
+        is_new
+    }
+}
+
 /// Repeats a check while it fails with [`NotYet`] or no node responds. Prints each new reason.
 pub(crate) async fn until<T>(
     limit: Option<Ttl>,
@@ -28,13 +52,13 @@ pub(crate) async fn until<T>(
 ) -> anyhow::Result<T> {
     let mut missing = "no node has responded".to_owned();
     let waiting = async {
+        let mut printed = Printed::default();
         loop {
-            let reason = match check().await {
+            missing = match check().await {
                 Err(error) if error.is::<NotYet>() || error.is::<Unanswered>() => error.to_string(),
                 ended => return ended,
             };
-            if missing != reason {
-                missing = reason;
+            if printed.admit(&missing) {
                 tell!("waiting: {missing}");
             }
             sleep(ASK_EVERY).await;
@@ -54,4 +78,17 @@ pub(crate) async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_j
         bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
     }
     json(&response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn alternating_reasons_are_printed_once_a_minute_and_a_steady_one_only_once() {
+        let mut printed = Printed::default();
+        assert_eq!(["a", "b", "a", "b"].map(|it| printed.admit(it)), [true, true, false, false]);
+        sleep(REPEAT_AFTER).await;
+        assert_eq!(["b", "a", "a"].map(|it| printed.admit(it)), [false, true, false]);
+    }
 }

@@ -1,7 +1,7 @@
 //! Pulls from other sites that are stuck or behind.
 
 use super::words::span;
-use super::{Facts, Finding, PullFacts};
+use super::{CopiesLeft, Facts, Finding, PullFacts};
 use crate::view::Severity;
 use starling_protocol::pull::PullTrouble;
 
@@ -28,7 +28,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
         ),
         PullTrouble::Failing(_) => (
             format!(
-                "Bucket {bucket} gets no changes from site {site}: check that site and the link."
+                "Bucket {bucket} gets no changes from site {site}: {}.", remedy(facts)
             ),
             format!(
                 "Fix the error, and the pull catches up by itself. Remove {site} only if it is lost for good: it can't return."
@@ -58,8 +58,7 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
     let flowing = facts.pulls.iter().filter(|pull| !pull.note.is_copying() && !is_stuck(pull));
     let PullFacts { site, bucket, note } = flowing.max_by_key(|pull| pull.note.behind_ms)?;
     let behind = span(note.behind_ms.filter(|ms| *ms >= WARN_AFTER_MS)? / 1_000);
-    let act =
-        format!("Bucket {bucket} is {behind} behind site {site}: check that site and the link.");
+    let act = format!("Bucket {bucket} is {behind} behind site {site}: {}.", remedy(facts));
     Some(
         Finding::new(Severity::Warn, "site-behind", MAY_DIFFER, act)
             .because(format!("Newer writes may exist only at {site}, and would be lost with it."))
@@ -69,4 +68,14 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
                 Some(STATUS.into()),
             ),
     )
+}
+
+/// The action for a pull that makes no progress. A pull writes to a quorum, so the cause may be at this site.
+fn remedy(facts: &Facts) -> &'static str {
+    let CopiesLeft { unwritable, without_quorum, blocked, .. } = facts.copies;
+    if unwritable > 0 || without_quorum > 0 || blocked > 0 {
+        "this site has to take writes again"
+    } else {
+        "check that site and the link"
+    }
 }

@@ -1,9 +1,10 @@
 //! One test for each entry of `SITUATIONS`, and tests for secondary findings.
 
-use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, verdict};
+use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, PullFacts, verdict};
 use crate::view::{Severity, VerdictView};
 use starling_peer::messages::StartStage;
-use starling_types::{NodeId, TokenId};
+use starling_protocol::pull::{PullNote, PullTrouble};
+use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
 fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
     numbers.into_iter().map(|i| NodeId::new(&format!("node-{i}")).expect("valid")).collect()
@@ -436,4 +437,27 @@ fn a_majority_with_empty_disks_needs_a_forced_recovery() {
         command.as_deref(),
         Some("starling cluster recover --survivors node-1 --lost node-2,node-3 --yes")
     );
+}
+
+#[test]
+fn a_failing_pull_is_not_blamed_on_the_other_site_while_this_one_takes_no_writes() {
+    let mut full = Facts { full: ids([1, 2]), ..well(3) };
+    full.copies.unwritable = 1_024;
+    for (mut facts, action) in [
+        (well(3), "check that site and the link."),
+        (full, "this site has to take writes again."),
+        (without_quorum(5, [4, 5], &[4]), "this site has to take writes again."),
+    ] {
+        let (site, bucket) =
+            (SiteName::new("nyc").expect("valid"), Bucket::new("b").expect("valid"));
+        for (age_ms, state) in [(60_000, "gets no changes from"), (0, "behind")] {
+            let mut note = PullNote::default();
+            note.trouble = Some((PullTrouble::Failing("why".into()), age_ms));
+            note.behind_ms = Some(60_000);
+            facts.pulls = vec![PullFacts { site: site.clone(), bucket: bucket.clone(), note }];
+            let VerdictView { sentence, also, .. } = verdict(&facts);
+            let told = also.last().unwrap_or(&sentence);
+            assert!(told.ends_with(&format!("{state} site nyc: {action}")), "{told}");
+        }
+    }
 }
