@@ -1,4 +1,4 @@
-//! Counts the keys and bytes that this node stores of each bucket, for the metrics.
+//! Counts the keys and bytes that this node stores of each bucket, and its dated tombstones, for the metrics.
 //!
 //! Counting at each write would slow writes down. Instead a scrape starts a slow pass over all records, and later
 //! scrapes show its result. A node that nobody scrapes counts nothing.
@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use starling_node::{Clock, SystemClock};
+use starling_node::Clock;
 use starling_protocol::causality::{Liveness, Record};
 use starling_storage::schema::parse_record_key;
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space, Store};
@@ -36,19 +36,29 @@ struct BucketSize {
     bytes: u64,
 }
 
-/// The sizes of buckets, by their names.
 #[derive(Debug, Default)]
-struct Census(BTreeMap<String, BucketSize>);
+struct Census {
+    buckets: BTreeMap<String, BucketSize>,
+    /// See [`Metrics::dated_tombstones`]. The node counts all other tombstones as it writes them.
+    dated_tombstones: i64,
+}
 
 /// Adds the sizes of the buckets to the metrics. Counting stops when the background runtime shuts down.
-pub(super) fn register_census(metrics: &Metrics, store: Arc<dyn Store>, background: &Handle) {
+pub(super) fn register_census(
+    metrics: &Metrics,
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+    background: &Handle,
+) {
     let (samples, scraped) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
     let (published, wanted) = (Arc::clone(&samples), Arc::clone(&scraped));
+    let gauges = metrics.clone();
     background.spawn(async move {
         loop {
             wanted.notified().await;
-            match Census::of(&*store).await {
+            match Census::of(&*store, &*clock).await {
                 Ok(census) => {
+                    gauges.dated_tombstones(census.dated_tombstones);
                     *published.lock().unwrap_or_else(PoisonError::into_inner) = census.samples()
                 }
                 Err(error) => tracing::debug!(%error, "the keys of the buckets were not counted"),
@@ -63,12 +73,12 @@ pub(super) fn register_census(metrics: &Metrics, store: Arc<dyn Store>, backgrou
 }
 
 impl Census {
-    async fn of(store: &dyn Store) -> Result<Self, ReadError> {
+    async fn of(store: &dyn Store, clock: &dyn Clock) -> Result<Self, ReadError> {
         let (mut census, mut range) = (Self::default(), KeyRange::all());
         loop {
             let begun = Instant::now();
             let page = store.scan(Space::Records, range.clone(), PAGE).await?;
-            let now_ms = SystemClock.wall_ms();
+            let now_ms = clock.wall_ms();
             page.entries.into_iter().for_each(|(key, record)| census.add(&key, record, now_ms));
             let Some(next) = page.next else { return Ok(census) };
             range = range.resume_at(next);
@@ -76,37 +86,39 @@ impl Census {
         }
     }
 
-    /// Counts a record, unless it is deleted, expired or damaged.
+    /// Counts a record, unless it is damaged.
     fn add(&mut self, key: &[u8], record: Bytes, now_ms: u64) {
         let (Ok((_, path)), Ok(record)) =
             (parse_record_key(key), Record::from_stored_bytes(record))
         else {
             return;
         };
-        let record = record.at(now_ms);
-        if record.has_live_value() {
+        let shown = record.at(now_ms);
+        if shown.has_live_value() {
             let bucket = path.bucket.as_str();
-            let is_counted = self.0.len() < MOST_COUNTED || self.0.contains_key(bucket);
-            let size = BucketSize { keys: 1, bytes: record.value_bytes() as u64 };
+            let is_counted = self.buckets.len() < MOST_COUNTED || self.buckets.contains_key(bucket);
+            let size = BucketSize { keys: 1, bytes: shown.value_bytes() as u64 };
             self.grow(if is_counted { bucket } else { OTHER_BUCKETS }, size);
+        } else if !record.is_husk() && record.may_go_from().is_some_and(|from_ms| from_ms > 0) {
+            self.dated_tombstones += 1;
         }
     }
 
     fn grow(&mut self, bucket: &str, by: BucketSize) {
-        let size = self.0.entry(bucket.to_owned()).or_default();
+        let size = self.buckets.entry(bucket.to_owned()).or_default();
         size.keys += by.keys;
         size.bytes += by.bytes;
     }
 
     /// The buckets with the most keys, and all others together.
     fn samples(self) -> Vec<Sample> {
-        let mut all: Vec<(String, BucketSize)> = self.0.into_iter().collect();
+        let mut all: Vec<(String, BucketSize)> = self.buckets.into_iter().collect();
         all.sort_by_key(|(_, size)| std::cmp::Reverse(size.keys));
         let mut shown = Self::default();
         for (rank, (bucket, size)) in all.into_iter().enumerate() {
             shown.grow(if rank < MOST_BUCKETS { &bucket } else { OTHER_BUCKETS }, size);
         }
-        let samples = shown.0.iter().flat_map(|(bucket, size)| {
+        let samples = shown.buckets.iter().flat_map(|(bucket, size)| {
             let keys = Sample::gauge(
                 "bucket_keys",
                 "Keys with a value that this node stores",

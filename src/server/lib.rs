@@ -335,7 +335,7 @@ impl Running {
         let background = Background::start().context("can't start threads")?;
         let metrics = Arc::new(Metrics::new());
         register_samples(&metrics, store, &transport);
-        register_census(&metrics, Arc::clone(store) as Arc<dyn Store>, background.handle());
+        register_census(&metrics, Arc::clone(store) as _, clock_of(settings), background.handle());
         if let Some(credentials) = credentials {
             register_certificate_samples(&metrics, credentials);
         }

@@ -6,7 +6,7 @@
 //! each new one is a series that stays.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -83,7 +83,10 @@ struct MetricFamilies {
     repair_bytes: Family<PeerLabel, Counter>,
     quarantined_keys: Gauge,
     purged_keys: Counter,
+    /// The sum of the next two numbers, which different tasks count.
     tombstones: Gauge,
+    undated_tombstones: AtomicI64,
+    dated_tombstones: AtomicI64,
     husks: Gauge,
     scrubbed_records: Counter,
 }
@@ -316,10 +319,19 @@ impl Metrics {
         self.shared.purged_keys.inc_by(keys);
     }
 
-    /// How many keys here are tombstones, and how many are husks.
+    /// How many keys here are husks, and how many are tombstones, except the [dated ones](Self::dated_tombstones).
     pub fn deleted_keys(&self, tombstones: i64, husks: i64) {
-        self.shared.tombstones.set(tombstones);
+        self.set_part_of_tombstones(&self.shared.undated_tombstones, tombstones);
         self.shared.husks.set(husks);
+    }
+
+    /// How many keys here have no value, and are purged by a date: an expiry, or the end of an idempotency receipt.
+    pub fn dated_tombstones(&self, keys: i64) {
+        self.set_part_of_tombstones(&self.shared.dated_tombstones, keys);
+    }
+
+    fn set_part_of_tombstones(&self, part: &AtomicI64, keys: i64) {
+        self.shared.tombstones.inc_by(keys - part.swap(keys, Ordering::Relaxed));
     }
 
     /// The scrub has read records.
@@ -517,7 +529,9 @@ impl MetricFamilies {
                 "Deleted keys that are gone for good",
                 <_>::default(),
             ),
-            tombstones: add(r, "tombstones", "Keys here that are deleted", <_>::default()),
+            tombstones: add(r, "tombstones", "Deleted or expired keys here", <_>::default()),
+            undated_tombstones: AtomicI64::default(),
+            dated_tombstones: AtomicI64::default(),
             husks: add(r, "husks", "Deleted keys here that are about to be purged", <_>::default()),
             scrubbed_records: add(
                 r,

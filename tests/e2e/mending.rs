@@ -255,3 +255,36 @@ async fn repair_on_request_compares_all_replicas() {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(text.contains("the replicas of node-3 were not compared"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_tombstone_gauge_counts_deletions_with_receipts_documents_and_expired_values() {
+    // The node updates the gauge four times in each grace period.
+    let cluster = Cluster::with(1, "gc_grace = \"100s\"\nallow_short_gc_grace = true\n").await;
+    let json =
+        |target: &str, body| Request::put(target, body).header("Content-Type", "application/json");
+    cluster.ask(0, json("/v1/buckets/docs", r#"{"documents": true}"#)).await.expect(200);
+    for key in ["b/plain", "b/receipt", "docs/deleted"] {
+        cluster.ask(0, json(&format!("/v1/kv/{key}"), r#"{"a": 1}"#)).await.expect(204);
+    }
+    for key in ["expired?ttl=1s", "expiring?ttl=1h", "lasting"] {
+        for bucket in ["b", "docs"] {
+            cluster
+                .ask(0, json(&format!("/v1/kv/{bucket}/{key}"), r#"{"a": 1}"#))
+                .await
+                .expect(204);
+        }
+    }
+    for deletion in [
+        Request::delete("/v1/kv/b/plain"),
+        Request::delete("/v1/kv/b/receipt").header("Idempotency-Key", "once"),
+        Request::delete("/v1/kv/docs/deleted"),
+    ] {
+        cluster.ask(0, deletion).await.expect(204);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    eventually("five keys are counted", Duration::from_secs(90), || async {
+        cluster.metric(0, "starling_tombstones").await == 5.0
+    })
+    .await;
+    assert_eq!(cluster.metric(0, r#"starling_bucket_keys{bucket="docs"}"#).await, 2.0);
+}

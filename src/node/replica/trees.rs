@@ -160,6 +160,7 @@ impl Trees {
         match kind {
             DeletedKind::Tombstones => counts.tombstones += by,
             DeletedKind::Husk => counts.husks += by,
+            // The entry does not say whether the key has a value, so the server's census counts these.
             DeletedKind::Dated => {}
         }
     }
