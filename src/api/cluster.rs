@@ -60,6 +60,9 @@ pub struct ClusterView {
     /// The last complete backup; null if the cluster knows of none.
     #[serde(default)]
     pub last_backup: Option<LastBackupView>,
+    /// The responding node's time, by which values expire, in RFC 3339 format.
+    #[serde(default)]
+    pub time: Option<String>,
 }
 
 /// A change of the cluster's properties. Absent ones stay as they are.

@@ -37,6 +37,7 @@ mod limits;
 mod list;
 mod log;
 mod manuals;
+mod node_clock;
 mod node_signals;
 mod output;
 mod pages;

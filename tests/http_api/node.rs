@@ -387,6 +387,7 @@ impl Service for Script {
             declared_only: false,
             finished_drops: 0,
             last_backup: None,
+            time: None,
         })
     }
 

@@ -12,10 +12,10 @@ use tokio::task::spawn_blocking;
 
 use super::documents::BackupPlan;
 use super::history::StoredBackup;
-use super::list::now_ms;
 use super::target::BackupTarget;
 use super::workspace::Workspace;
 use crate::exit::WrongUsage;
+use crate::node_clock::NodeClock;
 use starling_api::buckets::Resolve;
 use starling_api::checkpoints::Manifest;
 use starling_server::backup::ReadPolicy;
@@ -80,9 +80,10 @@ impl BackupDocuments {
         target: &BackupTarget,
         workspace: &Workspace,
         part: &PartArgs,
+        clock: NodeClock,
     ) -> anyhow::Result<BackupContents> {
         let (folders, part) = (workspace.fetch(target, &self.manifests).await?, part.clone());
-        spawn_blocking(move || BackupContents::open(&folders, self.plan, &part)).await?
+        spawn_blocking(move || BackupContents::open(&folders, self.plan, &part, clock)).await?
     }
 }
 
@@ -102,6 +103,7 @@ impl BackupContents {
         folders: &[(NodeId, PathBuf)],
         plan: BackupPlan,
         part: &PartArgs,
+        clock: NodeClock,
     ) -> anyhow::Result<Self> {
         let is_wanted = |bucket: &Bucket| {
             part.bucket.as_ref().is_none_or(|only| only == bucket) && !plan.was_dropping(bucket)
@@ -129,7 +131,7 @@ impl BackupContents {
             );
         }
         // Cap the time at now: if the backup was dated by a fast clock, live values would otherwise count as expired.
-        let at_ms = plan.begun_ms.min(now_ms());
+        let at_ms = plan.begun_ms.min(clock.now_ms());
         let prefix = part.prefix.as_ref().map_or_else(Vec::new, |it| it.as_bytes().to_vec());
         let mut contents = Self { plan, merged, buckets: BTreeMap::new(), prefix, at_ms };
         buckets.retain(|bucket, partitions| {

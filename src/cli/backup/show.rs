@@ -14,6 +14,7 @@ use super::properties;
 use super::target::TargetArgs;
 use super::workspace::Workspace;
 use crate::exit::Outcome;
+use crate::node_clock::NodeClock;
 use crate::output;
 use crate::table::{Align, Table};
 use starling_types::Bucket;
@@ -51,7 +52,7 @@ pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
     let identity = json!(["show", plan.id.to_string(), std::process::id()]).to_string();
     let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
     let counted = async {
-        let contents = documents.open(&target, &workspace, &args.part).await?;
+        let contents = documents.open(&target, &workspace, &args.part, NodeClock::local()).await?;
         spawn_blocking(move || count(&contents, args.keys)).await?
     };
     let counted = counted.await;

@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use time::OffsetDateTime;
 use tokio::sync::{mpsc, watch};
 
 use super::place::Place;
 use super::reading::FoundEntry;
 use super::write::Write;
+use crate::node_clock::NodeClock;
 use starling_types::Key;
 
 /// The maximum number of entries in a batch.
@@ -58,6 +58,7 @@ pub(super) struct Batches {
     ended: watch::Receiver<u64>,
     /// For each key, the index of the latest unfinished batch that writes it.
     latest: HashMap<Key, u64>,
+    clock: NodeClock,
 }
 
 impl Batches {
@@ -67,8 +68,18 @@ impl Batches {
         found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
         done: u64,
         ended: watch::Receiver<u64>,
+        clock: NodeClock,
     ) -> Self {
-        Self { found, left_over: None, done, read: 0, made: 0, ended, latest: HashMap::new() }
+        Self {
+            found,
+            left_over: None,
+            done,
+            read: 0,
+            made: 0,
+            ended,
+            latest: HashMap::new(),
+            clock,
+        }
     }
 
     /// Builds the next batch from the available entries. Waits only for the first entry.
@@ -109,7 +120,7 @@ impl Batches {
             return Ok(());
         }
         let key = found.entry.name()?;
-        let writes = Write::all_of(found, self.read, OffsetDateTime::now_utc())?;
+        let writes = Write::all_of(found, self.read, self.clock.now())?;
         if writes.is_empty() {
             batch.expired += 1;
             return Ok(());
@@ -146,7 +157,7 @@ mod tests {
         }
         drop(sender);
         let (_ended, ended) = watch::channel(0);
-        let mut batches = Batches::new(found, done, ended);
+        let mut batches = Batches::new(found, done, ended, NodeClock::local());
         let mut gathered = Vec::new();
         while let Some(batch) = batches.next().await {
             let batch = batch.expect("good entries");

@@ -12,7 +12,7 @@ use starling_api::cluster::LimitsView;
 use starling_api::edits::check_document;
 use starling_types::{Bucket, Ttl};
 
-/// How far the clocks of this machine and of the nodes may differ.
+/// How far the clock that set an expiry date may have been ahead of the nodes' clock.
 const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 
 /// The constraints that entries must meet.
@@ -30,14 +30,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub(crate) fn new(node: Option<LimitsView>) -> Self {
-        Self {
-            now: OffsetDateTime::now_utc(),
-            node,
-            needs_dates: false,
-            is_exact: false,
-            has_documents: false,
-        }
+    pub(crate) fn new(node: Option<LimitsView>, now: OffsetDateTime) -> Self {
+        Self { now, node, needs_dates: false, is_exact: false, has_documents: false }
     }
 
     /// Adds the constraints of the bucket's properties.
@@ -142,7 +136,7 @@ mod tests {
     #[test]
     fn entries_that_a_node_would_reject_are_found_first() {
         let node = LimitsView { max_value_bytes: 10, max_siblings: 3, max_siblings_bytes: 25 };
-        let limits = Limits { now: OffsetDateTime::UNIX_EPOCH, ..Limits::new(Some(node)) };
+        let limits = Limits::new(Some(node), OffsetDateTime::UNIX_EPOCH);
         let versions = |count, text: &str| vec![json!({"text": text}); count];
         for (fields, why) in [
             (json!({"text": "", "expires": "1979-12-29T00:00:00Z"}), None),

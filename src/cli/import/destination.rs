@@ -11,6 +11,7 @@ use super::present::Replacing;
 use super::reading::FoundEntry;
 use super::writer::Writer;
 use crate::client::Client;
+use crate::node_clock::NodeClock;
 use starling_types::{Bucket, Level};
 
 /// Where and how entries are written.
@@ -21,6 +22,7 @@ pub(crate) struct Destination {
     /// How many batches are sent at once.
     pub jobs: u16,
     pub replacing: Replacing,
+    pub clock: NodeClock,
 }
 
 /// A written batch. All earlier batches are written too.
@@ -52,7 +54,7 @@ impl Destination {
     ) -> Result<(), Stopped> {
         let before_batch = |error| Stopped { error, is_within_batch: false };
         let (ended, has_ended) = watch::channel(0);
-        let batches = Batches::new(found, done, has_ended.clone());
+        let batches = Batches::new(found, done, has_ended.clone(), self.clock);
         let writer = Writer::new(self.client.clone(), self.bucket.clone(), self.level, has_ended);
         let writer = writer.map_err(before_batch)?;
         writer.look_at_node().await;

@@ -19,11 +19,13 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Deserialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 pub(super) use self::check::Limits;
@@ -41,6 +43,7 @@ use super::exit::Outcome;
 use super::level;
 use super::pages::{Pages, send_again};
 use super::site;
+use crate::node_clock::NodeClock;
 use crate::output::tell;
 use starling_api::cluster::LimitsView;
 use starling_types::{Bucket, Level};
@@ -103,12 +106,12 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let about = About { keys: &args.key, sheet: args.sheet.as_deref(), encoding: args.encoding };
     let opened = Opened::open(path, about, args.skip_footer)?;
-    let Cluster { cluster_id, limits } = cluster_of(&client).await?;
+    let (Cluster { cluster_id, limits, .. }, clock) = cluster_of(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
     let target =
         Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
-    let limits =
-        Limits::new(limits).needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
+    let limits = Limits::new(limits, clock.now()).needing_dates(args.keep_newer);
+    let limits = limits.of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
     site::wait::before_bulk_writes(&client, &args.bucket, args.keep_newer).await?;
     let mut progress = resume(&client, path, target, args.fresh).await?;
@@ -119,8 +122,14 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let mut last_written = None;
-    let destination =
-        Destination { client: client.clone(), bucket: bucket.clone(), level, jobs, replacing };
+    let destination = Destination {
+        client: client.clone(),
+        bucket: bucket.clone(),
+        level,
+        jobs,
+        replacing,
+        clock,
+    };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
         expired += batch.expired;
@@ -204,16 +213,28 @@ impl Stopped {
     }
 }
 
-/// The fields of the cluster view that an import needs. Nodes of release 0.1.0 report no limits.
+/// The fields of the cluster view that an import needs. Nodes of release 0.1.0 report no limits, and nodes before 0.4.0
+/// no time.
 #[derive(Debug, Deserialize)]
 pub(super) struct Cluster {
     pub cluster_id: String,
     pub limits: Option<LimitsView>,
+    time: Option<String>,
 }
 
-pub(super) async fn cluster_of(client: &Client) -> anyhow::Result<Cluster> {
+pub(super) async fn cluster_of(client: &Client) -> anyhow::Result<(Cluster, NodeClock)> {
+    let asked = Instant::now();
     let answer = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
-    Ok(serde_json::from_value(json_of(&answer)?)?)
+    let cluster: Cluster = serde_json::from_value(json_of(&answer)?)?;
+    let clock = match &cluster.time {
+        Some(time) => {
+            let time =
+                OffsetDateTime::parse(time, &Rfc3339).context("the node's time can't be read")?;
+            NodeClock::of_response(time, asked.elapsed())
+        }
+        None => NodeClock::local(),
+    };
+    Ok((cluster, clock))
 }
 
 /// The beginning of a text, for a message.

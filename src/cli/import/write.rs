@@ -83,7 +83,7 @@ impl Write {
             if left_ms != Some(0) {
                 // An exported value without an expiry must not get the bucket's default ttl.
                 let endless = || version.modified.as_ref().map(|_| ENDLESS.to_owned());
-                // Cap the ttl: if this clock is behind the nodes' clocks, the remaining time may exceed the maximum.
+                // Cap the ttl: if a faster clock set the date, the remaining time may exceed the maximum.
                 let limited = left_ms.map(|left_ms| format!("{}ms", left_ms.min(Ttl::MOST_MS)));
                 let ttl = limited.or_else(endless);
                 writes.push_back(Self {

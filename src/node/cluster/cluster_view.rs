@@ -158,6 +158,7 @@ impl Topology {
                 finished: rfc3339(ms),
                 age_seconds: self.runtime.clock.wall_ms().saturating_sub(ms) / 1_000,
             }),
+            time: Some(rfc3339(self.runtime.shared_ms())),
         })
     }
 

@@ -1,6 +1,7 @@
 //! `starling backup`, and the commands that work on all keys of a bucket.
 
 mod buckets;
+mod clocks;
 mod documents;
 mod exact;
 mod folder;

@@ -29,6 +29,7 @@ use crate::client::{Client, NodeArgs};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
 use crate::import::{self, Destination, Limits, Replacing, counted};
 use crate::level;
+use crate::node_clock::NodeClock;
 use crate::output::tell;
 use crate::site;
 use starling_types::{Bucket, Level};
@@ -89,6 +90,7 @@ struct Restoring<'a> {
     client: Client,
     contents: Arc<BackupContents>,
     limits: Limits,
+    clock: NodeClock,
 }
 
 pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
@@ -100,7 +102,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     for gap in coverage::gaps(&plan) {
         tell!("starling: acknowledged writes may be missing: {gap}");
     }
-    let cluster = import::cluster_of(&client).await?;
+    let (cluster, clock) = import::cluster_of(&client).await?;
     let identity =
         json!([plan.id.to_string(), cluster.cluster_id, args.part.bucket, args.new_name]);
     let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity.to_string())?;
@@ -113,9 +115,9 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
         if args.backup.is_none() && !args.fresh {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
         }
-        let contents = Arc::new(documents.open(&target, &workspace, &args.part).await?);
-        let restoring =
-            Restoring { args: &args, client, contents, limits: Limits::new(cluster.limits) };
+        let contents = Arc::new(documents.open(&target, &workspace, &args.part, clock).await?);
+        let limits = Limits::new(cluster.limits, clock.now());
+        let restoring = Restoring { args: &args, client, contents, limits, clock };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
         if !args.yes {
@@ -267,6 +269,7 @@ impl Restoring<'_> {
             bucket: destination.clone(),
             level: Some(self.args.consistency),
             jobs: self.args.jobs,
+            clock: self.clock,
             replacing: match self.args.only_missing {
                 true => Replacing::Nothing,
                 false => Replacing::Differing { among_first: workspace.progress_of(source) },

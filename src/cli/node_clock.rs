@@ -1,0 +1,61 @@
+//! An estimate of the nodes' clock. That clock decides when values expire, and this machine's may be wrong.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use time::OffsetDateTime;
+
+use crate::output::{span, tell};
+
+/// A greater difference between the clocks causes a warning.
+const NOTABLE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeClock {
+    /// The nodes' time at the moment when this machine booted.
+    at_boot: OffsetDateTime,
+}
+
+impl NodeClock {
+    /// This machine's clock, for use when no node reports its time.
+    pub(crate) fn local() -> Self {
+        Self::starting_at(OffsetDateTime::now_utc())
+    }
+
+    /// The clock of a node that reported the time `reported`, in a request that took `round_trip` and has just ended.
+    /// Warns if this machine's clock differs much.
+    pub(crate) fn of_response(reported: OffsetDateTime, round_trip: Duration) -> Self {
+        let ahead = OffsetDateTime::now_utc() - reported;
+        // The node read its clock at an unknown moment of the request. A local clock that fits is more precise.
+        if !ahead.is_negative() && ahead <= round_trip {
+            return Self::local();
+        }
+        if ahead.unsigned_abs() > NOTABLE + round_trip {
+            tell!(
+                "starling: warning: this machine's clock is {} {} the node's. Values expire by the node's clock, so \
+                 check that it is right",
+                span(ahead.unsigned_abs().as_secs()),
+                if ahead.is_negative() { "behind" } else { "ahead of" }
+            );
+        }
+        Self::starting_at(reported)
+    }
+
+    pub(crate) fn now(self) -> OffsetDateTime {
+        self.at_boot + uptime()
+    }
+
+    /// The time in ms since 1970.
+    pub(crate) fn now_ms(self) -> u64 {
+        u64::try_from(self.now().unix_timestamp_nanos() / 1_000_000).unwrap_or_default()
+    }
+
+    fn starting_at(now: OffsetDateTime) -> Self {
+        Self { at_boot: now - uptime() }
+    }
+}
+
+/// Unlike `Instant`, the uptime advances while the machine is suspended. Unlike the wall clock, it never jumps.
+fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
