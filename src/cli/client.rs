@@ -297,6 +297,8 @@ fn describe(error: &Error, in_doubt: &str) -> String {
         "use an address that the certificate names, or renew it with: starling cert node NAME --address HOST --force"
     } else if told.contains("received corrupt message") {
         "does the node speak no TLS? Then name it as http://HOST:PORT"
+    } else if told.contains("not valid yet") {
+        "check this machine's clock, and that of the machine that made the certificate"
     } else if told.contains("certificate expired") {
         "renew the node's certificate: starling cert node NAME --address HOST --force"
     } else if silent.iter().any(|(_, silence)| is_strange(silence)) {

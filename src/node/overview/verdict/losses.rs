@@ -147,7 +147,7 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
         "For {}, too few of the disks take writes. Reads go on.",
         count(u64::from(facts.copies.unwritable), "partition")
     );
-    let text = "Make room on one of them, or add a node: then each holds less.";
+    let text = "Make room on them, or add a node: then each holds less.";
     Some(finding.because(why).advise("The disks", text, None))
 }
 
