@@ -7,8 +7,8 @@ use time::OffsetDateTime;
 
 use crate::output::{span, tell};
 
-/// A greater difference between the clocks causes a warning.
-const NOTABLE: Duration = Duration::from_secs(60);
+/// If two clocks differ by more, one of them counts as wrong.
+pub(crate) const TOLERANCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeClock {
@@ -30,7 +30,7 @@ impl NodeClock {
         if !ahead.is_negative() && ahead <= round_trip {
             return Self::local();
         }
-        if ahead.unsigned_abs() > NOTABLE + round_trip {
+        if ahead.unsigned_abs() > TOLERANCE + round_trip {
             tell!(
                 "starling: warning: this machine's clock is {} {} the node's. Values expire by the node's clock, so \
                  check that it is right",

@@ -27,11 +27,21 @@ pub(crate) struct Limits {
     is_exact: bool,
     /// Each value has to be a document.
     has_documents: bool,
+    /// Some node's clock is wrong. Any replica may compute a write's expiry date, so that node could replace a live
+    /// value with one that has already expired.
+    has_wrong_clock: bool,
 }
 
 impl Limits {
     pub(crate) fn new(node: Option<LimitsView>, now: OffsetDateTime) -> Self {
-        Self { now, node, needs_dates: false, is_exact: false, has_documents: false }
+        Self {
+            now,
+            node,
+            needs_dates: false,
+            is_exact: false,
+            has_documents: false,
+            has_wrong_clock: false,
+        }
     }
 
     /// Adds the constraints of the bucket's properties.
@@ -45,6 +55,10 @@ impl Limits {
 
     pub(super) fn needing_dates(self, needs_dates: bool) -> Self {
         Self { needs_dates, ..self }
+    }
+
+    pub(super) fn with_wrong_clock(self) -> Self {
+        Self { has_wrong_clock: true, ..self }
     }
 
     pub(crate) fn check(&self, entry: &Entry) -> anyhow::Result<()> {
@@ -61,6 +75,10 @@ impl Limits {
         let mut bytes = 0;
         for version in versions {
             check_head(version)?;
+            ensure!(
+                !self.has_wrong_clock || version.expires.is_none(),
+                "it expires, and a node's clock is wrong; correct that clock or stop that node, and try again"
+            );
             let left_ms = version.left_ms(self.now)?.unwrap_or_default();
             ensure!(
                 left_ms <= Ttl::MOST_MS + CLOCKS_DIFFER_MS,

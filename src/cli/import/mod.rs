@@ -2,6 +2,7 @@
 
 mod batches;
 mod check;
+mod cluster;
 mod destination;
 mod form;
 mod json;
@@ -19,16 +20,14 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clap::Args;
 use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::Deserialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 pub(super) use self::check::Limits;
+pub(super) use self::cluster::Cluster;
 pub(super) use self::destination::Destination;
 use self::destination::Stopped;
 use self::place::Place;
@@ -38,14 +37,12 @@ pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
 pub(super) use self::tally::counted;
 use super::bucket_drop::last_drop;
-use super::client::{Client, NodeArgs, json as json_of};
+use super::client::{Client, NodeArgs};
 use super::exit::Outcome;
 use super::level;
-use super::pages::{Pages, send_again};
+use super::pages::Pages;
 use super::site;
-use crate::node_clock::NodeClock;
 use crate::output::tell;
-use starling_api::cluster::LimitsView;
 use starling_types::{Bucket, Level};
 
 /// Writes the keys of a file into a bucket: an export of Starling (in any format) or Consul, or with `--key` a table
@@ -106,12 +103,11 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let about = About { keys: &args.key, sheet: args.sheet.as_deref(), encoding: args.encoding };
     let opened = Opened::open(path, about, args.skip_footer)?;
-    let (Cluster { cluster_id, limits, .. }, clock) = cluster_of(&client).await?;
+    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
     let target =
         Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
-    let limits = Limits::new(limits, clock.now()).needing_dates(args.keep_newer);
-    let limits = limits.of_bucket(&client, &args.bucket).await?;
+    let limits = limits.needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
     site::wait::before_bulk_writes(&client, &args.bucket, args.keep_newer).await?;
     let mut progress = resume(&client, path, target, args.fresh).await?;
@@ -188,7 +184,8 @@ fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
         text += &format!(", in addition to {before} from an earlier run");
     }
     if expired > 0 {
-        text += &format!("; {expired} had expired and were left out");
+        let were = if expired == 1 { "was" } else { "were" };
+        text += &format!("; {expired} had expired and {were} left out");
     }
     if older > 0 {
         text += &format!("; kept {}", counted(older, "newer key", "newer keys"));
@@ -211,30 +208,6 @@ impl Stopped {
         };
         format!("everything up to {last} is imported, and {after} after it; {next}")
     }
-}
-
-/// The fields of the cluster view that an import needs. Nodes of release 0.1.0 report no limits, and nodes before 0.4.0
-/// no time.
-#[derive(Debug, Deserialize)]
-pub(super) struct Cluster {
-    pub cluster_id: String,
-    pub limits: Option<LimitsView>,
-    time: Option<String>,
-}
-
-pub(super) async fn cluster_of(client: &Client) -> anyhow::Result<(Cluster, NodeClock)> {
-    let asked = Instant::now();
-    let answer = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
-    let cluster: Cluster = serde_json::from_value(json_of(&answer)?)?;
-    let clock = match &cluster.time {
-        Some(time) => {
-            let time =
-                OffsetDateTime::parse(time, &Rfc3339).context("the node's time can't be read")?;
-            NodeClock::of_response(time, asked.elapsed())
-        }
-        None => NodeClock::local(),
-    };
-    Ok((cluster, clock))
 }
 
 /// The beginning of a text, for a message.

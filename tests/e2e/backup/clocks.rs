@@ -1,4 +1,4 @@
-//! Backups, restores and imports on a machine whose clock differs from those of the nodes.
+//! Backups, restores and imports while the clock of the command or of a node is wrong.
 
 use std::fs;
 
@@ -6,9 +6,11 @@ use serde_json::json;
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use super::Shell;
+use super::{Shell, contents};
 use crate::cluster::Cluster;
 use crate::http::Request;
+use crate::process::eventually;
+use crate::secured::Secured;
 
 async fn expiry(cluster: &Cluster, bucket: &str) -> OffsetDateTime {
     let list = Request::get(format!("/v1/keys/{bucket}?prefix=long"));
@@ -59,4 +61,51 @@ async fn a_slow_clock_revives_no_expired_value() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fast_clock_leaves_out_no_live_value() {
     assert_expiry_follows_the_node(Duration::days(-3), "ahead of").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expiring_values_are_not_written_while_one_node_has_a_wrong_clock() {
+    let mut cluster = Cluster::planned(3, "");
+    let [shift, backup, export] =
+        ["shift", "backup", "export.ndjson"].map(|name| cluster.folder().join(name));
+    cluster.write_settings(2, &format!("clock_shift_file = {shift:?}\n"));
+    (0..3).for_each(|i| cluster.launch(i));
+    cluster.wait_ready().await;
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    for key in (0..30).map(|i| format!("{i}?ttl=1h")).chain(["lasting".into()]) {
+        cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), "v")).await.expect(204);
+    }
+    shell.ends(0, &format!("backup create {}", backup.display())).await;
+    fs::write(&export, shell.ends(0, "export b").await.0).expect("it is written");
+    let set_clock = async |ahead_ms: i64| {
+        fs::write(&shift, ahead_ms.to_string()).expect("it is written");
+        eventually("the status shows the clock", Duration::MINUTE.unsigned_abs(), || async {
+            let view = cluster.ask(0, Request::get("/v1/cluster")).await.expect(200).json();
+            view["nodes"][2]["status"]["clock_ahead_ms"].is_null() == (ahead_ms == 0)
+        })
+        .await;
+    };
+
+    set_clock(-2 * 3_600_000).await;
+    let restore = format!("backup restore {}", backup.display());
+    let (result, told) = shell.ends(1, &restore).await;
+    assert!(result.contains("1 key") && told.contains("the clock of node-3"), "{result}{told}");
+    let (_, told) = shell.ends(1, &format!("import b {}", export.display())).await;
+    assert!(told.contains("correct that clock"), "{told}");
+
+    set_clock(0).await;
+    assert_eq!(contents(&shell, "b").await.len(), 31);
+    assert_eq!(shell.json(&restore).await["keys"], 31);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_that_is_not_valid_yet_points_to_the_clock() {
+    let secured = Secured::start(1, "").await;
+    let shell = Shell::default()
+        .with("STARLING_NODE", format!("https://{}", secured.cluster.http(0)))
+        .with("STARLING_CA", secured.certificates.pair("authority").certificate.display())
+        .with("LD_PRELOAD", secured.cluster.compile_library("shifted_clock").display())
+        .with("CLOCK_SHIFT", -7 * 24 * 3_600);
+    let (_, told) = shell.ends(1, "get b k").await;
+    assert!(told.contains("check this machine's clock"), "{told}");
 }

@@ -27,7 +27,7 @@ use super::workspace::{BegunRestore, Workspace};
 use crate::bucket_drop::last_drop;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
-use crate::import::{self, Destination, Limits, Replacing, counted};
+use crate::import::{Cluster, Destination, Limits, Replacing, counted};
 use crate::level;
 use crate::node_clock::NodeClock;
 use crate::output::tell;
@@ -102,13 +102,12 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     for gap in coverage::gaps(&plan) {
         tell!("starling: acknowledged writes may be missing: {gap}");
     }
-    let (cluster, clock) = import::cluster_of(&client).await?;
-    let identity =
-        json!([plan.id.to_string(), cluster.cluster_id, args.part.bucket, args.new_name]);
+    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
+    let identity = json!([plan.id.to_string(), cluster_id, args.part.bucket, args.new_name]);
     let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity.to_string())?;
     let own = BegunRestore {
         backup: backup.name.clone(),
-        cluster_id: cluster.cluster_id.clone(),
+        cluster_id: cluster_id.clone(),
         destination: args.new_name.clone().or_else(|| args.part.bucket.clone()),
     };
     let prepared = async {
@@ -116,12 +115,11 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
         }
         let contents = Arc::new(documents.open(&target, &workspace, &args.part, clock).await?);
-        let limits = Limits::new(cluster.limits, clock.now());
         let restoring = Restoring { args: &args, client, contents, limits, clock };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
         if !args.yes {
-            let whose = if plan.cluster_id == cluster.cluster_id { "this" } else { "another" };
+            let whose = if plan.cluster_id == cluster_id { "this" } else { "another" };
             let introduction = format!("{} ({whose} cluster)", introduce(&backup.name, &plan));
             consent::obtain(&introduction, &jobs).await?;
         }
