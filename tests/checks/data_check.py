@@ -96,9 +96,10 @@ class DataCheck:
         if self.pictures:
             browser.wait_for("#requests", "/s")
         browser.check_looks("buckets", self.pictures)
-        self.type_into("path", "1045")
-        browser.wait_for("#view", "order/1045")
-        browser.run("document.getElementById('path').value = ''")
+        for text, key in [("1045", "order/1045"), ("Order 1043", "order/1043")]:
+            self.type_into("path", text)
+            browser.wait_for("#view", key)
+            browser.run("document.getElementById('path').value = ''")
         self.type_into("path", "order")
         browser.wait_for("#view", "order/1042")
         browser.wait_for("#summary", "Searched 5 buckets")

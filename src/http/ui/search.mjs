@@ -55,7 +55,8 @@ export function searchView(text, signal) {
     const isEmpty = !results.hasChildNodes();
     fill(
       summary,
-      `Searched ${count(end, "bucket")} by name, by the beginning of all keys, and inside ${count(SCANNED_KEYS, "key")} of each. `,
+      `Searched ${count(end, "bucket")} by name, by the beginning of all keys, and by any part of up to ${count(SCANNED_KEYS, "key")} in each. `,
+      "Values are not searched. ",
       catalog.countError && "The list of buckets may be incomplete. ",
       isEmpty && "Nothing was found. ",
       // The bucket may be new, or the token may not list it.
@@ -80,8 +81,15 @@ export function searchView(text, signal) {
   return make("section", {}, heading(`Search for “${text}”`), summary, results);
 }
 
-/** @type {(name: string, text: string) => boolean} */
-const hasInName = (name, text) => name.toLowerCase().includes(text.toLowerCase());
+/**
+ * Whether a name contains each word of the text, so that "order 17" finds `order-17`.
+ * @param {string} name
+ * @param {string} text
+ */
+function hasInName(name, text) {
+  const words = text.toLowerCase().match(/\S+/g) ?? [text];
+  return words.every((word) => name.toLowerCase().includes(word));
+}
 
 /**
  * @param {string} bucket
