@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks how scripts/test.sh chooses and reports steps, and what scripts/lib.sh does on a system without apt.
+# Checks how scripts/test.sh and .ci/run choose and report steps, and what scripts/lib.sh does on a system without apt.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
@@ -32,7 +32,7 @@ STEPS
 TEST="$WORK/scripts/test.sh"
 expect 0 '*2.5 s*long_test*0.3 s*short_test*first*passed*second*passed*all steps passed*' "$TEST"
 expect 0 $'*== summary\nfirst  *passed * s\nall steps passed*' "$TEST" quick first
-expect 1 $'*== broken\n\n== last*broken*FAILED*last*passed*failed: broken' "$TEST" full
+expect 1 $'*== broken\nerror: the step broken has failed\n\n== last*broken*FAILED*last*passed*failed: broken' "$TEST" full
 expect 0 '*broken*left out*Left out: broken' "$TEST" slow --without broken
 expect 0 '*Left out: second broken' "$TEST" --without=broken,second full
 expect 2 "*no size or step 'fast'*" "$TEST" fast
@@ -44,6 +44,20 @@ expect 2 '*leaves no step*' "$TEST" first --without first
 # shellcheck source=tests/checks/steps.sh
 source "$ROOT/tests/checks/steps.sh"
 expect 0 "$(compgen -A function step_ | sed 's/^step_//; s/_/-/g' | sort)" sort <(cut -d' ' -f1 <<<"$STEPS")
+
+# A copy of .ci/run that builds nothing. It has the real names of the steps, and only the step in BROKEN fails.
+cp -r "$ROOT/.ci" "$WORK"
+printf '%s() { :; }\n' ensure_build_tools cargo build >>"$WORK/scripts/lib.sh"
+{
+    declare -p STEPS
+    for step in $(compgen -A function step_); do
+        say "$step() { say 'output of $step'; [[ step_\$BROKEN != $step ]]; }"
+    done
+} >"$WORK/tests/checks/steps.sh"
+expect 0 '*all checks passed*' env BROKEN= "$WORK/.ci/run"
+for step in lints proxies browser chaos; do
+    expect 1 "*== cargo-install*== failed in*output of step_$step*the step $step has failed*" env BROKEN="$step" "$WORK/.ci/run"
+done
 
 mkdir "$WORK/bin"
 ln -s "$(type -P true)" "$WORK/bin/c++"
