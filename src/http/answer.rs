@@ -359,7 +359,7 @@ fn moment(wall_ms: u64) -> Option<OffsetDateTime> {
 /// `Last-Modified`: an IMF-fixdate (RFC 9110, section 5.6.7).
 pub fn http_date(wall_ms: u64) -> Option<HeaderValue> {
     let date = || HttpDate::from(UNIX_EPOCH + Duration::from_millis(wall_ms));
-    (wall_ms <= LAST_MS).then(|| text(&date().to_string()))
+    (wall_ms <= LAST_MS).then(|| date().to_string().try_into().expect("a date is ASCII"))
 }
 
 /// Formats a time as RFC 3339 with milliseconds, clamped to the end of the year 9999.

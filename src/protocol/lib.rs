@@ -9,6 +9,7 @@
 pub mod bearer;
 pub mod causality;
 pub mod changes;
+pub mod checksum;
 pub mod cluster;
 pub mod document;
 pub mod exact;

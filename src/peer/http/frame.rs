@@ -8,7 +8,8 @@
 //! hashed before the frame is queued, when the header's correlation number is not yet known.
 
 use bytes::{Buf, Bytes, BytesMut};
-use xxhash_rust::xxh3::xxh3_64;
+
+use starling_protocol::checksum::checksum_of;
 
 /// The size of a frame's header.
 pub const HEAD_BYTES: usize = 17;
@@ -75,7 +76,7 @@ pub struct Frame {
 impl Frame {
     /// A frame to send. Hashes the payload, so call it outside of any lock.
     pub fn new(kind: FrameKind, correlation: u64, payload: Bytes) -> Self {
-        let payload_hash = xxh3_64(&payload);
+        let payload_hash = checksum_of(&payload);
         Self { kind, correlation, payload, payload_hash }
     }
 
@@ -91,7 +92,7 @@ impl Frame {
         checked[..4].copy_from_slice(&length.to_be_bytes());
         checked[4] = self.kind.byte();
         checked[5..].copy_from_slice(&self.correlation.to_be_bytes());
-        sum.copy_from_slice(&checksum(xxh3_64(checked), self.payload_hash).to_be_bytes());
+        sum.copy_from_slice(&checksum(checksum_of(checked), self.payload_hash).to_be_bytes());
         buffer.extend_from_slice(&head);
     }
 }
@@ -127,7 +128,7 @@ pub fn parse(buffer: &mut BytesMut, max_payload: usize) -> Result<Parsed, FrameE
         return Ok(Parsed::Partial(size));
     }
     let mut whole = buffer.split_to(size);
-    let head_hash = xxh3_64(&whole[..CHECKED_HEAD_BYTES]);
+    let head_hash = checksum_of(&whole[..CHECKED_HEAD_BYTES]);
     whole.advance(HEAD_BYTES);
     let frame = Frame::new(kind, correlation, whole.freeze());
     if checksum(head_hash, frame.payload_hash) != expected {

@@ -28,6 +28,7 @@ use super::summary::Summary;
 use super::survivors::{Entry, Survivors};
 use super::version::{Origin, Version, VersionHead};
 use super::wire::{Malformed, Reader, put_varint};
+use crate::checksum::checksum_of;
 use starling_types::{ActorId, HlcStamp};
 
 #[cfg(test)]
@@ -125,7 +126,7 @@ pub fn encode_with_digest(record: &Record) -> (Bytes, u64) {
     put_state(&mut out, record);
     let digest = xxh3_64(&out[1..]);
     values().for_each(|value| value.encode_into(&mut out));
-    let checksum = xxh3_64(&out);
+    let checksum = checksum_of(&out);
     out.extend_from_slice(&checksum.to_be_bytes());
     (out.into(), digest)
 }
@@ -189,7 +190,7 @@ fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
 /// Verifies and removes the trailing checksum.
 fn checked_whole(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     let (whole, stored) = bytes.split_last_chunk().ok_or(Malformed::Truncated)?;
-    if xxh3_64(whole) == u64::from_be_bytes(*stored) {
+    if checksum_of(whole) == u64::from_be_bytes(*stored) {
         Ok(whole)
     } else {
         Err(DecodeError::Checksum)

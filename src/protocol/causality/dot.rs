@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use starling_types::ActorId;
+use starling_types::text::Hex;
 
 /// The greatest valid counter. Larger ones are rejected on input, so that incrementing a counter cannot overflow.
 pub const MAX_COUNTER: u64 = (1 << 62) - 1;
@@ -83,7 +84,9 @@ impl FromStr for Dot {
 
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.actor, self.counter)
+        // One write, so that the string of `to_string` need not grow. Batches and lists format a dot for each key.
+        let actor = Hex::new(self.actor.get().into());
+        f.write_str(&[actor.last(16), "-", itoa::Buffer::new().format(self.counter)].concat())
     }
 }
 
