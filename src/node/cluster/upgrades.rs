@@ -178,6 +178,11 @@ impl Upgrades {
             {
                 sleep(SET_UP_EVERY).await;
             }
+            // A start on a busy machine can count as a pause. The node then refuses forwarded writes for a moment, and
+            // two conditional writes could both succeed.
+            while self.runtime.was_paused() && !self.runtime.phase.borrow().is_over() {
+                sleep(SET_UP_EVERY).await;
+            }
         };
         drop(timeout(SET_UP_WITHIN, attempts).await);
         self.is_setting_up.store(false, Ordering::Relaxed);

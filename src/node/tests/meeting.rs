@@ -1,12 +1,15 @@
 //! The key's first live replica orders plain and conditional writes, and a retried write has no second effect.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::world::{World, address, id, path, terms, values_of};
+use crate::Phase;
 use crate::operation::{Service, Write};
+use crate::view::Readiness;
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{
     Condition, Mutation, OperationError, ReplicaOutcome, Seen, WriteAnswer,
@@ -324,4 +327,24 @@ async fn an_idempotency_key_is_forgotten_after_a_day() {
     assert!(!second.is_replay && second.version != first.version);
     let third = send(&world, 3, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");
     assert!(third.is_replay && third.version == second.version, "the day counts from the second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_conditional_write_wins_once_a_cluster_that_stalled_during_its_set_up_is_ready() {
+    let mut world = World::new(3);
+    for i in 1..=3 {
+        world.launch(i).await;
+        let (node, clock) = (Arc::clone(&world.member(i).node), world.clock(i));
+        tokio::spawn(async move {
+            node.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
+            clock.suspend(Duration::from_secs(2));
+        });
+    }
+    while (1..=3).any(|i| world.member(i).node.readiness_view() != Readiness::Ready) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!((1..=3).all(|i| !world.member(i).node.runtime.was_paused()));
+    let key = path("b", "k");
+    let claims = (1..=3).map(|i| world.put(i, &key, "v").only_if(Condition::NothingLive).send());
+    assert_eq!(join_all(claims).await.iter().flatten().count(), 1);
 }
