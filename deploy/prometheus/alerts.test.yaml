@@ -452,6 +452,24 @@ tests:
                 nodes first.
               runbook_url: docs/alerts.md#starlingrequestsfailing
 
+  - name: Edits and queries fail, and nothing else is requested
+    interval: 1m
+    input_series:
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="edit",level="",outcome="ok"}', values: 0+970x30}
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="edit",level="",outcome="timeout"}', values: 0+10x30}
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="find",level="",outcome="unavailable"}', values: 0+20x30}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: StarlingRequestsFailing
+        exp_alerts:
+          - exp_labels: {severity: page, job: starling}
+            exp_annotations:
+              summary: 3% of the requests for keys fail
+              description: >-
+                `starling cluster status` says whether nodes are down or partitions have no quorum: start these
+                nodes first.
+              runbook_url: docs/alerts.md#starlingrequestsfailing
+
   - name: Requests fail for two minutes
     interval: 1m
     input_series:
@@ -501,6 +519,25 @@ tests:
           - exp_labels: {severity: ticket, job: starling, operation: put}
             exp_annotations:
               summary: One put in a hundred takes longer than 950ms
+              description: >-
+                The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
+                the cause.
+              runbook_url: docs/alerts.md#starlingrequestsslow
+
+  - name: Edits are slow
+    interval: 1m
+    input_series:
+      - {series: 'starling_request_seconds_bucket{job="starling",instance="node-1:7070",operation="edit",outcome="ok",le="0.5"}', values: 0+900x60}
+      - {series: 'starling_request_seconds_bucket{job="starling",instance="node-1:7070",operation="edit",outcome="ok",le="1.0"}', values: 0+1000x60}
+      - {series: 'starling_request_seconds_bucket{job="starling",instance="node-1:7070",operation="edit",outcome="ok",le="+Inf"}', values: 0+1000x60}
+      - {series: 'starling_request_seconds_count{job="starling",instance="node-1:7070",operation="edit",outcome="ok"}', values: 0+1000x60}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: StarlingRequestsSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, operation: edit}
+            exp_annotations:
+              summary: One edit in a hundred takes longer than 950ms
               description: >-
                 The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
                 the cause.

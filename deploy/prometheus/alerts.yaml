@@ -373,11 +373,11 @@ groups:
       - alert: StarlingRequestsFailing
         expr: >-
           sum by (cluster, job) (rate(starling_requests_total{
-            operation=~"get|head|put|patch|delete|batch|list",
+            operation=~"get|head|put|edit|patch|delete|batch|list|find",
             outcome=~"internal|unavailable|not-ready|timeout|level-not-reached|disk-full"
           }[3m]))
           / sum by (cluster, job) (rate(starling_requests_total{
-            operation=~"get|head|put|patch|delete|batch|list",
+            operation=~"get|head|put|edit|patch|delete|batch|list|find",
             outcome!~"rate-limited|quota-exceeded"
           }[3m]))
           > 0.01
@@ -411,10 +411,10 @@ groups:
       - alert: StarlingRequestsSlow
         expr: >-
           histogram_quantile(0.99, sum by (cluster, job, operation, le) (
-            rate(starling_request_seconds_bucket{operation=~"get|put",outcome="ok"}[10m])
+            rate(starling_request_seconds_bucket{operation=~"get|put|edit",outcome="ok"}[10m])
           )) > 0.5
           and sum by (cluster, job, operation) (
-            rate(starling_request_seconds_count{operation=~"get|put",outcome="ok"}[10m])
+            rate(starling_request_seconds_count{operation=~"get|put|edit",outcome="ok"}[10m])
           ) > 1
         for: 15m
         labels:
