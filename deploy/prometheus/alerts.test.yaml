@@ -76,7 +76,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling, instance: "node-3:7070"}
             exp_annotations:
-              summary: node-3:7070 does not answer
+              summary: node-3:7070 does not respond
               description: >-
                 Start this node again, unless `starling cluster status` says that it is opening its data. Stop no
                 other node until it is back. Clients use the others meanwhile.
@@ -163,8 +163,8 @@ tests:
             exp_annotations:
               summary: Nodes that run can't reach one another
               description: >-
-                Run `starling cluster status` through each node: where their answers differ, check the network
-                between these nodes, above all the port for peers.
+                Run `starling cluster status` through each node. If the results of two nodes differ, check the
+                network between them, starting with the peer port.
               runbook_url: docs/alerts.md#starlingnodescutoff
 
   - name: No node is watched
@@ -195,7 +195,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: starling, instance: "node-1:7070"}
             exp_annotations:
-              summary: "Damaged keys on node-1:7070 that no other node could mend: 3"
+              summary: "Damaged keys on node-1:7070 that no other node could repair: 3"
               description: >-
                 Start all nodes that are down: one of them may have the last good copy. Accept no loss before
                 that.
@@ -215,8 +215,8 @@ tests:
             exp_annotations:
               summary: "Replicas on node-1:7070 that lack data and do not get it: 4"
               description: >-
-                Start the nodes that are down, as these replicas take what they lack from the others. Stop no
-                other node meanwhile: they count towards no read.
+                Start the nodes that are down: the incomplete replicas copy their missing data from other nodes.
+                Until then, reads don't count these replicas, so stop no other node.
               runbook_url: docs/alerts.md#starlingreplicasincomplete
 
   - name: Two nodes that are up don't compare their replicas
@@ -235,7 +235,7 @@ tests:
             exp_annotations:
               summary: "Replicas were not compared for 20m 0s: they may differ"
               description: >-
-                `starling cluster repair` shows between which nodes; look into the logs of these two.
+                `starling cluster repair` names the two nodes. Check their logs.
               runbook_url: docs/alerts.md#starlingreplicasnotcompared
 
   - name: A node that is up does not take its hints, another one gets them
@@ -252,9 +252,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling, target: node-2}
             exp_annotations:
-              summary: "node-2 is up, but does not take the writes that it missed: 40"
+              summary: "node-2 is up, but its hints can't be delivered: 40"
               description: >-
-                Look into the log of node-2: its disk may be full or failing, or it is overloaded.
+                Check the log of node-2: its disk may be full or failing, or it is overloaded.
               runbook_url: docs/alerts.md#starlinghintsstuck
 
   - name: Hints are dropped for long
@@ -270,8 +270,8 @@ tests:
             exp_annotations:
               summary: Writes that a node misses are no longer kept for it
               description: >-
-                Start the node that is down. Once it is back, run `starling cluster repair --wait` before you
-                stop another one: it gets what it missed by comparison, which takes longer.
+                Start the node that is down. Once it is back, run `starling cluster repair --wait` before you stop
+                another one. It gets the missed writes from repair, which is slower than hints.
               runbook_url: docs/alerts.md#starlinghintsdropped
 
   - name: A few hints are dropped
@@ -297,7 +297,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling}
             exp_annotations:
-              summary: A change of the cluster does not go on
+              summary: A transition is stuck
               description: >-
                 `starling cluster status` says which node it waits for, and what to do.
               runbook_url: docs/alerts.md#starlingchangestuck
@@ -316,7 +316,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling}
             exp_annotations:
-              summary: A change of the cluster does not go on
+              summary: A transition is stuck
               description: >-
                 `starling cluster status` says which node it waits for, and what to do.
               runbook_url: docs/alerts.md#starlingchangestuck
@@ -347,7 +347,7 @@ tests:
             exp_annotations:
               summary: "node-1:7070 raised the alarm forked-state: acknowledged writes may be at risk"
               description: >-
-                Look into its log for the error at that time. Start, copy and restore no data directory before
+                Check its log for the error at that time. Don't start, copy or restore any data directory before
                 you know the cause.
               runbook_url: docs/alerts.md#starlingalarm
       - eval_time: 10m
@@ -357,7 +357,7 @@ tests:
             exp_annotations:
               summary: "node-2:7070 met a fault: corrupt-record"
               description: >-
-                Look into its log for the error at that time. The node goes on, but its disk may be failing.
+                Check its log for the error at that time. The node continues, but its disk may be failing.
               runbook_url: docs/alerts.md#starlingfault
       - eval_time: 65m
         alertname: StarlingAlarm
@@ -366,7 +366,7 @@ tests:
             exp_annotations:
               summary: "node-1:7070 raised the alarm forked-state: acknowledged writes may be at risk"
               description: >-
-                Look into its log for the error at that time. Start, copy and restore no data directory before
+                Check its log for the error at that time. Don't start, copy or restore any data directory before
                 you know the cause.
               runbook_url: docs/alerts.md#starlingalarm
       - {eval_time: 2h, alertname: StarlingAlarm, exp_alerts: []}
@@ -408,13 +408,15 @@ tests:
             exp_annotations:
               summary: The disk of node-1:7070 has only 9.313GiB left
               description: >-
-                Free space, enlarge the disk or add a node. All nodes fill alike, so look at the others too.
+                Free space, enlarge the disk or add a node. All nodes fill at about the same rate, so check the
+                others too.
               runbook_url: docs/alerts.md#starlingdiskfilling
           - exp_labels: {severity: ticket, job: starling, instance: "node-2:7070"}
             exp_annotations:
               summary: The disk of node-2:7070 has only 31.66GiB left
               description: >-
-                Free space, enlarge the disk or add a node. All nodes fill alike, so look at the others too.
+                Free space, enlarge the disk or add a node. All nodes fill at about the same rate, so check the
+                others too.
               runbook_url: docs/alerts.md#starlingdiskfilling
 
   - name: A full disk refuses writes
@@ -428,10 +430,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: starling, instance: "node-1:7070", reason: disk-full}
             exp_annotations:
-              summary: node-1:7070 refuses writes, as its disk is full
+              summary: node-1:7070 refuses writes because its disk is full
               description: >-
-                Free space on that disk, but touch nothing in the data directory. Writes go on by themselves
-                within a second.
+                Free space on that disk, but touch nothing in the data directory. Writes then resume within a
+                second.
               runbook_url: docs/alerts.md#starlingdiskfull
 
   - name: Requests fail
@@ -494,9 +496,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: starling}
             exp_annotations:
-              summary: 20% of the requests are refused, as nodes are overloaded
+              summary: 20% of the requests are refused because nodes are overloaded
               description: >-
-                Find out what sends more than usual, and slow it down; spread clients over all nodes.
+                Find the client that sends more than usual, and slow it down. Spread clients over all nodes.
               runbook_url: docs/alerts.md#starlingoverloaded
       - {eval_time: 20m, alertname: StarlingRequestsFailing, exp_alerts: []}
 
@@ -520,7 +522,7 @@ tests:
             exp_annotations:
               summary: One put in a hundred takes longer than 950ms
               description: >-
-                The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
+                The Grafana dashboard shows which node is slow, and whether its disk, its processor or a peer is
                 the cause.
               runbook_url: docs/alerts.md#starlingrequestsslow
 
@@ -539,7 +541,7 @@ tests:
             exp_annotations:
               summary: One edit in a hundred takes longer than 950ms
               description: >-
-                The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
+                The Grafana dashboard shows which node is slow, and whether its disk, its processor or a peer is
                 the cause.
               runbook_url: docs/alerts.md#starlingrequestsslow
 
@@ -554,10 +556,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: starling, instance: "node-2:7070"}
             exp_annotations:
-              summary: "The disk of node-2:7070 fails or hangs: it takes no writes"
+              summary: "The disk of node-2:7070 fails or hangs: the node accepts no writes"
               description: >-
-                Look into the node's log and the kernel's. Stop no other node until this one takes writes again,
-                or was replaced.
+                Check the logs of the node and of the kernel. Stop no other node until this one accepts writes
+                again, or has been replaced.
               runbook_url: docs/alerts.md#starlingdiskfailing
 
   - name: A certificate expires

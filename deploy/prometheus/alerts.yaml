@@ -12,7 +12,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           description: >-
             Start this node again, unless `starling cluster status` says that it is opening its data. Stop no
             other node until it is back. Clients use the others meanwhile.
@@ -56,8 +56,8 @@ groups:
         annotations:
           summary: Nodes that run can't reach one another
           description: >-
-            Run `starling cluster status` through each node: where their answers differ, check the
-            network between these nodes, above all the port for peers.
+            Run `starling cluster status` through each node. If the results of two nodes differ, check the network
+            between them, starting with the peer port.
           runbook_url: docs/alerts.md#starlingnodescutoff
 
       - alert: StarlingNotMonitored
@@ -117,7 +117,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Damaged keys on {{ $labels.instance }} that no other node could mend: {{ $value }}"
+          summary: "Damaged keys on {{ $labels.instance }} that no other node could repair: {{ $value }}"
           description: >-
             Start all nodes that are down: one of them may have the last good copy. Accept no loss
             before that.
@@ -135,8 +135,8 @@ groups:
         annotations:
           summary: "Replicas on {{ $labels.instance }} that lack data and do not get it: {{ $value }}"
           description: >-
-            Start the nodes that are down, as these replicas take what they lack from the others. Stop
-            no other node meanwhile: they count towards no read.
+            Start the nodes that are down: the incomplete replicas copy their missing data from other nodes. Until
+            then, reads don't count these replicas, so stop no other node.
           runbook_url: docs/alerts.md#starlingreplicasincomplete
 
       # While a node is down, nothing can be compared with it.
@@ -150,7 +150,7 @@ groups:
         annotations:
           summary: "Replicas were not compared for {{ $value | humanizeDuration }}: they may differ"
           description: >-
-            `starling cluster repair` shows between which nodes; look into the logs of these two.
+            `starling cluster repair` names the two nodes. Check their logs.
           runbook_url: docs/alerts.md#starlingreplicasnotcompared
 
       - alert: StarlingHintsStuck
@@ -165,10 +165,9 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.target }} is up, but does not take the writes that it missed: {{ $value }}"
+          summary: "{{ $labels.target }} is up, but its hints can't be delivered: {{ $value }}"
           description: >-
-            Look into the log of {{ $labels.target }}: its disk may be full or failing, or it is
-            overloaded.
+            Check the log of {{ $labels.target }}: its disk may be full or failing, or it is overloaded.
           runbook_url: docs/alerts.md#starlinghintsstuck
 
       # Must last several minutes, because a few dropped hints are repaired before anybody looks.
@@ -180,8 +179,8 @@ groups:
         annotations:
           summary: Writes that a node misses are no longer kept for it
           description: >-
-            Start the node that is down. Once it is back, run `starling cluster repair --wait` before you
-            stop another one: it gets what it missed by comparison, which takes longer.
+            Start the node that is down. Once it is back, run `starling cluster repair --wait` before you stop
+            another one. It gets the missed writes from repair, which is slower than hints.
           runbook_url: docs/alerts.md#starlinghintsdropped
 
       # Nodes ask one another for their progress while a transition runs. It is stuck if the messages that
@@ -202,7 +201,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: A change of the cluster does not go on
+          summary: A transition is stuck
           description: >-
             `starling cluster status` says which node it waits for, and what to do.
           runbook_url: docs/alerts.md#starlingchangestuck
@@ -224,8 +223,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} raised the alarm {{ $labels.kind }}: acknowledged writes may be at risk"
           description: >-
-            Look into its log for the error at that time. Start, copy and restore no data directory
-            before you know the cause.
+            Check its log for the error at that time. Don't start, copy or restore any data directory before you
+            know the cause.
           runbook_url: docs/alerts.md#starlingalarm
 
       - alert: StarlingFault
@@ -241,7 +240,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} met a fault: {{ $labels.kind }}"
           description: >-
-            Look into its log for the error at that time. The node goes on, but its disk may be failing.
+            Check its log for the error at that time. The node continues, but its disk may be failing.
           runbook_url: docs/alerts.md#starlingfault
 
       # The metric keeps its last value, so it counts only while it changes.
@@ -322,10 +321,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The disk of {{ $labels.instance }} fails or hangs: it takes no writes"
+          summary: "The disk of {{ $labels.instance }} fails or hangs: the node accepts no writes"
           description: >-
-            Look into the node's log and the kernel's. Stop no other node until this one takes writes again,
-            or was replaced.
+            Check the logs of the node and of the kernel. Stop no other node until this one accepts writes again,
+            or has been replaced.
           runbook_url: docs/alerts.md#starlingdiskfailing
 
       - alert: StarlingDiskSlow
@@ -352,7 +351,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left"
           description: >-
-            Free space, enlarge the disk or add a node. All nodes fill alike, so look at the others too.
+            Free space, enlarge the disk or add a node. All nodes fill at about the same rate, so check the others
+            too.
           runbook_url: docs/alerts.md#starlingdiskfilling
 
       - alert: StarlingDiskFull
@@ -361,10 +361,9 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} refuses writes, as its disk is full"
+          summary: "{{ $labels.instance }} refuses writes because its disk is full"
           description: >-
-            Free space on that disk, but touch nothing in the data directory. Writes go on by
-            themselves within a second.
+            Free space on that disk, but touch nothing in the data directory. Writes then resume within a second.
           runbook_url: docs/alerts.md#starlingdiskfull
 
   - name: starling-requests
@@ -402,9 +401,9 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests are refused, as nodes are overloaded"
+          summary: "{{ $value | humanizePercentage }} of the requests are refused because nodes are overloaded"
           description: >-
-            Find out what sends more than usual, and slow it down; spread clients over all nodes.
+            Find the client that sends more than usual, and slow it down. Spread clients over all nodes.
           runbook_url: docs/alerts.md#starlingoverloaded
 
       # Only above a request a second: otherwise a single slow one would count.
@@ -422,8 +421,8 @@ groups:
         annotations:
           summary: "One {{ $labels.operation }} in a hundred takes longer than {{ $value | humanizeDuration }}"
           description: >-
-            The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
-            the cause.
+            The Grafana dashboard shows which node is slow, and whether its disk, its processor or a peer is the
+            cause.
           runbook_url: docs/alerts.md#starlingrequestsslow
 
       # A node reports a key for five minutes after its last use, so a key that was resolved at once does not fire.
