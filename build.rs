@@ -26,7 +26,7 @@ fn main() {
     }
     let mut build = cc::Build::new();
     build.file("src/processor.c").define("NEEDED", needed.as_str()).flag("-march=x86-64");
-    // An object file, not a library: nothing refers to the check, so the linker would not take it from a library.
+    // Link an object file, not a library. No code refers to the check, so the linker would leave it out of a library.
     for object in build.compile_intermediates() {
         println!("cargo::rustc-link-arg-bins={}", object.display());
     }

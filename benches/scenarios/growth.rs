@@ -46,7 +46,7 @@ pub fn main() -> anyhow::Result<()> {
     })
 }
 
-/// More keys of 100 B, on three nodes, over 64 connections.
+/// Measures a growing number of keys, with 100 B values, on three nodes, over 64 connections.
 async fn keys() -> anyhow::Result<()> {
     const VALUE_BYTES: u32 = 100;
     let most: u32 =
@@ -95,8 +95,9 @@ async fn keys() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// More nodes on the same machine: the total cost of an operation over all nodes. Measured once at full speed with a
-/// fixed number of clients, and once at a fixed rate per node, as when the load grows with the cluster.
+/// Measures the processor time per operation, summed over all nodes, as more nodes run on the same machine. Measures
+/// once at full speed with a fixed number of clients, and once at a fixed rate per node. The second case models a load
+/// that grows with the cluster.
 async fn nodes() -> anyhow::Result<()> {
     const EACH_PER_SECOND: f64 = 300.0;
     println!(
@@ -200,7 +201,7 @@ fn planned(mix: Mix, addresses: &[SocketAddr], keys: u64) -> Plan {
     plan
 }
 
-/// Runs a plan; a request that fails fails the benchmark.
+/// Runs a plan. The benchmark fails if any request does.
 async fn run(plan: Plan) -> anyhow::Result<Measured> {
     let measured: Measured = finish(plan, CancellationToken::new()).await?.into();
     ensure!(measured.errors.is_empty(), "requests failed: {:?}", measured.errors);

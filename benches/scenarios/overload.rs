@@ -1,8 +1,8 @@
 //! Loads three nodes at twice their capacity, in an open loop. Reports throughput, latency, rejections, memory and the
 //! recovery afterwards.
 //!
-//! The nodes have one half of the processors and the clients the other, so that sending too many
-//! requests, and reading refusals, takes no time from the nodes.
+//! The nodes run on one half of the processors, and the clients on the other. So the clients take no processor time
+//! from the nodes when they send excess requests and read the rejections.
 
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -77,7 +77,7 @@ impl fmt::Display for Felt {
     }
 }
 
-/// Runs clients until `until` has ended. A request that fails fails the benchmark.
+/// Runs clients until the future `until` completes. The benchmark fails if any request does.
 ///
 /// # Errors
 /// A request that failed.

@@ -1,4 +1,5 @@
-//! Requests a second over 1, 16 and 64 connections, with 1 KiB. The generator shares the machine with the server.
+//! Measures requests per second over 1, 16 and 64 connections, with 1 KiB values. The load generator runs on the same
+//! machine as the server.
 
 use super::load::limit::{Server, measure_limits};
 use super::load::plan::{Mix, Plan, Workload, rows};

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 /// The default number of partitions.
 pub const PARTITIONS: u32 = 1_024;
 
-/// The names that the load generator gives keys.
+/// Returns the bucket and key that the load generator uses for this key number.
 pub fn path(key: u32) -> KeyPath {
     let bucket = Bucket::new("bench").expect("valid");
     KeyPath { bucket, key: Key::new(format!("key-{key:08}").into_bytes()).expect("valid") }

@@ -22,8 +22,8 @@ use super::ring_change::{change, join, leave};
 use super::{number_or, show};
 
 const VALUE_BYTES: usize = 1_024;
-/// The duration of the baseline, about as long as a transition. A shorter one may miss the occasional 10 ms fsync of a
-/// shared disk.
+/// How long the clients' baseline latency is measured: about as long as a transition. A shorter measurement may miss
+/// the occasional 10 ms fsync of a shared disk.
 const ALONE: Duration = Duration::from_secs(60);
 /// The pause in which writes settle.
 const SETTLES: Duration = Duration::from_secs(10);

@@ -141,7 +141,7 @@ impl JsonSchema for Str<'_> {
     }
 }
 
-/// `null` is a value here, and not the absence of one.
+/// Reads the `json` field. A `null` becomes `Some`, because it is a JSON value to store and not a missing field.
 fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
 }

@@ -281,8 +281,9 @@ impl<'a> BucketHistory<'a> {
         self.last_write(key, state).map(|(since, _)| self.causes[since - 1])
     }
 
-    /// Whether a response may show `seen` for a key whose last write is `model`. Only a read reveals when a value
-    /// expired, so other responses may show an expiring value as absent at any time.
+    /// Whether a response may show `seen` for a key whose last write is `model`. The model knows when a value expired
+    /// only if a response shows the revision of the expiry. So a response without a revision may show an expiring value
+    /// as absent in any state.
     fn shows(&self, key: &str, model: SeenKey, seen: SeenKey) -> bool {
         let has_no_value = model.value.is_none() || (self.expires)(key);
         seen == model || (seen == SeenKey::default() && has_no_value)

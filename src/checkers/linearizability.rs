@@ -106,7 +106,7 @@ impl<M: Ord + Copy, D: Model> Search<'_, M, D> {
         (0..self.calls.len()).all(|call| placed.has(call) || self.calls[call].ended.is_none())
     }
 
-    /// The calls that can come next: they began before any other unplaced call ended.
+    /// The unplaced calls that can come next. A call qualifies if no unplaced call ended before it began.
     fn candidates(&self, placed: &Placed) -> Vec<usize> {
         let open = || (0..self.calls.len()).filter(|call| !placed.has(*call));
         let first_end = open().filter_map(|call| self.calls[call].ended).min();

@@ -30,8 +30,8 @@ const SHORT: Duration = Duration::from_secs(3 * 15);
 const PATIENCE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The query parameter for key requests, set to the nodes' default timeout. Without it, the client library would send a
-/// longer timeout, derived from its own.
+/// The query parameter for key requests, set to the nodes' default timeout. Without this parameter, the client library
+/// would send a longer one, derived from the request's total timeout.
 pub(super) const USUAL_DEADLINE: &str = "timeout=5s";
 
 /// The start of the response that a TLS port sends to a plain HTTP request.

@@ -15,9 +15,9 @@ pub(super) const HEADER: &str = "key,value,content_type,modified,expires,base64"
 /// Makes a spreadsheet treat a cell as text.
 const ESCAPE: char = '\'';
 
-/// The word in a row's last column that says its cells are escaped. Without it, an import could not tell an escaped
-/// `=1` from the literal value `'=1`. It shares the `base64` column, so that exports without formulas keep their
-/// format.
+/// The word in a row's last column that says its cells are escaped. Without this word, an import could not tell an
+/// escaped `=1` from the literal value `'=1`. The word goes into the `base64` column instead of a new one, so that
+/// exports without formulas keep their format.
 const ESCAPED: &str = "escaped";
 
 /// Writes rows, and counts how they differ from the stored keys.

@@ -46,8 +46,8 @@ async fn fetch(client: &Client, bucket: &str) -> Option<BucketView<String>> {
     timeout(PATIENCE, client.get(&format!("/v1/buckets/{bucket}"))).await.ok()?.ok()
 }
 
-/// An empty line, and a row for each bucket. A bucket has no group if none of its members has responded, or if the
-/// token may not see its size.
+/// Renders an empty line, and then a table with a row for each bucket. A bucket's `GroupView` is `None` if none of its
+/// members has responded, or if the token may not see the bucket's size.
 pub(super) fn render<'a>(
     buckets: impl IntoIterator<Item = (&'a str, Option<&'a GroupView>)>,
 ) -> String {

@@ -10,7 +10,8 @@ pub(super) const CODES: &str = "\
 Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
 3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
 
-/// `EX_CONFIG`: the systemd unit does not restart the node after this code. Outside systemd, scripts expect 1.
+/// The exit code for invalid settings under systemd (`EX_CONFIG`). The unit does not restart the node after this code.
+/// Outside systemd the code is 1, as scripts expect.
 const WRONG_SETTINGS_OF_SERVICE: u8 = 78;
 
 /// The result of a command that did not fail.

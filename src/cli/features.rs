@@ -1,4 +1,4 @@
-//! Explains that a cluster is too old for a feature. Its nodes only complain of an unknown field or path.
+//! Explains that a cluster is too old for a feature. The old nodes' own errors mention only an unknown field or path.
 
 use anyhow::bail;
 

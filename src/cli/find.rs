@@ -47,8 +47,8 @@ pub(super) struct FindArgs {
     node: NodeArgs,
 }
 
-/// The closing text of `--help`. It is set on the subcommand, because the closing text of [`NodeArgs`] would override
-/// one on `FindArgs`.
+/// The closing text of `--help`. It is set on the subcommand, because on `FindArgs` it would be overridden by the
+/// closing text of [`NodeArgs`].
 pub(super) fn after_help() -> String {
     format!("{VALUES}\n\n{CODES}")
 }

@@ -26,8 +26,8 @@ fn is_signed_number(cell: &str) -> bool {
 }
 
 /// Whether the cell is a phone number that can't run as a formula. Hyphens and slashes are operators: `+1-555-0100`
-/// gives −654. They are allowed only with an area code in brackets, because no formula has a bracket right after a
-/// number.
+/// gives −654. So they are accepted only if an area code in brackets follows the country code, as in
+/// `+1 (555) 123-4567`. No valid formula has an opening bracket right after a number.
 fn is_phone_number(cell: &str) -> bool {
     let Some(number) = cell.strip_prefix('+') else { return false };
     let ends_with_digit = |text: &str| text.trim_end().ends_with(|it: char| it.is_ascii_digit());

@@ -88,7 +88,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // The generator's thread must not block, and no work is pending.
+            // The server may be dropped in async code, which must not block. It has no pending work to wait for.
             runtime.shutdown_background();
         }
     }

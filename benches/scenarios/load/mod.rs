@@ -7,7 +7,7 @@ pub mod limit;
 pub mod plan;
 pub mod table;
 
-/// Runs a benchmark on the one thread of the generator.
+/// Runs a benchmark on a single-threaded runtime.
 ///
 /// # Errors
 /// If the benchmark fails.

@@ -46,7 +46,7 @@ impl<F: Format> Bucket<F> {
         self
     }
 
-    /// Sets the value that a missing key has instead of `None`.
+    /// Sets the default value. A missing key then reads as this value instead of `None`.
     pub fn default(mut self, value: F::Value) -> Self {
         self.values.default = Some(F::encode(value.borrow()));
         self
@@ -107,7 +107,8 @@ impl<F: Format> Bucket<F> {
         Delete::new(self.scope.clone(), key.into())
     }
 
-    /// Reads many keys. Their entries come in the same order. Fails with [`Error::SomeFailed`].
+    /// Reads many keys, and returns their entries in the same order. Fails with [`Error::SomeFailed`] if any read
+    /// fails.
     pub fn get_many<'a, K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>,
@@ -115,7 +116,7 @@ impl<F: Format> Bucket<F> {
         GetMany::new(self.scope.clone(), self.values.clone(), keys)
     }
 
-    /// Overwrites many keys, in order but not atomically. Fails with [`Error::SomeFailed`].
+    /// Overwrites many keys, in order but not atomically. Fails with [`Error::SomeFailed`] if any write fails.
     pub fn put_many<'a, K: Into<Key>, V: Borrow<F::Given>>(
         &self,
         items: impl IntoIterator<Item = (K, V), IntoIter: Send + 'a>,
@@ -123,7 +124,7 @@ impl<F: Format> Bucket<F> {
         WriteMany::puts::<F, _, _>(self.scope.clone(), items)
     }
 
-    /// Deletes many keys. Fails with [`Error::SomeFailed`].
+    /// Deletes many keys. Fails with [`Error::SomeFailed`] if any deletion fails.
     pub fn delete_many<'a, K: Into<Key>>(
         &self,
         keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>,
@@ -158,12 +159,13 @@ impl<F: Format> Bucket<F> {
         request.timeout(self.scope.options.timeout.max(CONFIGURE_TIMEOUT))
     }
 
-    /// Goes through all keys that begin with `prefix`, by [`List::next`]. In a bucket with `group_by` they are sorted.
+    /// Lists all keys that begin with `prefix`. Call [`List::next`] for each entry. In a bucket with `group_by`, the
+    /// keys are sorted.
     pub fn list(&self, prefix: impl Into<Key>) -> List<F> {
         List::new(self.page(prefix))
     }
 
-    /// Goes through the same keys as [`Bucket::list`], by [`Keys::next`], without reading their values.
+    /// Lists the same keys as [`Bucket::list`], without reading their values. Call [`Keys::next`] for each key.
     pub fn keys(&self, prefix: impl Into<Key>) -> Keys<F> {
         Keys::new(self.page(prefix))
     }
@@ -180,7 +182,7 @@ impl<F: Format> Bucket<F> {
         Find::new(self.find_page(index))
     }
 
-    /// Goes through the same keys as [`Bucket::find`], by [`FindKeys::next`], without their values.
+    /// Finds the same keys as [`Bucket::find`], without their values. Call [`FindKeys::next`] for each key.
     pub fn find_keys(&self, index: &str) -> FindKeys<F> {
         FindKeys::new(self.find_page(index))
     }

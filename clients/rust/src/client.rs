@@ -51,8 +51,9 @@ impl Client {
         }
     }
 
-    /// Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
-    /// any consistency level. The session shares this client's connections, and its clones share its tokens.
+    /// Begins a session: a client that reads its own writes, and never reads an older value than it has already seen.
+    /// Both guarantees hold for each key, at any consistency level. The session shares this client's connections.
+    /// Clones of the session share its session tokens.
     #[must_use]
     pub fn session(&self) -> Self {
         let session = ClientSession::new(self.sender.clone());

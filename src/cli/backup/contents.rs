@@ -115,7 +115,8 @@ impl BackupContents {
         let mut merged = MergedCheckpoints::open(folders, n_of)?;
         for (bucket, copies) in exact.iter().filter(|(bucket, _)| is_wanted(bucket)) {
             let group = GroupId::parse_hex(copies.id).context("the id of a group can't be read")?;
-            // The copies of former members may be damaged. Use them only if the backup has no others.
+            // Nodes that are no longer members of the group may have damaged copies. Use those copies only if the
+            // backup has none from a current member.
             let is_used =
                 |node: &&NodeId| copies.members.is_empty() || copies.members.contains_key(node);
             let nodes: Vec<NodeId> = plan.nodes.keys().filter(is_used).cloned().collect();
@@ -130,7 +131,8 @@ impl BackupContents {
                 "the backup has no bucket {bucket}; `starling backup show` lists its buckets"
             );
         }
-        // Cap the time at now: if the backup was dated by a fast clock, live values would otherwise count as expired.
+        // Use the backup's start time, but no time later than now. If a fast clock dated the backup, live values would
+        // otherwise count as expired.
         let at_ms = plan.begun_ms.min(clock.now_ms());
         let prefix = part.prefix.as_ref().map_or_else(Vec::new, |it| it.as_bytes().to_vec());
         let mut contents = Self { plan, merged, buckets: BTreeMap::new(), prefix, at_ms };

@@ -102,7 +102,8 @@ impl Copying<'_> {
         let Some(completion) = self.take_stock().await? else { return Ok(None) };
         let path = completion_path(self.name);
         self.target.write(&path, &completion).await?;
-        // Another command may just have started to delete this backup as abandoned.
+        // Another command may have taken this backup for abandoned just before `complete.json` was stored. Wait for its
+        // deletion to end, and check the files again.
         wait_for_deletions(self.target).await?;
         if self.take_stock().await?.is_none() {
             self.target.remove(&path).await?;

@@ -75,7 +75,8 @@ mod tests {
     use starling_api::checkpoints::SavedMember;
     use starling_types::NodeId;
 
-    /// Each member is its id, the length of its log, and its sets of voters. An id is one letter.
+    /// Each tuple has a member's id, the length of its log, and its sets of voters. An id is one letter, so `"abc bde"`
+    /// is two sets.
     fn is_enough(members: &[(&str, u64, &str)]) -> bool {
         let member = |(id, index, sets): &(&str, u64, &str)| {
             let voters =

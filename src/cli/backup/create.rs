@@ -189,7 +189,8 @@ impl BackupAttempt<'_> {
         Ok((name, plan))
     }
 
-    /// With `--only`: finds an unfinished backup to add this node's files to, begun by the command for another node.
+    /// With `--only`: finds an unfinished backup that the command for another node has begun. This command then adds
+    /// its node's files to that backup.
     async fn join(&self, node: &NodeId) -> anyhow::Result<Option<(String, BackupPlan)>> {
         let member = self.member(node)?;
         self.wait_for_turn().await?;

@@ -88,9 +88,9 @@ pub(super) async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::R
     let marker = Marker::new(target)?;
     match marker.store().await {
         Ok(()) => sweep.under(marker).await,
-        // The marker that blocks a concurrent `create` can't be stored, perhaps because the target is full. Superseded
-        // backups can safely be deleted without it: nodes never reuse files that a later backup has replaced, so no
-        // `create` relies on them.
+        // The marker that blocks a concurrent `create` can't be stored, perhaps because the target is full. A backup
+        // that is older than an intact one can safely be deleted without the marker. If the newer backup no longer
+        // lists a file, the node has discarded that file for good, so no `create` relies on it.
         Err(refusal) => {
             let replaced = older_than_latest(target, 1).await?;
             if names.iter().any(|name| !replaced.contains(name)) {
@@ -203,8 +203,8 @@ impl Sweep<'_> {
     }
 }
 
-/// Deletes the temporary files that a killed `create` has left in a folder. No list shows them. If that fails, the
-/// next deletion tries again.
+/// Deletes the temporary files that a killed `create` has left in a folder. `BackupTarget::list` hides them, so the
+/// sweep would miss them. Errors are ignored, because the next deletion tries again.
 fn remove_half_written(files: &std::path::Path) {
     let entries =
         |folder: &std::path::Path| std::fs::read_dir(folder).into_iter().flatten().flatten();

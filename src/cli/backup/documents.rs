@@ -49,13 +49,14 @@ pub(super) struct BackupPlan {
     pub begun_ms: u64,
     pub cluster_id: String,
     pub partitions: u32,
-    /// The properties of buckets as the API shows them, so that those of later releases are kept too.
+    /// The properties of buckets, as the JSON that the API returns. They are untyped, so that properties added by later
+    /// releases are kept too.
     pub buckets: BTreeMap<Bucket, Value>,
     /// The properties of all other buckets.
     pub defaults: Value,
     /// The nodes that take part, with their complete replicas.
     pub nodes: BTreeMap<NodeId, Vec<SavedTable>>,
-    /// Each of these nodes' copies of the exact buckets.
+    /// For each node that takes part, its copies of the exact buckets.
     pub groups: BTreeMap<NodeId, Vec<SavedGroup>>,
     /// The nodes that take no part, and why.
     pub absent: BTreeMap<NodeId, String>,

@@ -1,4 +1,7 @@
 //! The requests of `backup create` to each node: take a hold, make a checkpoint, and download its files.
+//!
+//! During a *hold*, a node purges nothing, and keeps delivered hints and moved replicas. This makes it safe for the
+//! nodes to take their checkpoints at different moments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -107,7 +110,8 @@ impl BackupMember {
         let has_ended = answer.as_ref().is_ok_and(|it| it.status == StatusCode::NOT_FOUND);
         answer.and_then(|answer| parsed(&answer)).map_err(|error| {
             let failed = self.failed(&error);
-            // A new cluster state ends the holds of all nodes, so don't blame this node.
+            // A 404 means that the hold or checkpoint is gone. A new cluster state ends the holds of all nodes, so
+            // don't blame this node.
             BeginAgain { node: failed.node.filter(|_| !has_ended), ..failed }
         })
     }
@@ -136,7 +140,7 @@ impl BackupMembers {
         let client = args.client()?;
         let answer = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
         let cluster: ClusterView = parsed(&answer)?;
-        // A node that has lost its disk is listed twice. Its last entry is the present one.
+        // A node that has lost its disk is listed twice. The map keeps its last entry, which is the current one.
         let nodes: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (&node.id, node)).collect();
         let mut present = Vec::new();
         for node in nodes.into_values().filter(|node| node.role != NodeRole::Candidate) {

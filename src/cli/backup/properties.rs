@@ -183,8 +183,8 @@ async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<
     first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
     if !first.is_empty() {
         first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
-        // Only exact buckets can have unique indexes, so drop them. Use the same request, so that they survive if it is
-        // rejected.
+        // Only exact buckets can have unique indexes, so drop those indexes. Do it in the same request, so that they
+        // survive if the change is rejected.
         let drops = indexes::unique_drops(&present);
         first.extend((!drops.is_empty()).then(|| ("indexes".into(), drops.into())));
         change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
@@ -198,7 +198,8 @@ async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<
     change(client, bucket, || client.request("PATCH", &path).json(&rest)).await
 }
 
-/// Updates the properties. Waits for a transition that blocks the update, and for one that the update starts.
+/// Updates the properties. Waits until any transition that blocks the update has ended. If the update starts a
+/// transition, waits for its end too.
 async fn change(
     client: &Client,
     bucket: &Bucket,

@@ -94,8 +94,9 @@ impl S3Server {
         match self.repeat(&*self.full, &request).await {
             Err(refusal) if is_unknown(&refusal) => {
                 let plain = self.repeat(&*self.plain, &request).await;
-                // If both clients fail, report the first error, except for a delete. There, the 404 of an unsupported
-                // bulk delete would look like a file that is already gone.
+                // If both clients fail, report the first error. For a delete, report the second one: a server without
+                // bulk deletes may respond to the first client with 404, which would look like a file that is already
+                // gone.
                 let done =
                     plain.map_err(|error| if kind == S3Call::Delete { error } else { refusal })?;
                 needs_plain.store(true, Ordering::Relaxed);

@@ -122,7 +122,7 @@ impl Workspace {
         all.filter(|folder| *folder != self.folder).filter_map(begun).collect()
     }
 
-    /// Deletes the folders of unfinished restores whose keys this one has replaced.
+    /// Deletes the folders of other, unfinished restores, if the restore `own` has overwritten their buckets.
     pub(super) fn remove_replaced(&self, own: &BegunRestore) {
         for (other, folder) in self.others() {
             if other.cluster_id == own.cluster_id

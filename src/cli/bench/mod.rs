@@ -100,8 +100,8 @@ async fn group_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
     // A PUT resets omitted properties, so send them all.
     let mut properties: Map<String, Value> = client.get(&path).await?;
-    // `sites` is an exception: a PUT that omits it keeps its value. Sending an outdated list would stop sharing the
-    // bucket with a site.
+    // Leave out `sites`, which a PUT keeps if it is omitted. The list may have changed since the GET, and sending an
+    // outdated one would stop sharing the bucket with a site.
     properties.remove("sites");
     if properties.insert("group_by".into(), SEPARATOR.into()) == Some(SEPARATOR.into()) {
         return Ok(());

@@ -157,8 +157,8 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
         return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
     }
     request.epoch = Some(read::<PlanView>(&answer)?.epoch);
-    // Remember the cluster's state, so that `--wait` can compare with it. It matches the plan, or else the apply below
-    // fails its epoch check.
+    // Remember the cluster's state, so that `--wait` can compare with it. If the state has changed since the plan was
+    // made, the apply request below fails its epoch check.
     let before: ClusterView = client.get("/v1/cluster").await?;
     if args.wait && is_sent_away(&before.this_node, &request) {
         let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";

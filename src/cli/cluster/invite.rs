@@ -38,7 +38,8 @@ pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Fails if no live node has the key of the certificate authority. An invitation lists only live nodes.
+/// Fails if no live node has the key of the certificate authority. The invited node needs such a node to get its
+/// certificate, and the invitation lists only the nodes that are live now.
 async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> {
     // If the node does not respond, let the next request report the error.
     if issues_certificates(client).await != Some(false) {

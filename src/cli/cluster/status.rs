@@ -198,8 +198,8 @@ fn counted(cluster: &ClusterView) -> Option<usize> {
     Some(lacking.sum::<u32>() as usize)
 }
 
-/// Counts the partitions without a live quorum from the ring, for nodes that don't report copies. Covers only the
-/// cluster's default `n`.
+/// Uses the ring to count the partitions that lack a live quorum. Needed for nodes that don't report copies. Covers
+/// only the cluster's default `n`.
 fn without_quorum(cluster: &ClusterView, ring: &RingView) -> usize {
     // A node that comes back without its data is listed a second time. That entry does not count.
     let holds = |node: &NodeView| matches!(node.role, NodeRole::Member | NodeRole::Leaving);

@@ -92,7 +92,8 @@ impl Wait<'_> {
     }
 }
 
-/// Starts anti-entropy on the nodes. Without the right `admin`, the command waits for their next regular comparison.
+/// Starts anti-entropy on the nodes. If the token lacks the `admin` right, the nodes refuse, and the command waits for
+/// their next regular comparison instead.
 async fn begin_comparing(clients: &[Client]) -> anyhow::Result<Instant> {
     let begun = Instant::now();
     for client in clients {
@@ -133,8 +134,8 @@ fn awaited<'a>(
         only.is_some() || cluster.transition.is_none(),
         NotYet("a transition is running".into())
     );
-    // Wait for `may_stop` only while some node or link is unhealthy. In a cluster of one or two nodes, it never becomes
-    // true.
+    // Wait for `may_stop` only while some node or link is unhealthy. Otherwise the command would never finish in a
+    // cluster of one or two nodes, where `may_stop` is always false.
     let needed = nodes.iter().find(|node| !node.may_stop);
     let missing =
         members(cluster).find_map(missing_of).or_else(|| members(cluster).find_map(dead_link_of));

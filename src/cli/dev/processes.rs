@@ -68,8 +68,8 @@ impl Processes {
             command.env_remove(name);
         });
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // A process group for each node: Ctrl-C in a terminal reaches only this process, which
-        // stops them.
+        // Give each node its own process group. Ctrl-C in a terminal then reaches only this process, which stops the
+        // nodes itself.
         command.process_group(0).kill_on_drop(true);
         let child = command.spawn().with_context(|| format!("can't start {node}"))?;
         let pid = child.id().context("the node has no process id")?;

@@ -141,8 +141,8 @@ mod tests {
     use super::*;
     use crate::dump::Entry;
 
-    /// Batches entries with these keys and sizes, without finishing any batch. Returns each batch's numbers of entries,
-    /// of writes, and of batches to wait for.
+    /// Puts entries with these keys and sizes into batches, without finishing any batch. Returns three numbers for each
+    /// batch: its entries, its writes, and the batches that it waits for.
     async fn gather(entries: &[(&str, usize)], done: u64) -> Vec<(u64, usize, u64)> {
         let (sender, found) = mpsc::channel(entries.len());
         for (line, (key, sent_bytes)) in (1..).zip(entries) {

@@ -27,8 +27,8 @@ pub(crate) struct Limits {
     is_exact: bool,
     /// Each value has to be a document.
     has_documents: bool,
-    /// Some node's clock is wrong. Any replica may compute a write's expiry date, so that node could replace a live
-    /// value with one that has already expired.
+    /// Some node's clock is wrong. That node may be the replica that computes a write's expiry date. The import could
+    /// then replace a live value with one that has already expired.
     has_wrong_clock: bool,
 }
 

@@ -146,7 +146,7 @@ pub(super) fn operation_json(
     Ok(body)
 }
 
-/// Joins JSON operations with commas. In a session, adds its key's session token to each operation.
+/// Joins JSON operations with commas. In a session, each operation also gets the session token of its key.
 pub(super) fn joined<'a>(
     operations: impl Iterator<Item = &'a [u8]>,
     turn: Option<&SessionTurn<'_>>,

@@ -50,8 +50,8 @@ pub struct Changes<F: Format> {
     values: Values<F>,
     prefix: Key,
     since: String,
-    /// The long-poll time. Zero for the first request, to get a position at once. Otherwise a retry after a node
-    /// failure would start from a later "now" and miss changes.
+    /// The long-poll time. It is zero for the first request, so that the node turns `since=now` into a position at
+    /// once. If the node failed during a first long poll, the retry would start from a later "now" and miss changes.
     wait: Duration,
 }
 

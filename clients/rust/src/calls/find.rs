@@ -142,7 +142,7 @@ impl<F: Format> FindPage<F> {
         Self(self.0.limit(entries))
     }
 
-    /// Continues after another page of the same query: takes its `next`.
+    /// Continues after another page of the same query. Pass that page's `next`.
     pub fn cursor(self, cursor: impl Into<Option<String>>) -> Self {
         Self(self.0.cursor(cursor))
     }

@@ -128,7 +128,7 @@ impl<F: Format> PageOf<F> {
     }
 
     /// Returns the session if this request lists the keys of an exact bucket. Nodes reject session tokens in index
-    /// queries, and when listing other buckets.
+    /// queries, and in lists of buckets that are not exact.
     async fn session(&self, deadline: Deadline) -> Result<Option<&ClientSession>, Error> {
         let (Some(session), None) = (self.scope.session.as_deref(), &self.index) else {
             return Ok(None);

@@ -165,8 +165,9 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
 
 /// Sends operations until each of them has ended.
 ///
-/// If no operation got a final result, may return an error with which the caller fails all later chunks without sending
-/// them. Otherwise each of those chunks would also use up its whole timeout.
+/// Returns `Some(error)` if the request failed before any operation got a final result, and later requests would
+/// probably fail too. The caller then fails all later chunks with this error, without sending them. Otherwise each of
+/// those chunks would also use up its whole timeout.
 async fn run_chunk(
     scope: &Scope,
     action: Action,

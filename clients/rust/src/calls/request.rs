@@ -124,8 +124,8 @@ impl Request {
 
 /// Reads the properties of a bucket, and returns them if the refused PATCH would have changed nothing.
 ///
-/// This read comes after the PATCH, because it may be stale. If it came first, stale properties could make a necessary
-/// PATCH look redundant.
+/// The read may return stale properties, so it is only a fallback after the PATCH. If the client read first, stale
+/// properties could make it skip a necessary PATCH.
 async fn unchanged_properties(
     scope: &Scope,
     patch: &Map<String, Value>,
@@ -161,7 +161,7 @@ fn outgoing(method: &str, target: &str) -> Result<Outgoing, Error> {
     let takes_timeout = begins(&TAKING_TIMEOUT) && !query.contains("&timeout=");
     let mut request = Outgoing::new(method, path.into(), query);
     request.takes_timeout = takes_timeout;
-    // A POST that is sent again may be done twice, except an edit, which gets an `Idempotency-Key`.
+    // A retried POST may be applied twice. An edit is safe to retry, because it gets an `Idempotency-Key`.
     request.is_repeatable = !is_post || begins(&OF_KEYS);
     if !is_read {
         request = request.writing();

@@ -13,7 +13,8 @@ use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{Entry, Error, Failure, Format, Key, Ttl};
 
-/// Modifies a value in place. Returns whether the caller's function returned a new value instead.
+/// Wraps the caller's function, which should modify the value in place. Returns true if the function returned a value,
+/// which suggests that the caller meant to replace the value that way.
 type Changing<'a, V> = Box<dyn FnMut(&mut Option<V>) -> bool + Send + 'a>;
 
 /// A read-modify-write; see [`Bucket::update`](crate::Bucket::update).

@@ -6,7 +6,7 @@ use crate::content::Content;
 use crate::options::{call_options, ttl_option};
 use crate::{Entry, Error, Failure, Format, Key};
 
-/// The condition of a write.
+/// Defines the `replaces` method, which makes a write conditional.
 macro_rules! condition {
     ($($check_key:path)?) => {
         /// Writes only if the key has not changed since `entry` was read or written. Otherwise fails with

@@ -1,7 +1,7 @@
 //! One connection to a node.
 //!
-//! The connection has no background task, and is polled only during a request. So dropping it closes it at once, and it
-//! needs only working sockets from the runtime.
+//! The connection has no background task, and is polled only during a request. So dropping the connection closes it at
+//! once. It also spawns nothing on the runtime, which only has to provide working sockets.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

@@ -12,7 +12,8 @@ use tower_service::Service as _;
 use super::address::Address;
 use crate::Silence;
 
-/// A machine that is down never responds. After this time, even a call with a long timeout tries the next node.
+/// The timeout for opening a connection. A machine that is down never responds, so without this limit a call with a
+/// long timeout would be slow to try the next node.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// A byte stream, such as a [`tokio::net::TcpStream`].
@@ -44,7 +45,7 @@ impl Connector {
     }
 }
 
-/// Opens TCP connections. Falls back quickly to a host's IPv4 addresses.
+/// Opens TCP connections. If a host's IPv6 addresses don't respond, falls back quickly to its IPv4 addresses.
 pub(crate) fn open_tcp() -> Open {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);

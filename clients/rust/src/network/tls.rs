@@ -46,7 +46,8 @@ impl Trust {
 fn trusting(authorities: RootCertStore) -> Result<ClientConfig, Error> {
     #[expect(deprecated, reason = "the one with post-quantum algorithms brings a large C library")]
     let mut provider = ring::default_provider();
-    // The handshake offers the first algorithm, so list first the one that nodes choose.
+    // The handshake sends a key share only for the first algorithm. List the one that nodes choose first, to save a
+    // round trip.
     provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     // Nodes use the client's first cipher suite. This one is fastest on processors with AES instructions.
     provider

@@ -1,7 +1,7 @@
 //! The names that edits send as `Starling-Sender`.
 //!
 //! To detect retries, a document remembers only the last write of each sender name. So two edits in flight must not
-//! share a name. If a delayed attempt of an edit may still reach a node, its name is never reused.
+//! share a name. For the same reason, a name is never reused if a delayed attempt of its edit may still reach a node.
 
 use std::sync::{Mutex, PoisonError};
 

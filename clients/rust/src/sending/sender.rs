@@ -32,8 +32,8 @@ enum Outcome {
     NoConnection,
 }
 
-/// Inspects a successful response, and returns a reason to retry anyway. The flag says whether an earlier response was
-/// lost.
+/// Inspects a successful response, and returns a reason if the request must be retried anyway. The `bool` argument says
+/// whether an earlier attempt may have been applied.
 type Judge<'a> = &'a mut (dyn FnMut(&Answer, bool) -> Option<Refusal> + Send);
 
 pub(crate) struct Sender {

@@ -1,7 +1,8 @@
 //! Serializes a client's updates of one key.
 //!
-//! Of several concurrent read-modify-writes only one succeeds, and the retries of the others add load. After a short
-//! stall, a hot key would never recover. So updates take turns.
+//! Of several concurrent read-modify-writes, only one succeeds. The others retry, which adds load and causes more
+//! conflicts. So the backlog after even a short stall would never clear on a hot key. To prevent this, updates take
+//! turns.
 //!
 //! This is only an optimization, because each write is conditional anyway. An update therefore waits only briefly
 //! before it proceeds without its turn. Waiters take a free turn themselves instead of being handed it, so a future

@@ -120,7 +120,7 @@ impl ClientSession {
 }
 
 impl SessionTurn<'_> {
-    /// Takes the new token of each key, and ends the turn.
+    /// Stores the session token that the response has for each key, and ends the turn.
     pub(crate) fn finish<'t>(self, received: impl IntoIterator<Item = Option<&'t str>>) {
         let mut kept = self.session.tokens();
         for ((name, sent), received) in self.place.names.iter().zip(&self.tokens).zip(received) {

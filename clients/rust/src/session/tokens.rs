@@ -23,7 +23,8 @@ pub(crate) struct SessionTokens {
 
 impl Default for SessionTokens {
     fn default() -> Self {
-        // A bounded cache allocates its full capacity at once, and most sessions use few keys.
+        // A bounded cache would allocate its full capacity at once, and most sessions use few keys. So `store` enforces
+        // the bound instead.
         Self { of_keys: LruCache::unbounded(), of_buckets: HashMap::new() }
     }
 }

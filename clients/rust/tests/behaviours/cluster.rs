@@ -1,4 +1,5 @@
-//! The behaviours against a real cluster whose nodes are killed in between. Only with `CLUSTER_BINARY`.
+//! Runs the behaviours against a real cluster, and kills nodes between their steps. Skipped unless `CLUSTER_BINARY` is
+//! set.
 
 use std::env;
 use std::net::TcpListener;

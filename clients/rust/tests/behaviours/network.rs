@@ -105,7 +105,7 @@ async fn waits_and_followers_leave_the_connections_to_other_calls() {
     assert!(notes.get("a").await.unwrap().exists);
 }
 
-/// Responds to plain reads. Reports a request of `wait` or `changes`, and never responds to it.
+/// Responds to plain reads. Never responds to a request from `wait` or `changes`, but reports its arrival on `held`.
 async fn hold_waits(mut stream: impl Stream, held: tokio::sync::mpsc::UnboundedSender<()>) {
     let mut buffer = [0; 4096];
     while let Ok(bytes @ 1..) = stream.read(&mut buffer).await {

@@ -92,7 +92,7 @@ fn bucket_name(behaviour: &Value) -> &str {
     behaviour["bucket"]["name"].as_str().unwrap_or("carts")
 }
 
-/// `up` or `down`, for each node.
+/// Returns for each node whether it is up.
 fn nodes_of(behaviour: &Value) -> Vec<bool> {
     let nodes = behaviour["nodes"].as_array();
     nodes.map_or_else(|| vec![true], |nodes| nodes.iter().map(|node| node == "up").collect())

@@ -50,8 +50,8 @@ pub(super) async fn choose(
     Ok(latest)
 }
 
-/// Fails if the restore of another backup into the same buckets is unfinished. The latest backup may then contain
-/// half-restored buckets.
+/// Fails if the restore of another backup into the same buckets is unfinished. The latest backup is then a risky
+/// default: it may have been made during that restore, and contain half-restored buckets.
 pub(super) async fn refuse_other_backup(
     target: &BackupTarget,
     workspace: &Workspace,

@@ -16,8 +16,9 @@ pub(super) struct BucketJob {
     pub holds_keys: bool,
     pub replaces_values: bool,
     pub properties: PropertyChange,
-    /// The destination is empty, and differs from the backup in `exact`, `documents` or `group_by`. Once it has keys,
-    /// these can't be changed.
+    /// Whether restoring keys would make it impossible to restore the properties later. True if this restore leaves the
+    /// properties alone, while the destination is empty and differs from the backup in `exact`, `documents` or
+    /// `group_by`. These three can't be changed once the bucket has keys.
     pub would_block_properties: bool,
     /// How many drops had ended when the job was planned.
     pub finished_drops: u64,

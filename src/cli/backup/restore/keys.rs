@@ -26,7 +26,8 @@ pub(super) struct BucketReading {
 }
 
 impl BucketReading {
-    /// Sends the keys, and stops if the receiver is dropped. Returns how many the cluster would refuse. Blocks.
+    /// Sends the keys to the channel, and stops if the receiver is dropped. Skips the keys that the cluster would
+    /// reject, and returns their number. Blocks the thread.
     pub(super) fn send(&self, sender: &mpsc::Sender<anyhow::Result<FoundEntry>>) -> u64 {
         let (mut count, mut refused) = (0, 0);
         for partition in &self.contents.buckets[&self.bucket] {

@@ -293,7 +293,8 @@ impl Restoring<'_> {
         let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);
         let named = self.contents.buckets.keys().filter(|bucket| is_lacking(bucket));
         let mut lacking: Vec<String> = named.map(Bucket::to_string).collect();
-        // A bucket without properties is not listed if all its keys were on the nodes in `--without`.
+        // A bucket without properties is known only by its keys. If all of them were on the nodes in `--without`, it is
+        // missing from `contents.buckets`. So also check the coverage for the default properties.
         let has_defaults = only.is_none_or(|bucket| !read.buckets.contains_key(bucket));
         if lacking.is_empty() && has_defaults && is_lacking(&read.unused_name()) {
             lacking.push(only.map_or("buckets without properties".into(), Bucket::to_string));
