@@ -74,7 +74,8 @@ impl PullNote {
         self.copy_ms.is_some() || self.behind_ms.is_none()
     }
 
-    /// Orders the notes of a pull. Resuming from any note is safe; an older one only repeats work.
+    /// Whether this note is newer than another note of the same pull. Resuming from any note is safe; an older one only
+    /// repeats work.
     ///
     /// The number of handovers, which determines the pulling node, breaks ties. Otherwise two nodes could each keep a
     /// note that names the other node as the puller, and neither would pull.

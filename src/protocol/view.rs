@@ -1,4 +1,4 @@
-//! The one way to show a record to a reader: GETs, lists, changes and backups use it.
+//! Computes what a reader sees of a record. GETs, lists, change feeds and backups all use this module.
 
 use std::borrow::Cow;
 
@@ -24,7 +24,7 @@ impl From<Resolve> for ReadPolicy {
     }
 }
 
-/// A record as it reads at one time.
+/// A record as a reader sees it at a given time.
 #[derive(Debug)]
 pub struct RecordView<'a> {
     /// The record with tombstones in place of expired values.
@@ -58,8 +58,8 @@ impl<'a> RecordView<'a> {
         EtagSet(self.current.etag_set())
     }
 
-    /// The context for the reader's token. It is empty for a missing document. Otherwise, tokens read before and after
-    /// a document expired could not be told apart.
+    /// The context for the reader's token. It is empty for a missing document. If it were not, tokens read before and
+    /// after a document expired could not be told apart.
     pub fn cover(&self, room: TokenRoom) -> Context {
         match self.is_missing_document {
             true => Context::empty(),

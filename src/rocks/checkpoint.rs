@@ -24,7 +24,7 @@ use starling_types::Order;
 const KEPT: [Space; 4] = [Space::Records, Space::Hints, Space::Exact, Space::Log];
 
 impl RocksStore {
-    /// Makes a checkpoint in a new folder on the store's file system. It has all commits that have ended.
+    /// Makes a checkpoint in a new folder on the store's file system. The checkpoint includes every finished commit.
     ///
     /// # Errors
     /// The store is closed, or the disk fails. A part of the folder may be left.
@@ -110,7 +110,7 @@ impl CheckpointReader {
             let Some(family) = self.db.cf_handle(space.name()) else { continue };
             let mut options = checked();
             options.fill_cache(false);
-            // Blocks under a range deletion would be skipped.
+            // Ignore range deletions. Otherwise the iterator would skip the blocks that they cover.
             #[expect(deprecated, reason = "RocksDB has no other way to read a whole file")]
             options.set_ignore_range_deletions(true);
             let mut entries = self.db.raw_iterator_cf_opt(&family, options);

@@ -5,8 +5,8 @@
 //! [`Syncing::Later`]. Point reads first check memory, on the caller's thread. Reads that need the disk run on a
 //! bounded number of blocking threads.
 //!
-//! This crate is the only one that calls RocksDB, except for tests. It must never contain knowledge of what a record means, or of other
-//! nodes.
+//! This crate is the only one that calls RocksDB, except for tests. It must know nothing about the meaning of records,
+//! or about other nodes.
 
 mod checkpoint;
 mod closing;
@@ -235,8 +235,8 @@ impl Inner {
 
     /// Wakes the writer as soon as the other ready tasks have run, so that their batches share one group commit.
     ///
-    /// On a background runtime, wakes the writer at once instead. Clients' commits depend on the same wake-up, and must
-    /// not wait for low-priority threads.
+    /// On a background runtime, wakes the writer at once instead. Clients' commits that queue behind this one rely on
+    /// the same wake-up, so it must not wait for low-priority threads.
     fn ring_once_others_ran(&self) {
         let doorbell = Doorbell(Arc::clone(&self.queue));
         match self.at_home() {

@@ -103,7 +103,7 @@ pub(super) fn sound_part(log: &[u8]) -> Option<Sound> {
 }
 
 /// Rewrites the damaged logs of a directory without their damaged records. RocksDB can skip damaged records itself, but
-/// gives up if the next record has several pieces, because it treats that record as damaged too.
+/// gives up if the record after the damage has several pieces, because it treats that record as damaged too.
 pub(super) fn mend_logs(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

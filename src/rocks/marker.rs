@@ -1,7 +1,7 @@
 //! Empty column families that keep older releases out of a directory.
 //!
-//! RocksDB opens a directory only with all of its column families. So a release refuses a directory with an unknown
-//! family, and prints the family's name, which names the required release.
+//! RocksDB opens a directory only with all of its column families. So an older release refuses a directory with a
+//! family that it does not know, and prints that family's name. The name says which release is required.
 
 use std::path::Path;
 

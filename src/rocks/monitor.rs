@@ -1,9 +1,9 @@
 //! Monitors the disk: its free space, its write latency, and whether it accepts writes.
 //!
-//! RocksDB recovers by itself from only a few failures, and the monitor tests whether it has. Otherwise the database
-//! has to be reopened: the `rocksdb` crate offers no other way. The monitor signals when reopening will help. For a
-//! damaged data file, that is as soon as the disk has room to replace the file. For other failures, it is once probe
-//! writes have succeeded for a while.
+//! RocksDB recovers by itself from only a few kinds of failure. The monitor tests whether it has recovered. If not, the
+//! database has to be reopened, because the `rocksdb` crate offers no other way to recover. The monitor signals when
+//! reopening will help. For a damaged data file, that is as soon as the disk has room to replace the file. For other
+//! failures, it is once probe writes have succeeded for a while.
 //!
 //! All calls that may hang run on the monitor's own thread, so callers never block.
 

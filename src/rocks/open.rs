@@ -48,8 +48,8 @@ pub(super) struct Families<'a> {
     empty: Arc<BoundColumnFamily<'a>>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
-    /// The work that reads have spent on sorting unsorted memtables, in entries. Above `MOST_SORTED`, a read triggers a
-    /// flush and resets this counter.
+    /// The number of memtable entries that reads have had to sort. Above `MOST_SORTED`, a read triggers a flush and
+    /// resets this counter.
     sorted: AtomicU64,
     /// Automatic compactions are disabled.
     is_held: AtomicBool,
@@ -255,8 +255,8 @@ pub(super) fn forget(dir: &Path, note: &str) -> io::Result<()> {
     }
 }
 
-/// Deletes RocksDB's files. `CURRENT` goes last: without it, a directory that is half deleted would pass
-/// for an empty store.
+/// Deletes RocksDB's files. `CURRENT` is deleted last, because a half-deleted directory without that file could be
+/// mistaken for an empty store.
 pub(super) fn destroy(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

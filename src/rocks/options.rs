@@ -133,7 +133,7 @@ pub(super) fn database(
     db.set_avoid_unnecessary_blocking_io(true);
     // Only one thread writes, and vector memtables don't support concurrent writes.
     db.set_allow_concurrent_memtable_write(false);
-    // Both must stay off, so that a commit becomes visible only after its fsync.
+    // Pipelined and unordered writes must stay off, so that a commit becomes visible only after its fsync.
     db.set_enable_pipelined_write(false);
     db.set_unordered_write(false);
     db.set_log_level(LogLevel::Warn);
@@ -173,8 +173,8 @@ pub(super) const fn is_seldom_read(space: Space) -> bool {
 }
 
 /// Once reads have sorted this many memtable entries in total, at about 0.2 microseconds each, the memtable is flushed.
-/// A flush costs some fsyncs, which delay clients' writes. So the threshold is meant to be reached by the many reads of
-/// a repair, but not by the few reads of a transition.
+/// A flush costs some fsyncs, which delay clients' writes. So the threshold is high: the many reads of a repair should
+/// reach it, but the few reads of a transition should not.
 pub(super) const MOST_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
@@ -188,7 +188,8 @@ pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
         // list.
         family.set_memtable_factory(MemtableFactory::Vector);
     } else {
-        // A key that is absent from the memtable, the common case, costs no walk of its skip list.
+        // Most lookups are for keys that are not in the memtable. A Bloom filter saves them a walk through its skip
+        // list.
         family.set_memtable_whole_key_filtering(true);
         family.set_memtable_prefix_bloom_ratio(0.02);
     }

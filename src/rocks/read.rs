@@ -35,8 +35,9 @@ pub(super) fn memory_only() -> ReadOptions {
     options
 }
 
-/// Flushes the memtable of a seldom-read space once reads have sorted too many of its entries. A memtable that is being
-/// flushed is sorted only once, not for each read. If the flush can't be started, reads are merely slower.
+/// Flushes the memtable of a seldom-read space once reads have sorted too many of its entries. Each read sorts the
+/// active memtable again, while a memtable that is being flushed is sorted only once. If the flush can't be started,
+/// reads are merely slower.
 fn prepare(database: &Database, space: Space) {
     if !options::is_seldom_read(space) {
         return;
@@ -107,8 +108,8 @@ pub(super) fn get(
 
 /// Reads one page over several ranges; may wait for the disk.
 ///
-/// Neighbouring records may be large, so the scan avoids them. For a range within one bucket, prefix filters skip the
-/// data files without that bucket. No scan reads past the block with the range's last record.
+/// Records just outside the ranges may be large, so the scan avoids reading them. For a range within one bucket, prefix
+/// filters skip the data files without that bucket. No scan reads past the block with the range's last record.
 pub(super) fn walk(
     database: &Database,
     space: Space,
@@ -208,8 +209,8 @@ fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> Read
     }
 }
 
-/// Runs a read on a thread that may block, at most as many at once as `slots` has permits. A read whose
-/// caller has gone holds its permit until it ends.
+/// Runs a read on a thread that may block. Each read takes one permit of `slots`, and holds it until the read ends,
+/// even if the caller has gone.
 pub(super) async fn blocking<T: Send + 'static>(
     slots: Arc<Semaphore>,
     read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,

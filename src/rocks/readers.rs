@@ -25,7 +25,7 @@ const QUICK_READS: usize = 16;
 const LOOKS: u32 = 64;
 /// Below this hit rate, lookups in memory cost more than they save.
 const WORTHWHILE: u32 = u32::MAX / 4;
-/// However low the hit rate is, one in this many reads checks memory, so that a rise is noticed.
+/// Even at a very low hit rate, one in this many reads checks memory, so that a rise in the rate is noticed.
 const LOOKS_AT_LEAST: u32 = 16;
 
 /// The recent hit rate of memory-only lookups of records.

@@ -1,7 +1,7 @@
 //! An in-memory cache of recently read or written records.
 //!
-//! To find a key RocksDB walks a skip list or the blocks of files, which costs ten times as much as this
-//! cache; and a write reads its key's record more than once on each replica.
+//! A lookup in RocksDB walks a skip list or the blocks of files, which costs ten times as much as a lookup in this
+//! cache. That matters because a write reads its key's record more than once on each replica.
 //!
 //! The cache always agrees with the database. Keys are divided into *sets* by hash. While a key is being written, all
 //! lookups in its set miss, because only the database knows when the write becomes visible. The result of a database

@@ -75,7 +75,7 @@ pub(super) fn replace(
     take_out(dir, replaced.into_values())
 }
 
-/// Removes the files of an interrupted salvage. They must not be overwritten instead: the database may already have
+/// Removes the files of an interrupted salvage. Overwriting them would be unsafe, because the database may already have
 /// imported one as a hard link.
 pub(super) fn clear(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {

@@ -6,7 +6,7 @@
 //! flushes a memtable with many deletions once the deletions stop.
 //!
 //! If a file is still being read when a compaction replaces it, RocksDB deletes it only at the next flush or
-//! compaction. On a full disk neither runs, so this module has such files deleted.
+//! compaction. On a full disk neither runs, so this module makes RocksDB delete those files.
 //!
 //! Dropped vnodes and full disks need more than that: see [`dropped`] and [`cramped`].
 
@@ -188,7 +188,8 @@ fn delete_replaced(database: &Database, before: u64) -> u64 {
     if bytes == 0 || bytes != before {
         return bytes;
     }
-    // File deletions were never disabled, but only this call makes RocksDB search for obsolete files.
+    // This call is made for its side effect: nothing else makes RocksDB search for obsolete files. File deletions were
+    // never disabled.
     if let Err(error) = database.db().enable_file_deletions() {
         tracing::warn!(%error, "replaced data files can't be deleted yet");
     }

@@ -37,7 +37,7 @@ pub struct New {
     pub after_s: Option<u64>,
     /// See [`VersionHead::knew_replaced`].
     pub knew_replaced: bool,
-    /// Receipts of the replaced versions that only other replicas have.
+    /// The receipts of replaced versions that the minter lacks but other replicas have.
     pub replaced_receipts: Receipts,
 }
 
@@ -87,7 +87,7 @@ impl VersionHead {
         !self.deleted && self.expires_ms > 0 && self.expires_ms <= now_ms
     }
 
-    /// Whether a DELETE has written it: a tombstone, or the state of a deleted document.
+    /// Whether a DELETE wrote this version. It is then a tombstone, or the state of a deleted document.
     pub fn is_deletion(&self) -> bool {
         (self.deleted && self.expires_ms == 0) || self.expires_ms == EXPIRED_AT_ONCE_MS
     }
@@ -108,7 +108,7 @@ impl VersionHead {
         self.deleted && self.expires_ms > 0
     }
 
-    /// Whether release 0.1.0 could have written it.
+    /// Whether release 0.1.0 could have written this version.
     pub(super) fn is_of_first_format(&self) -> bool {
         self.origin == Origin::Plain && self.expires_ms == 0 && !self.knew_replaced
     }

@@ -41,9 +41,11 @@ impl Coverage<'_> {
         self.partitions.iter().all(|holders| holders.count(counts) >= holders.majority)
     }
 
-    /// The nodes whose change lists the reader must not advance in, because they may have gaps. Each vnode has a stamp,
-    /// its *limit*, before which its changes may be missing from the list. Returns `None` if the reader can't continue
-    /// at all: in some partition, too many replicas may have a gap after `position` to leave a majority.
+    /// The nodes whose change lists may have gaps that the reader must not skip. The reader's position in these lists
+    /// must not advance. Each vnode has a stamp, its *limit*, before which its changes may be missing from the list.
+    ///
+    /// Returns `None` if the reader can't continue at all. That happens if, in some partition, the replicas that may
+    /// have a gap after `position` are so many that the rest is not a majority.
     ///
     /// Once the reader has advanced past a gap, the gap can no longer be detected. So that is allowed only if a
     /// majority of the partition's replicas sent lists without gaps after `position`.

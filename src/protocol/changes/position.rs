@@ -1,7 +1,8 @@
 //! A reader's position in a bucket's change feed. Clients see it as opaque text.
 //!
-//! Positions are not signed. So they survive a change of the cluster's secret, and a restored cluster can tell an old
-//! position from a mistyped one. A forged position only misleads its own reader.
+//! A position has a checksum instead of a signature, so checking it needs no secret. After a restore or a change of the
+//! cluster's secret, an old position still passes the check, while a mistyped one fails. A forged position only
+//! misleads its own reader.
 
 use std::collections::BTreeMap;
 
@@ -161,7 +162,7 @@ impl FeedPosition {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Reads a text that was made for this bucket and prefix.
+    /// Decodes the output of [`Self::seal`]. The bucket and the prefix must be the same as in that call.
     ///
     /// # Errors
     /// [`PositionError`].

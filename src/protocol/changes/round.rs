@@ -14,7 +14,8 @@ pub struct KeyReplica {
     /// Whether the key's quorum read is at least as new as this replica: it includes the replica's record, and all
     /// expiries that the replica has recorded.
     pub is_in_read: bool,
-    /// Whether the read shows a value that the replica has marked as expired. The reading node's clock is behind then.
+    /// Whether the read shows a value that the replica has marked as expired. If so, the reading node's clock is
+    /// behind.
     pub has_later_mark: bool,
 }
 
@@ -58,8 +59,8 @@ impl RoundKey {
         }
     }
 
-    /// Whether the reader has already been sent `state`. True if a majority of the replicas stored the record, and
-    /// recorded its expiries, before the reader's `position`.
+    /// Whether the reader has already been sent `state`. True if a majority of the replicas had both stored the record
+    /// and recorded its expiries before the reader's `position`.
     pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
         let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);
         let had_it = present.filter(|((disk, _), replica)| {

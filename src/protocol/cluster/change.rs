@@ -35,7 +35,7 @@ pub struct Change {
     pub join: Vec<Joiner>,
     /// Nodes to remove.
     pub leave: BTreeSet<NodeId>,
-    /// Nodes to remove, each with the node that takes its exact place.
+    /// Nodes to remove, each with its replacement. The replacement takes over the node's zone, weight and partitions.
     pub replace: BTreeMap<NodeId, Joiner>,
     /// Nodes whose process will never run again.
     pub dead: BTreeSet<NodeId>,
@@ -239,8 +239,9 @@ impl ClusterState {
         Ok(next.without_strangers())
     }
 
-    /// Removes former holders that have dropped their data, and leaving nodes that have nothing
-    /// more to do.
+    /// Removes the nodes in `dropped` from the former holders, because they have dropped their data. Unless a
+    /// transition is running, also removes the leaving nodes in `gone` from the cluster, provided they are no longer
+    /// former holders.
     ///
     /// # Errors
     /// [`ChangeError::Nothing`].
@@ -358,7 +359,8 @@ impl ClusterState {
     }
 
     /// Finds a replication factor that `tables` would bring back into use while live nodes still have data from its
-    /// earlier use. That is unsafe, because the other nodes have forgotten the purge numbers of that data.
+    /// earlier use. That is unsafe: the other nodes have forgotten that table's purge numbers (correctness, section 6,
+    /// rule 2), so the numbers of old and new holders would differ.
     fn still_dropped_of(
         &self,
         tables: &[Table],

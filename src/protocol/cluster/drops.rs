@@ -55,8 +55,7 @@ impl Drops {
         self.finished
     }
 
-    /// The buckets that were dropped after the drop with this sequence number. `None` if some of them are no longer
-    /// remembered.
+    /// The buckets that were dropped after drop `number`. `None` if some of them are no longer remembered.
     pub fn since(&self, number: u64) -> Option<Vec<&Bucket>> {
         let later = self.names.iter().filter(|(_, name)| name.number > number);
         (self.forgotten.number <= number).then(|| later.map(|(bucket, _)| bucket).collect())
@@ -139,11 +138,11 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
     Ok(next)
 }
 
-/// The next state, once all nodes have confirmed under `state` that they have no data of the bucket. `revision` is the
-/// greatest revision that the bucket may have issued.
+/// The next state of a drop. All nodes must have confirmed, while `state` was current, that they have no data of the
+/// bucket. `revision` is the greatest revision that the bucket may have issued.
 ///
 /// Removes the bucket's properties and finishes the drop. If the bucket has its own `n`, it first needs a transition
-/// back to the cluster's default `n`: this starts that transition, and the drop stays unfinished.
+/// back to the cluster's default `n`. This function then starts that transition, and the drop stays unfinished.
 ///
 /// # Errors
 /// [`ChangeError::Nothing`] if no drop is running. [`ChangeError::TransitionRunning`] until former holders have dropped

@@ -47,13 +47,13 @@ const LAST_BACKUP: u32 = 26;
 /// Field number: the document buckets.
 const DOCUMENTS: u32 = 27;
 
-/// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
-/// 0.1.0 knows it.
+/// Tagged fields of the cluster state. At feature level 0 there are none, so the state has the format of release 0.1.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Tagged", into = "Tagged")]
 pub struct Features {
     fields: Tagged,
-    /// This and the following members cache decoded `fields`, because every request needs them.
+    /// This field and the following ones are decoded copies of values in `fields`. They are cached because every
+    /// request needs them.
     pub(super) feeds: BTreeMap<Bucket, FeedId>,
     separators: BTreeMap<Bucket, Separator>,
     closed: BTreeSet<Bucket>,
@@ -187,8 +187,8 @@ impl Features {
         Ok(())
     }
 
-    /// Whether an operator has accepted losing the writes that only dead nodes had. Below feature level 3 this can't be
-    /// stored, so declaring a node dead implies acceptance.
+    /// Whether an operator has accepted losing the writes that only dead nodes had. Below feature level 3 the consent
+    /// can't be stored, so declaring a node dead implies acceptance.
     pub fn is_loss_accepted(&self) -> bool {
         self.level() < ERAS_SINCE || self.fields.get(LOSS_ACCEPTED).unwrap_or_default()
     }
@@ -310,8 +310,7 @@ pub fn edited(
     if next.features == state.features { Err(ChangeError::Nothing) } else { Ok(next) }
 }
 
-/// The state that raises the feature level. From then on, only releases that support it can be in the
-/// cluster.
+/// The state that raises the feature level. From then on, every node must run a release that supports this level.
 ///
 /// # Errors
 /// [`ChangeError::TransitionRunning`], because a transition may add a node that does not support the level.

@@ -1,10 +1,10 @@
-//! How founding nodes agree on epoch 1 (correctness, section 7, rule 5).
+//! How founding nodes agree on epoch 1 (correctness, section 7, rule 5). Each node does this:
 //!
-//! ```text
-//! each node:  ask every listed node for its offer ──▶ all incarnations known, lists alike
-//!             ──▶ promise the hash of it all (fsynced; once in a data directory's life)
-//!             ──▶ every listed node says that it promised the same hash ──▶ formed; serve
-//! ```
+//! 1. It asks every founder for its *offer*, which has its founding settings and the id of its data directory (its
+//!    *incarnation*). The settings must be equal.
+//! 2. It computes the first cluster state, and promises that state's hash. The promise is fsynced, and a data directory
+//!    makes only one.
+//! 3. It starts serving once every founder reports the same promise.
 //!
 //! A node that has finished forming the cluster keeps reporting its promised hash, so a late or crashed node can still
 //! finish. Two different hashes can't both be confirmed, because each node promises only one.
@@ -192,7 +192,7 @@ impl Formation {
         Self { me, terms, folders, incarnations, derived, promises, formed: None }
     }
 
-    /// Makes the cluster start from copied folders.
+    /// Makes the cluster start from copied data directories.
     pub fn with_folders(self, folders: Folders) -> Self {
         let derived = self.terms.derive(&self.incarnations, &folders).map(Box::new);
         Self { folders, derived, ..self }
@@ -268,9 +268,9 @@ impl Formation {
         }
     }
 
-    /// Checks that these cluster ids agree, as far as they are known: the id that the peer promised, the id that this
-    /// node promised, and the id computed from the founders' current data directories. A mismatch means that a
-    /// directory was replaced. A node can promise only once, so this check also runs before it does.
+    /// Checks that three cluster ids agree, as far as they are known: the peer's promise, this node's promise, and the
+    /// id computed from the founders' current data directories. A mismatch means that a directory was replaced. The
+    /// check also runs before this node promises, because a node can promise only once.
     fn check_promises(&self, offer: &Offer) -> Result<(), FormationError> {
         let derived = self.derived.as_ref().map(|state| state.cluster);
         let mine = self.promises.get(&self.me).copied();
@@ -291,9 +291,10 @@ impl Formation {
     }
 
     /// Chooses the error for an offer whose founding settings differ from this node's. The cause may be a wrong
-    /// configuration, or a cluster that has formed and then changed its nodes. If such a cluster lists this node, its
-    /// id is compared with the id that this node promised. If they differ, the cluster was formed with another data
-    /// directory of this node.
+    /// configuration, or a cluster that has formed and then changed its nodes. The error is:
+    /// - `OtherTerms` if the sender has not formed a cluster, or its cluster does not list this node;
+    /// - `FormedSince` if this node promised the sender's cluster, which has changed since;
+    /// - otherwise `FormedWithout`: the cluster was formed with another data directory of this node.
     fn check_other_terms(&self, offer: &Offer) -> Result<(), FormationError> {
         let is_listed = offer.terms.founders.iter().any(|founder| founder.id == self.me);
         if !offer.is_formed || !is_listed {

@@ -17,7 +17,7 @@ pub struct Arrangement {
     pub separator: Option<Separator>,
     /// All keys lie in one partition, and share one history.
     pub is_exact: bool,
-    /// The values are states of documents.
+    /// The bucket is a document bucket.
     pub has_documents: bool,
 }
 
@@ -89,8 +89,8 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
     if next.features.open(bucket) { Ok(next) } else { Err(ChangeError::Nothing) }
 }
 
-/// The next state, with a closed bucket rearranged and reopened. All nodes must have confirmed under `state` that they
-/// have no data of the bucket.
+/// The next state, with a closed bucket rearranged and reopened. All nodes must have confirmed, while `state` was
+/// current, that they have no data of the bucket.
 ///
 /// # Errors
 /// [`ChangeError::Nothing`] if the bucket is not closed, and [`ChangeError::Site`] if it is shared.

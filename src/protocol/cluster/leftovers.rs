@@ -50,10 +50,12 @@ impl ClusterState {
         left.into_values().collect()
     }
 
-    /// For each bucket whose `n` changes, lists its old records in vnodes that await being dropped, or did so before
-    /// this transition. Such a vnode keeps its data if it is assigned to its node again. So the bucket's records need a
-    /// separate `Former` entry, to be dropped in any case. Otherwise they could resurrect keys that were purged
-    /// elsewhere.
+    /// For each bucket whose `n` changes, lists its old records in vnodes that are waiting to be dropped whole. This
+    /// includes the vnodes that the transition put back into use (`transition.resumed`).
+    ///
+    /// A waiting vnode keeps its data if it is assigned to its node again. So the bucket's records need their own
+    /// `Former` entry, which ensures that they are dropped even then. Otherwise they could resurrect keys that were
+    /// purged elsewhere.
     pub(super) fn left_within(&self, former: &[Former], transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let of_bucket = |vnodes: &Former, bucket: &Bucket| Former {
@@ -101,7 +103,8 @@ impl ClusterState {
     }
 
     /// Like `brought_in_vain`, for the vnodes in `transition.resumed`. After the abort these vnodes are to be dropped
-    /// whole, but a later transition may put them back into use first.
+    /// whole, but a later transition may put them back into use first. So the bucket's copied records need their own
+    /// `Former` entry.
     pub(super) fn brought_to_resumed(&self, transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let brought = transition.resumed.iter().flat_map(|vnodes| {

@@ -25,7 +25,8 @@ impl Change {
     }
 }
 
-/// Rejects the loss of these nodes if some partition would keep fewer than half of its replicas complete.
+/// Rejects declaring these nodes dead if, in one of their partitions, fewer than half of the replicas would be both
+/// alive and complete. `is_whole` says whether a replica is complete.
 ///
 /// # Errors
 /// [`ChangeError::MayLose`].

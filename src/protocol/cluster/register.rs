@@ -113,7 +113,7 @@ pub enum Proposed {
     Accept(Box<ClusterState>),
     /// This is the next state.
     Decided(Box<ClusterState>),
-    /// The attempt has failed. A retry needs a round above this one.
+    /// The attempt has failed. A retry needs a ballot whose `round` is above this number.
     Lost(u64),
 }
 
@@ -123,7 +123,7 @@ pub struct Proposal {
     ballot: Ballot,
     voters: BTreeSet<NodeId>,
     value: Box<ClusterState>,
-    /// The voters that promised. `bound_to` is the highest ballot that any of them had accepted.
+    /// The voters that promised. The next field, `bound_to`, is the highest ballot that any of them had accepted.
     promised: BTreeSet<NodeId>,
     bound_to: Option<Ballot>,
     is_accepting: bool,

@@ -1,8 +1,9 @@
 //! A new cluster from copied data directories (correctness, section 11, rule 7).
 //!
 //! The copied directories (*folders*) form a cluster as new nodes do. The first state inherits buckets, features and
-//! tables from the newest state among them. A node with records outside its new vnodes is listed as their former
-//! holder, so that it hands them over before dropping them.
+//! tables from the newest state among them. A node may have records of vnodes that it does not hold in the new cluster.
+//! The first state lists the node as a former holder of those vnodes, so that it hands the records over before deleting
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -120,8 +121,9 @@ impl NewCluster {
         Ok((FoundingTerms::new(founders, base.partitions, base.replication_factor), folders))
     }
 
-    /// Finds the newest state, and its nodes that are not declared missing. The search only follows nodes that a state
-    /// lists, so the result does not depend on which other nodes were discovered.
+    /// Finds the newest state, and those of its nodes that are not declared missing. The search starts at this node's
+    /// state, and moves on to the newest state among the nodes that it lists. Unlisted nodes are ignored, so the result
+    /// does not depend on whether they were discovered.
     fn needed<'a>(
         &self,
         me: &NodeId,

@@ -169,7 +169,7 @@ impl Features {
         &self.sites
     }
 
-    /// Changes the sites. The field is left alone unless it changes, because it does not exist below feature level 3.
+    /// Changes the sites. Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub fn change_sites<T>(&mut self, change: impl FnOnce(&mut Sites) -> T) -> T {
         let mut sites = self.sites().clone();
         let result = change(&mut sites);

@@ -235,7 +235,7 @@ impl ClusterState {
         self.all_nodes().any(|node| node.id == *id && node.incarnation == incarnation)
     }
 
-    /// Whether a present node was neither lost nor declared dead.
+    /// Whether a node of the current layout is neither lost nor declared dead.
     pub fn may_live(&self, node: &ClusterNode) -> bool {
         let is_dead = self.transition.as_ref().is_some_and(|t| t.dead.contains(&node.id));
         node.role != Role::Lost && !is_dead
@@ -292,8 +292,8 @@ impl ClusterState {
         VnodeId { table: self.next_factor_of(&path.bucket), ..self.vnode_of(path) }
     }
 
-    /// Whether some node has yet to drop data of this partition, which blocks purging it. Checks all tables, because a
-    /// bucket may have moved between them.
+    /// Whether some node has yet to drop data of this partition. If so, the partition can't be purged. Checks all
+    /// tables, because a bucket may have moved between them.
     pub fn has_former(&self, partition: PartitionId) -> bool {
         self.former.iter().any(|former| former.partitions.binary_search(&partition).is_ok())
     }

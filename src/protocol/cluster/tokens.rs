@@ -141,7 +141,8 @@ pub enum GrantError {
     /// An administrator could escape isolation by creating another token.
     #[error("admin sees everything: leave out prefix and isolated, or leave admin out")]
     IsolatedAdmin,
-    /// An empty prefix is likely a variable that was not set, and would allow all keys.
+    /// The prefix is empty or too long. An empty prefix would allow all keys, and probably comes from an unset
+    /// variable.
     #[error("a prefix has 1 to {} bytes; leave it out to allow all keys", Grant::MAX_PREFIX_BYTES)]
     Prefix,
     /// Stored bytes can't be attributed to a token, because records don't name their writer.

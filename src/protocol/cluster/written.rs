@@ -1,8 +1,8 @@
 //! The encoding of a cluster state, for messages, for the disk and for its hash.
 //!
 //! Feature level 0 uses the encoding of release 0.1.0. From level 1 on, tagged fields follow. The top bit of the
-//! replication factor marks their presence; it is free because the factor is at most 16. Unknown fields are preserved,
-//! so every node computes the same hash.
+//! replication factor marks their presence. That bit is otherwise unused, because the factor is at most 16. Unknown
+//! fields are preserved, so every node computes the same hash.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Applies a write to the fields of a state. The caller has already validated the write against the visible JSON.
+//! Applies a write to the fields of a document's state. The caller has already validated the write against the visible
+//! JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +27,8 @@ impl Field {
         }
     }
 
-    /// Turns an object from `before` into `after`. Equal fields are left untouched, so that concurrent writes to them
-    /// take effect.
+    /// Changes an object's fields from `before` to `after`. Equal fields are left untouched, so that concurrent writes
+    /// to them take effect.
     pub fn replace(&mut self, before: &Fields, after: &Fields, at: WriteTime) {
         self.make_object(at);
         for name in before.keys().filter(|name| !after.contains_key(*name)) {

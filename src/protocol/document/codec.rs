@@ -1,4 +1,4 @@
-//! The canonical encoding of a state. Equal states have equal bytes, and non-canonical input is rejected.
+//! The canonical encoding of a document's state. Equal states have equal bytes, and non-canonical input is rejected.
 //!
 //! ```text
 //! state   = format (1), slots, field, receipts           a list is its length and its items

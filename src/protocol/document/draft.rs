@@ -42,7 +42,7 @@ enum DocumentChange {
     Delete,
 }
 
-/// The response to a write that was done before.
+/// The response to a retry of a write that was already applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
     /// The counters that the first attempt returned.
@@ -126,7 +126,7 @@ pub fn context_holds(record: &Record, context: &Context, now_ms: u64) -> bool {
 }
 
 impl DocumentDraft {
-    /// Joins the versions of a record. The new version has to replace exactly these.
+    /// Joins the versions of a record. The new version must replace all of these versions, and no others.
     ///
     /// # Errors
     /// [`DocumentError::NoObject`] if a value of the record is not a document state.
@@ -207,13 +207,14 @@ impl DocumentDraft {
         Ok(counters)
     }
 
-    /// Returns the new version. A deleted document is stored as an expired value instead of a tombstone. This keeps its
-    /// state, which tells a later merge which writes the delete has removed.
+    /// Returns the new version. A deleted document is stored as an expired value instead of a tombstone. The value
+    /// keeps the document's state, so a later merge knows which writes the delete has removed.
     ///
     /// # Errors
     /// [`DocumentError::TooLarge`] if the writes have enlarged the JSON beyond a limit. `most_bytes` is `max_value_bytes`.
     pub fn finish(mut self, most_bytes: usize) -> Result<New, DocumentError> {
-        // An edit can survive a concurrent DELETE that removed the root's `ObjectMarker`. Restore the marker then.
+        // An edit can survive a concurrent DELETE that removed the root's `ObjectMarker`. In that case, restore the
+        // marker.
         if self.expires_ms.is_some() && self.state.root_markers().next().is_none() {
             let at = self.next_time();
             self.state.root.make_object(at);

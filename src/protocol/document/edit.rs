@@ -48,13 +48,13 @@ pub(super) enum PathAction {
     Delete,
 }
 
-/// A condition on a number of the result.
+/// An `at_least` or `at_most` condition on a number in the edited document.
 #[derive(Clone, Debug)]
 pub(super) struct Bound {
     pub path: Pointer,
     /// The text of a number.
     pub limit: String,
-    /// The condition fails if the result compares to the limit in this way.
+    /// The ordering, relative to `limit`, that fails the condition: `Less` for `at_least`, `Greater` for `at_most`.
     pub outside: Ordering,
 }
 

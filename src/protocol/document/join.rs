@@ -61,9 +61,11 @@ impl DocumentState {
 /// A document can expire and be created again. This function clears the expired siblings of the old document. A cleared
 /// state adds no data to a join, but still removes the writes that it has seen.
 ///
-/// A marker is a write that created a sibling's root object. `markers` starts with the live siblings' markers. An
-/// expired sibling is kept if it has a marker in this set, or expired after the earliest marker in the set. Each kept
-/// sibling adds its markers to the set. `expired` pairs each state with its expiry, in ms since 1970.
+/// A *marker* is a write that created a sibling's root object. `markers` starts with the live siblings' markers. An
+/// expired sibling still belongs to the live document if it has a marker in this set, or if it expired after the set's
+/// earliest marker was written. That sibling is not cleared, and adds its own markers to the set.
+///
+/// `expired` pairs each state with its expiry, in ms since 1970.
 fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<WriteTime>) {
     let mut ended = Vec::from_iter(expired);
     loop {

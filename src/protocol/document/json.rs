@@ -12,7 +12,7 @@ use super::{DocumentError, DocumentLimit, JsonType, MOST_OBJECTS, MOST_SOURCE_BY
 /// The fields of an object.
 pub(super) type Fields = BTreeMap<String, Json>;
 
-/// A JSON value. No path leads into an array, so elements stay text.
+/// A JSON value. An edit's paths can't point into an array, so array elements are kept as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Json {
     /// The text of a string, a number, a boolean or null.
@@ -215,7 +215,7 @@ fn string_length(text: &[u8]) -> usize {
     text.len().min(at + 1)
 }
 
-/// The rest of a text that `serde_json` has accepted.
+/// The unparsed remainder of a text that `serde_json` has validated.
 struct ValidJson<'a>(&'a str);
 
 impl<'a> ValidJson<'a> {

@@ -11,7 +11,8 @@
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
 //! | `draft.rs`, `change.rs` | make the next state from clients' writes |
 //!
-//! Sources: Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018), for entries that a context removes.
+//! Sources: Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018), for the rule that a join drops an
+//! entry if one side has seen it but no longer holds it.
 
 mod change;
 mod codec;
@@ -47,8 +48,8 @@ pub const MOST_LEVELS: usize = 32;
 /// No write makes the JSON of a document longer than this.
 pub const MOST_DOCUMENT_BYTES: usize = 1 << 20;
 
-/// The maximum number of objects outside a document's arrays, and also within each array element. A parsed object takes
-/// kilobytes.
+/// The maximum number of objects outside a document's arrays, and also within each array element. The limit bounds
+/// memory, because each parsed object takes kilobytes.
 pub const MOST_OBJECTS: usize = 10_000;
 
 /// The longest JSON that is parsed. It leaves room for white space, and for documents that merges have enlarged.

@@ -109,8 +109,8 @@ impl DocumentState {
 }
 
 impl DocumentReceipt {
-    /// Returns whether `other` is a receipt of the same attempt. If so, copies its knowledge of removed and expired
-    /// increments.
+    /// Returns whether `other` is a receipt of the same attempt. If so, each increment that `other` marks as removed or
+    /// expired gets the same mark here.
     fn take_copy(&mut self, other: &Self) -> bool {
         if self.at != other.at {
             return false;

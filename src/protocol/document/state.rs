@@ -15,7 +15,8 @@ pub struct DocumentState {
     pub(super) receipts: Vec<DocumentReceipt>,
 }
 
-/// Names a slot. It is random, because an actor that writes after a purge has to begin a new slot.
+/// A slot's id. It is random instead of the actor's id, so that an actor gets a new slot after a purge. Otherwise a
+/// state from before the purge could appear to have seen the actor's new writes.
 pub(super) type SlotId = u64;
 
 pub(super) type Slots = BTreeMap<SlotId, Slot>;
@@ -73,8 +74,8 @@ pub(super) struct CounterShare {
     pub sum: RunningSum,
     /// The increments that were removed. The time is 0 if there are none.
     pub cut: RunningSum,
-    /// Duplicate increments, which another replica also applied: their amounts, keyed by time. They are subtracted from
-    /// `sum`. Only has increments later than `cut`.
+    /// Increments that another replica also applied, because of a retry: their amounts, keyed by time. They are
+    /// subtracted from `sum`. All are later than `cut`.
     pub repeats: BTreeMap<u64, i64>,
 }
 
@@ -85,7 +86,7 @@ pub(super) struct RunningSum {
     pub total: i128,
 }
 
-/// The type that a part of a field stands for.
+/// The JSON type that an entry, a counter share or a child gives its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Shape {
     Object,

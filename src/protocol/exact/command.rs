@@ -35,8 +35,8 @@ pub enum Work {
     Tidy(Vec<Dated>),
     /// A leader's first command. Since feature level 3.
     BeginEra(NewEra),
-    /// Advances the `ReceiptClock` by `CLOCK_STEP_MS`, unless its time differs from the given one. Since feature level
-    /// 3.
+    /// Advances the `ReceiptClock` by `CLOCK_STEP_MS`, but only if the clock still shows the given time. Since feature
+    /// level 3.
     AdvanceClock(u64),
     /// Adopts the bucket's index declarations from this cluster state. Since feature level 3.
     DeclareIndexes(StateStamp, Vec<DeclaredIndex>),
@@ -64,7 +64,7 @@ pub struct RequestNumber {
     pub session: u64,
     /// Counts the requests of the session.
     pub number: u64,
-    /// The lowest number whose response the coordinator still waits for.
+    /// The number of the oldest request that the coordinator is still waiting for.
     pub lowest_open: u64,
 }
 
@@ -111,8 +111,8 @@ pub struct KeyHead {
     pub expires_ms: u64,
     /// The length of the value; `None` if there is no value.
     pub bytes: Option<u64>,
-    /// The random number of the leader's era in which the key was written. It keeps ETags unique after a restore. 0
-    /// before the first era.
+    /// The random number of the era in which the key was written (see `era.rs`), or 0 before the first era. It keeps
+    /// ETags unique after a restore.
     pub salt: u64,
 }
 

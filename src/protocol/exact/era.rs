@@ -14,8 +14,8 @@ pub const CLOCK_STEP_MS: u64 = 10 * 60 * 1_000;
 /// How many past eras are remembered while all members are in contact with the leader.
 const REMEMBERED_ERAS: usize = 8;
 
-/// How many past eras are remembered while a member is away. When it returns, a divergence can be detected only if both
-/// sides remember a common era.
+/// How many past eras are remembered while a member is out of contact. When that member returns, a divergence between
+/// it and the leader can be detected only if both remember a common era.
 const MOST_ERAS: usize = 1_000;
 
 /// The command that begins an era.

@@ -83,7 +83,7 @@ impl GroupMembers {
 pub struct ExactGroup {
     /// Assigned when the bucket became exact.
     pub id: GroupId,
-    /// How often the group was founded again, after it had lost its majority.
+    /// How many times the group was founded again because it had lost its majority.
     pub generation: u32,
     /// The first voters of this generation. `None` until they are decided; no member runs meanwhile.
     pub founding: Option<GroupFounding>,
@@ -94,7 +94,7 @@ pub struct ExactGroup {
 pub struct GroupOrders {
     /// New writes get greater revisions than this.
     pub least_revision: u64,
-    /// A generation, and the disk whose copy the operator chose to continue from.
+    /// The operator's choice among rival copies: the generation to be founded, and the disk whose copy it starts from.
     pub chosen: Option<(u32, DiskTag)>,
 }
 

@@ -45,8 +45,8 @@ pub struct BuildStep {
 }
 
 impl GroupIndexes {
-    /// Whether a cluster state's declarations should replace the group's. A new leader may still have an older cluster
-    /// state.
+    /// Whether a cluster state's declarations should replace the group's. False if that state is older than the one
+    /// that the group's declarations came from, which can happen on a new leader.
     pub fn are_replaced_by(&self, stamp: &StateStamp, declared: &[DeclaredIndex]) -> bool {
         self.stamp.is_none_or(|own| own.standing_of(stamp) != Standing::Behind)
             && !self.all.iter().map(|(index, _)| index).eq(declared)
@@ -57,7 +57,7 @@ impl GroupIndexes {
         self.all.iter().find(|(index, _)| index.id == id).map(|(_, build)| build)
     }
 
-    /// The indexes that have rows.
+    /// The indexes whose rows are maintained: all except those whose build failed.
     pub(super) fn kept(&self) -> impl Iterator<Item = &DeclaredIndex> {
         let kept = self.all.iter().filter(|(_, build)| !matches!(build, GroupBuild::Failed(..)));
         kept.map(|(index, _)| index)

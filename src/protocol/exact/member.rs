@@ -42,8 +42,8 @@ const SLEEP_TICKS: usize = 15;
 /// The interval at which a leader sends `PacketBody::Summary`, unless the group sleeps.
 const SUMMARY_TICKS: usize = 10;
 
-/// Before sleeping, a member deletes log entries that it no longer needs from disk, if there are this many. Otherwise
-/// it would have to read them all after a restart.
+/// Before sleeping, a member deletes obsolete log entries from its disk if there are at least this many. Otherwise it
+/// would have to read them all after a restart.
 const WORTH_DELETING: u64 = 1_000;
 
 /// The interval at which the commit index is sampled. A member counts as caught up if it has reached the second-to-last
@@ -58,15 +58,16 @@ const BACKLOG_BYTES: u64 = 32 << 20;
 pub enum MemberEffect {
     /// Send this packet, after [prepending](Packet::prepend) the stored entries with these indexes.
     Send(Packet, Range<u64>),
-    /// A majority has confirmed the leader. The reads that waited for this may be answered once `index` is applied.
+    /// A majority has confirmed the leader. The reads that waited for this confirmation may be answered once `index` is
+    /// applied.
     Confirmed {
         /// The number that was passed to [`GroupMember::confirm`].
         round: u64,
         /// Covers all writes that completed before the round began.
         index: u64,
     },
-    /// The leader no longer has the entries that this member needs. Copy the given member's state, and call
-    /// [`GroupMember::install`].
+    /// The leader no longer has the entries that this member needs. Copy the state from the leader, whose id is given,
+    /// and call [`GroupMember::install`].
     Copy(MemberId),
     /// This member lacks entries that it had acknowledged to the leader. Its id must not be used again.
     Forgotten,
@@ -94,7 +95,7 @@ pub struct GroupMember {
     unwritten: Unwritten,
     /// The last index that is committed and on this member's disk.
     committed: u64,
-    /// The term and the vote that Raft handed out last.
+    /// The term and the vote in Raft's latest `HardState`.
     vote: (u64, u64),
     /// The leader's last snapshot message, which tells this member to copy the leader's state.
     copy_asked: Option<Message>,
@@ -111,7 +112,7 @@ pub struct GroupMember {
 }
 
 impl GroupMember {
-    /// A member with a [whole](MemberLog::is_whole) log.
+    /// Creates a member. Its log must be consistent: see [`MemberLog::is_whole`].
     pub fn new(id: MemberId, log: MemberLog) -> Self {
         let applied = log.state().applied.index;
         let config = Config {
@@ -238,7 +239,8 @@ impl GroupMember {
         self.pump(None);
     }
 
-    /// Lets the others compare their states with this leader's, and drops the entries that all members have.
+    /// Sends this leader's recent eras to the other members, so that they can detect a diverged state. Also drops the
+    /// log entries that all members have.
     fn send_summary(&mut self) {
         let state = self.log().state();
         let matched = state.members.all().into_iter().map(|id| self.matched(id));
@@ -266,7 +268,7 @@ impl GroupMember {
         self.effects.push(MemberEffect::Differs);
     }
 
-    /// Whether a message gives a committed index a different term than this member has. Raft does not check this,
+    /// Whether a message disagrees with this member about the Raft term of a committed entry. Raft does not check this,
     /// because it assumes that disks are never rolled back.
     fn contradicts_committed(&self, message: &Message) -> bool {
         let log = &self.raw.raft.raft_log;
@@ -390,7 +392,7 @@ impl GroupMember {
             }
             _ => {}
         }
-        // Raft refuses responses from members that were removed.
+        // Ignore the error: Raft refuses responses from members that were removed.
         drop(self.raw.step(message));
         self.pump(None);
     }
@@ -428,8 +430,8 @@ impl GroupMember {
         Some(first)
     }
 
-    /// Starts a read-index round, in which a leader confirms its majority. Returns false if that is not possible yet,
-    /// because Raft would drop the request silently.
+    /// Starts a read-index round, in which a leader confirms its majority. Returns false unless this member is the
+    /// leader and has committed an entry in its term. Before that, Raft would drop the request silently.
     pub fn confirm(&mut self, round: u64) -> bool {
         let is_able = self.leads().is_some() && self.raw.raft.commit_to_current_term();
         if is_able {
@@ -455,7 +457,8 @@ impl GroupMember {
     /// On a leader: takes the next step towards the membership that the ring prescribes.
     pub fn steer(&mut self, wanted: &WantedMembers, applicants: &[MemberId]) {
         let raft = &self.raw.raft;
-        // Wait until Raft can accept a membership change. It would silently replace an early one with an empty entry.
+        // Wait until Raft can accept a membership change. If a change came too early, Raft would silently replace it
+        // with an empty entry.
         let is_free = !raft.has_pending_conf() && raft.lead_transferee.is_none();
         if self.leads().is_none() || !is_free || !raft.commit_to_current_term() {
             return;
@@ -469,7 +472,7 @@ impl GroupMember {
                 self.wake();
                 drop(self.raw.propose_conf_change(next.to_context(), change));
             }
-            // Raft panics if a leader removes itself.
+            // Transfer leadership first, because Raft panics if a leader removes itself.
             Some(SteeringStep::HandOver) => {
                 let best = members.voters.iter().max_by_key(|id| self.matched(**id)).copied();
                 self.wake();
@@ -507,7 +510,8 @@ impl GroupMember {
         written.messages.into_iter().for_each(|message| self.send(message));
     }
 
-    /// The entries to apply next. Call [`Self::applied`] at least after every membership change.
+    /// The entries to apply next. Call [`Self::applied`] after applying them, and also after each membership change
+    /// among them.
     pub fn committed(&self) -> impl Iterator<Item = LogEntry> {
         self.log().unapplied(self.committed)
     }
@@ -623,7 +627,7 @@ fn change_between(before: &GroupMembers, after: &GroupMembers) -> ConfChangeV2 {
         return change;
     }
     if !after.outgoing.is_empty() {
-        // If the joint phase ended automatically, an outgoing leader would remove itself.
+        // End the joint phase explicitly. If it ended automatically, an outgoing leader would remove itself.
         change.transition = ConfChangeTransition::Explicit;
     }
     let all = before.all();

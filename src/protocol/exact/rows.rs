@@ -35,7 +35,7 @@ pub struct StateHead {
     pub bytes: u64,
     /// How many receipts of `Idempotency-Key`s there are.
     pub named: u64,
-    /// `None` before the first era. It is stored beside the other fields, and sent only with a copy of the state.
+    /// `None` before the first era. Serde skips this field: it is stored and sent separately from the other fields.
     #[serde(skip)]
     pub era: Option<EraHead>,
 }
@@ -76,7 +76,8 @@ impl StateHead {
     #[must_use]
     pub fn founded(&self, group: &ExactGroup) -> Self {
         let revision = self.revision.max(u64::from(group.generation) << GENERATION_SHIFT);
-        // Skip one log index. No member can get that entry from the log, so each new member must copy the state.
+        // Skip one log index, so that no log has an entry for it. A new member then can't catch up from the log, and
+        // must copy the state.
         let applied = LogPosition { term: self.applied.term + 1, index: self.applied.index + 1 };
         let members = GroupMembers { voters: group.founders(), ..GroupMembers::default() };
         let era = self.era.clone().map(|era| EraHead { generation: group.generation, ..era });
@@ -87,7 +88,7 @@ impl StateHead {
 /// Names a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowName {
-    /// Holds [`StateRow::Key`], also for a key that was deleted lately.
+    /// Holds [`StateRow::Key`]. A recently deleted key still has this row.
     Key(Key),
     /// Holds [`StateRow::Value`].
     Value(Key),
@@ -152,8 +153,9 @@ pub enum StateRow {
     NamedBytes(u64),
     /// The declarations of the indexes, and their progress.
     Indexes(GroupIndexes),
-    /// A key's sorted positions in an index, so that an update knows which index entries to remove. The old value can't
-    /// tell that: while a unique index is being built, the entry for one of its terms may belong to another key.
+    /// A key's sorted positions in an index, so that an update knows which index entries to remove. They can't be
+    /// derived from the old value: while a unique index is being built, the entry for one of its terms may belong to
+    /// another key.
     IndexPositions(Vec<Bytes>),
     /// The key at a position.
     IndexEntry(Key),

@@ -1,8 +1,8 @@
 //! How the members of a group follow the ring, one step at a time.
 //!
 //! A new member is a learner until it has caught up. One joint configuration change then replaces the old voters, so
-//! the group never has fewer copies than before. Nodes that a transition adds stay learners until it finishes, because
-//! an abort would remove them at once.
+//! the group never has fewer copies than before. Nodes that a transition adds stay learners until the transition
+//! finishes, because an abort would remove them at once.
 
 use std::collections::BTreeSet;
 

@@ -31,7 +31,7 @@ pub struct HeldState {
     pub holding: Holding,
     /// The last log entry.
     pub last: LogPosition,
-    /// The head of the applied state. The membership in it is on disk.
+    /// The head of the applied state. Its `members` are already on disk.
     pub head: StateHead,
 }
 
@@ -105,7 +105,7 @@ impl SeatReport {
 }
 
 impl GroupSurvey {
-    /// The report of a node that has a part in the group.
+    /// A node's report. `None` if the node did not respond, or has no role in the group.
     pub fn report_of(&self, disk: DiskTag) -> Option<&SeatReport> {
         self.reports.get(&disk)?.as_ref()
     }
@@ -120,8 +120,8 @@ impl GroupSurvey {
         self.reports.values().flatten().filter_map(|it| Some((it.id, it.held.as_ref()?)))
     }
 
-    /// The group's members, if the voters match the ring and each has stored this voter set. `None` until then, because
-    /// some node would still count majorities among the old voters.
+    /// The group's members, once its voters match the ring and every live voter has stored this voter set. `None` until
+    /// then, because some node may still count majorities among the old voters.
     pub fn agreed_members(&self) -> Option<&GroupMembers> {
         let members = &self.latest_head()?.members;
         let agrees = |disk| {

@@ -1,7 +1,7 @@
 //! Indexes, which find JSON values by their fields (correctness, section 16).
 //!
-//! A value's *term* is the list of its indexed fields. A *position* is a term and a key, as bytes that sort in the order of
-//! a query's results. Replicas store these bytes, so they never change.
+//! A value's *term* is the list of its indexed fields. A *position* is a term and a key, as bytes that sort in the
+//! order of a query's results. Replicas store these bytes, so the encoding must never change.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::Order;
 
-/// The first positions of a range, with none skipped.
+/// The first positions of a range, without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowPage {
     /// In query order, without duplicates.
@@ -20,8 +20,8 @@ impl RowPage {
     /// Builds a page from one scan. Each of `rows` is a position, and whether its row is live. `next` is the position
     /// of the first row that was not scanned. Rows at that position are left to the next page.
     ///
-    /// A position can have one row per ring table. So the scan must read more rows than there are tables, or paging
-    /// could get stuck.
+    /// A position can have one row per ring table. So the scan must read more rows than there are tables. Otherwise all
+    /// scanned rows could be at position `next`, and paging would make no progress.
     pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
         let (mut positions, mut last) = (Vec::new(), None);
         for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {

@@ -21,7 +21,8 @@ pub struct RecordRows {
 
 impl RecordRows {
     /// Computes the rows of all versions, including expired ones and the losers in an `lww` bucket. A document's JSON
-    /// changes whenever one of its versions expires, so it also gets the rows for each of those future values.
+    /// changes whenever one of its versions expires, so the record also gets the rows of the JSON that it will show
+    /// after each expiry.
     pub fn of(record: &Record, key: &Key, indexes: &[DeclaredIndex], is_document: bool) -> Self {
         let mut rows = Self::default();
         let mut add = |versions: &[Version]| {

@@ -93,8 +93,8 @@ impl Cursor {
         self.seal_for(&selection.to_bytes(separator), key, of)
     }
 
-    /// Encodes and signs the cursor. `subject` is the encoded request for which the cursor is valid. It begins with the
-    /// byte 0 only for index queries, so their cursors can't be mistaken for those of listings.
+    /// Encodes and signs the cursor. `subject` is the encoded request for which the cursor is valid. Only the subject
+    /// of an index query begins with the byte 0, so a query's cursor can't be mistaken for a listing's.
     pub fn seal_for(
         &self,
         subject: &[u8],
@@ -148,7 +148,7 @@ impl Cursor {
     }
 }
 
-/// Identifies the cluster in a cursor. The signing key can't, because two clusters may share a `cluster.secret`.
+/// Identifies the cluster in a cursor. The signature alone does not, because two clusters may share a `cluster.secret`.
 fn tag_of(cluster: ClusterId) -> [u8; 8] {
     xxh3_64(&cluster.get().to_be_bytes()).to_be_bytes()
 }

@@ -21,8 +21,8 @@ use starling_types::Key;
 /// The batch sizes of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListSteps {
-    /// The minimum number of records that a replica reads at once, since all may be deleted. After this many deleted
-    /// keys in a row, a listing tries to skip ahead.
+    /// The minimum number of records that a replica reads at once. It applies even to a small page, because all of
+    /// these records may be deleted. After this many deleted keys in a row, a listing tries to skip ahead.
     pub least_records: usize,
     /// How many records a run has on average.
     pub run_records: u64,

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{PartitionCount, Token};
 
-/// Log2 of the total number of leaves across all partitions, subject to the minimum per tree ([`LEAST_LEAF_BITS`]).
+/// Log2 of the total number of leaves across all partitions. The total is larger if the trees would otherwise fall
+/// below their minimum size ([`LEAST_LEAF_BITS`]).
 const RING_LEAF_BITS: u32 = 20;
 
 /// A tree has 16 leaves at least.
@@ -16,7 +17,7 @@ const LEAST_LEAF_BITS: u32 = 4;
 pub struct LeafIndex(pub u32);
 
 /// The shape shared by all trees of a cluster: max(16, 2^20 / partitions) leaves. The number of branches is the square
-/// root of that, rounded down to a power of two.
+/// root of the number of leaves, rounded down to a power of two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     partition_bits: u32,

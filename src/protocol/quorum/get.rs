@@ -1,13 +1,10 @@
 //! One read: which replicas to ask for what, when enough have answered, which to repair.
 //!
-//! ```text
-//!            failure: a spare                differing digests: their records
-//!            slow: a spare                  ┌───────────────┐
-//!  Ask ─────────────────────────▶ collect ──┴─▶ all merged ──┴─▶ stale replicas? ──no──▶ Finish
-//!  (record of one, digests of                                        │ yes, blocking
-//!   others)                                                          ▼
-//!                                                     Repair, until a majority has the merge
-//! ```
+//! 1. Ask one replica for its record, and the others for digests. If a replica fails or is slow, ask one that was not
+//!    asked yet (a *spare*).
+//! 2. Fetch the records of replicas whose digests differ, and merge all records.
+//! 3. With blocking repair, send the merged state to stale replicas until a majority holds it.
+//! 4. Finish.
 //!
 //! Every event ends in [`Get::step`], which derives the next commands from what each replica has
 //! answered so far.
@@ -27,7 +24,7 @@ pub trait Mergeable {
     fn is_pushed(&self) -> bool {
         true
     }
-    /// Whether this is a complete response to [`Want::Full`]. False for a page of digests.
+    /// Whether this is a complete response to [`Want::Full`]. False for a listing's page that has only digests.
     fn is_full(&self) -> bool {
         true
     }
@@ -43,7 +40,7 @@ impl Mergeable for Summary {
         let _ = self.merge(other);
     }
 
-    /// Heads are merged, and never compared.
+    /// A constant, because heads are always merged instead of being compared by digest.
     fn digest(&self) -> u64 {
         0
     }

@@ -1,10 +1,10 @@
 //! Ideal shares: as proportional to the weights as distinct nodes and zones allow.
 //!
 //! Shares are computed by water-filling, first over zones and then over nodes. At a given `level`, a node's target is
-//! `level * weight` replicas, capped at one per partition. A zone's target is the sum over its nodes, clamped to its
-//! per-set bounds times the number of partitions. The level at which the zones' targets add up to all replicas
-//! determines each zone's total. Only +, -, * and / on f64 are used, in a fixed order, so every node computes the same
-//! bits.
+//! `level * weight` replicas, capped at one per partition. A zone's target is the sum over its nodes, clamped to the
+//! zone's minimum and maximum per replica set, each multiplied by the number of partitions. The level is raised until
+//! the zones' targets add up to the total number of replicas. That fixes each zone's total. Only +, -, * and / on f64
+//! are used, in a fixed order, so every node computes the same bits.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) type NodeIndex = u16;
 /// replica, so a table within the rounded bounds always exists.
 const NOISE: f64 = 1e-6;
 
-/// The nodes of a zone and how many of them one replica set takes.
+/// A zone's nodes, and how many of them may be in one replica set.
 #[derive(Clone, Debug)]
 pub(super) struct ZoneRule {
     pub(super) nodes: Vec<NodeIndex>,

@@ -1,8 +1,8 @@
 //! Tokens, partitions, and which nodes hold which partition.
 //!
-//! The ring is cut into equal partitions, and their number never changes (Dynamo, section 6.2,
-//! strategy 3). A [`Table`] gives each partition its replica set. Sets are computed rather than
-//! walked along the ring: walking gives random shares and moves more than it must.
+//! The ring is cut into equal partitions, and their number never changes (Dynamo, section 6.2, strategy 3). A [`Table`]
+//! gives each partition its replica set. Replica sets are computed, instead of being found by walking along the ring. A
+//! walk would give the nodes random shares, and would move more data than necessary.
 //!
 //! # Guarantees for every computed table
 //! - Each set has min(n, nodes with weight above zero) distinct nodes.

@@ -101,8 +101,8 @@ impl Plan {
         self.excess == 0 && self.lack == 0
     }
 
-    /// Whether this node should give up a replica, because its load exceeds its upper bound. If the overloaded nodes
-    /// have too few extra replicas to fill the underloaded ones, any node above its lower bound qualifies.
+    /// Whether this node should give up a replica, because its load exceeds its upper bound. But if the underloaded
+    /// nodes lack more replicas than the overloaded nodes have in excess, any node above its lower bound qualifies.
     pub(super) fn gives(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         let floor = if self.lack > self.excess { least } else { most };

@@ -1,8 +1,9 @@
-//! The third step of placement: which node of each set comes first.
+//! The third step of placement: chooses the primary (first node) of each partition's replica set.
 //!
-//! Each node becomes the primary of one n-th of its sets, rounded down or up. That is always possible: this flow
-//! problem has a fractional solution (each member gets 1/n of each set), and therefore an integral one. The algorithm
-//! starts with the previous table's primaries, and passes the role from node to node along shortest paths.
+//! With n replicas, each node becomes the primary of 1/n of the partitions that it holds, rounded down or up. That is
+//! always possible: this flow problem has a fractional solution (each member gets 1/n of each set), and therefore an
+//! integral one. The algorithm starts with the previous table's primaries, and passes the role from node to node along
+//! shortest paths.
 
 use std::collections::VecDeque;
 

@@ -10,8 +10,8 @@ use super::plan::{Plan, Scatter, Swap};
 use super::search::Search;
 use super::walk::Walk;
 
-/// Brings every node's load within its bounds. Before and after the call, no other plan with the same node loads may
-/// move fewer replicas.
+/// Brings every node's load within its bounds. The plan must be optimal for its loads: no other plan with the same node
+/// loads moves fewer replicas. The call preserves this property.
 pub(super) fn rebalance(plan: &mut Plan) {
     while !plan.is_balanced() {
         let search = Search::run(plan);

@@ -4,9 +4,9 @@
 //! The vertices are the nodes and one extra vertex, the *pool*. Through the pool, a path can jump from a node that may
 //! hold one more replica to a node that may hold one fewer.
 //!
-//! An edge from node i to node j is a partition in which j may replace i. It costs 1 if i held the partition before,
-//! minus 1 if j did. A vertex's *label* is its shortest known distance. The plan has no negative-cost cycle, so label
-//! correcting (Bellman, Ford, Moore) terminates.
+//! An edge from node i to node j is a partition in which j may replace i. Its cost starts at 0. Add 1 if i held the
+//! partition in the previous table, and subtract 1 if j did. A vertex's *label* is its shortest known distance. The
+//! plan has no negative-cost cycle, so the label-correcting algorithm (Bellman, Ford, Moore) terminates.
 //!
 //! Among equally cheap paths, the search prefers the fewest edges. Such a path never visits a (partition, zone) twice,
 //! because that would allow a shortcut. So its swaps don't interfere with one another.

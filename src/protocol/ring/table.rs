@@ -107,8 +107,7 @@ impl Table {
         Self { factor, partitions, nodes, cells }
     }
 
-    /// The same table with some nodes renamed. If the new name is in the table already, the node
-    /// keeps its old one.
+    /// The same table with some nodes renamed. A node keeps its old name if the new name is already in the table.
     pub fn renamed(&self, names: &BTreeMap<NodeId, NodeId>) -> Self {
         let is_free = |new: &NodeId| self.nodes.binary_search(new).is_err();
         let rename = |old: &NodeId| match names.get(old) {

@@ -1,8 +1,8 @@
 //! Applies the shortest paths of a search: as many as possible of one cost and length.
 //!
-//! Depth first along the edges that lead from each label to the next (Dinic's blocking flow). A
-//! vertex that turned out to lead nowhere is not entered again, and an edge that was found useless
-//! is not tried again, so that a batch costs about one pass over the rows.
+//! The walk is a depth-first search that follows only edges on shortest paths, as the search's labels show them
+//! (Dinic's blocking flow). A vertex that turned out to lead nowhere is not entered again, and an edge that was found
+//! useless is not tried again, so that a batch costs about one pass over the rows.
 
 use std::collections::BTreeMap;
 

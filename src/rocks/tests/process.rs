@@ -82,7 +82,7 @@ async fn commit_until_killed() {
     }
 }
 
-/// A file-size limit stands for the full disk: the write to the log fails half way.
+/// A file-size limit simulates a full disk: the write to the log fails halfway.
 #[tokio::test]
 async fn a_failed_write_has_an_unknown_outcome_is_invisible_and_loses_no_earlier_commit() {
     let dir = tempfile::tempdir().expect("room");

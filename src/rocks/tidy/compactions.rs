@@ -2,9 +2,9 @@
 //!
 //! A compaction writes its output before it deletes its inputs, so it needs free space even if it frees space in the
 //! end. Normally RocksDB starts compactions without checking the free space. After one has hit a full disk, RocksDB
-//! becomes *cautious*: it starts a compaction only if the inputs fit into the free space twice, however much of them is
-//! deleted data. The caution ends when the free space reaches the input size of the last compaction started, which may
-//! be never.
+//! becomes *cautious*: it starts a compaction only if the free space is twice the size of the inputs, even if they are
+//! mostly deleted data. The caution ends when the free space reaches the input size of the last compaction started,
+//! which may be never.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! On a full disk, clients can only delete. Deleted data is freed once the deletions reach the last level, and RocksDB
 //! moves them there only after many more writes. So this module compacts one data file at a time, which needs little
-//! space. Below the minimum free space, automatic compactions are disabled: one that hits a full disk fails, and makes
-//! writes fail too.
+//! space. Below the minimum free space, automatic compactions are disabled, because a compaction that runs out of space
+//! makes writes fail too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

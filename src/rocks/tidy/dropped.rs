@@ -141,8 +141,8 @@ fn parts_to_delete(database: &Database, space: Space) -> Result<Vec<Part>, rocks
 /// The result is valid only while no compaction runs. Its files are deleted atomically, so a crash does no harm.
 fn part_to_delete(range: &KeyRange, files: &[LiveFile]) -> Option<Part> {
     let is_inside = |file: &&LiveFile| {
-        // A file may end exactly at the gap's exclusive end. That bound is the next vnode's prefix, never a real key,
-        // so the file has only a range deletion that ends there.
+        // A file may end exactly at the gap's exclusive end. That bound is the next vnode's prefix, never a real key.
+        // So it can only be the end of a range deletion, and the file has no data of the next vnode.
         first(file) >= &range.start[..] && range.end.as_ref().is_none_or(|end| last(file) <= end)
     };
     let lower = files.iter().filter(|file| file.level > 0);

@@ -109,7 +109,8 @@ fn an_aborted_change_leaves_the_old_sets() {
     }
 }
 
-/// If its pending drops were forgotten, the node could return after an abort with records that no other node tracks.
+/// An abort can bring a node that was declared dead back into the cluster. If the state had forgotten which data that
+/// node must drop, the node would return with records that no other node tracks.
 #[test]
 fn a_dead_nodes_pending_drops_are_kept_until_it_is_removed() {
     let four = state(&["a", "b", "c", "d"]);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The result of an edit in an exact bucket; `outside` if a bound fails.
+/// The result of an edit in an exact bucket, or the text `outside` if `at_least` or `at_most` fails.
 fn edited(before: &str, edit: &str) -> Result<String, DocumentError> {
     let before = (!before.is_empty()).then(|| value(before));
     let after = edit_value(before, &DocumentEdit::parse(edit.as_bytes())?, usize::MAX)?;

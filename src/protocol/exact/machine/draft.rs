@@ -130,8 +130,8 @@ impl<'a> Draft<'a> {
         Ok((KeyState { head, value: None }, counters))
     }
 
-    /// A key's head before the transaction. An expired value is treated as absent. Only the dry run for unique indexes
-    /// meets such values: a real run removes them first.
+    /// A key's head before the transaction. An expired value is treated as absent. Expired values occur only in the dry
+    /// run for unique indexes (`possible_claims`), because a real run removes them first.
     fn stored(&self, key: &Key) -> KeyHead {
         Some(self.machine.key(key))
             .filter(|head| !head.has_expired(self.time_ms))

@@ -131,7 +131,8 @@ impl StateMachine {
         for key in changed.into_iter().filter(|key| self.key(key).is_live()) {
             needed.extend(indexes.iter().map(|it| RowName::IndexPositions(it.id, key.clone())));
         }
-        // Don't load the rows of a removed index: the store still has them until this round's batch is written.
+        // Don't load the rows of a removed index: the store still has them until the caller stores this machine's
+        // changes.
         needed.retain(|name| {
             name.index().is_none_or(|id| !self.changed.contains(&RowName::WholeIndex(id)))
         });
@@ -186,8 +187,8 @@ impl StateMachine {
         NewPositions::of(values, &self.kept_indexes())
     }
 
-    /// Checks uniqueness as if all keys had their new positions. Returns the expired keys that still hold a claimed
-    /// term.
+    /// Checks uniqueness as if all keys had their new positions. A key *claims* each term that it gets in a unique
+    /// index. Returns the expired keys that still hold a claimed term.
     pub(super) fn check_claims(
         &self,
         new: &NewPositions,
@@ -314,7 +315,8 @@ impl StateMachine {
         }
     }
 
-    /// The unique terms that a transaction would claim if it succeeded. Its conditions do not affect these terms.
+    /// The unique terms that a transaction would claim if it succeeded. The dry run skips the transaction's conditions,
+    /// because they do not affect these terms.
     fn possible_claims(&self, transaction: &Transaction, time_ms: u64) -> NewPositions {
         let mut unique = self.kept_indexes();
         unique.retain(|index| index.definition.is_unique());
