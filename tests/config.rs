@@ -89,7 +89,7 @@ fn the_page_on_limits_has_the_defaults() {
 fn the_single_node_forms_a_cluster_of_one() {
     let settings = load("single.toml");
     assert!(settings.initial_nodes.is_empty() && settings.join.is_empty());
-    // The factor is 3 even for one node, so that keys get three replicas once other nodes join.
+    // The replication factor is 3 even for one node, so that keys get three replicas once other nodes join.
     assert_eq!(settings.replication_factor.get(), 3);
 }
 

@@ -1,6 +1,7 @@
 //! The buckets of a run: their properties, and the removal of the run's keys.
 //!
-//! All runs on one site use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has its own prefix.
+//! All runs on one site use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has
+//! its own key prefix.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
 use crate::workloads::BucketKind;
 
-/// How long the cluster has to change a bucket, and to delete the keys.
+/// The time limit for changing a bucket, and for deleting the keys.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Every run's key prefix starts with this text.
@@ -173,7 +174,7 @@ pub(crate) async fn list(
     }
 }
 
-/// Deletes the keys of this run, and those that killed runs have left.
+/// Deletes the keys of this run, and any keys left behind by runs that were killed.
 pub(crate) async fn clean_up(run: &Run) -> anyhow::Result<()> {
     let mut cleaned = Ok(());
     for kind in run.kinds() {

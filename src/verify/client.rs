@@ -18,7 +18,7 @@ use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
 use crate::workloads::Workload;
 
-/// How long a node has for a request.
+/// The timeout of a workload's request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The share of write attempts whose timeout is only a few milliseconds.
@@ -361,8 +361,8 @@ impl<'a> Client<'a> {
         items: Vec<Item>,
         guarantee: Option<Guarantee>,
     ) -> Option<Response> {
-        // Session writes to ordinary buckets are never retried. At `one`, a retry might not see the first attempt, and
-        // the write would take effect twice.
+        // Session writes to ordinary buckets are never retried. At consistency level `one`, a retry might not see the
+        // first attempt, and the write would take effect twice.
         let is_plain =
             !self.workload.is_exact() && (guarantee.is_some() || self.random.random_bool(PLAIN));
         if !is_plain {
@@ -380,8 +380,8 @@ impl<'a> Client<'a> {
                 self.run.record(write.operation);
                 return Some(response).filter(|response| response.outcome() == Outcome::Ok);
             }
-            // The failed attempt may still arrive, and only its receipt prevents a duplicate. Use a new sender id for
-            // later edits, so that they don't overwrite that receipt.
+            // The failed attempt may still arrive, and only its receipt prevents a duplicate. A document keeps only the
+            // latest receipt of each sender. So use a new sender id for later edits, to preserve that receipt.
             self.sender = self.run.unique();
             let is_given_up = gives_up && write.operation.outcome == Outcome::Failed;
             if is_plain || is_given_up || response.is_final() || !self.pause(attempts * 20).await {
@@ -397,7 +397,7 @@ impl<'a> Client<'a> {
         None
     }
 
-    /// Waits for the time of the next operation, and begins it. `None` if the run stops first.
+    /// Pauses to keep to the planned rate, and then creates the next operation. `None` if the run stops first.
     async fn begin(&mut self, kind: Kind) -> Option<Operation> {
         let clients = (self.run.workloads.len() * self.clients()) as u32;
         let mean_ms = (1_000 * clients / self.run.plan.rate.max(1)).max(1);

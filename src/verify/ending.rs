@@ -38,7 +38,7 @@ pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: I
     join_all(each).await;
 }
 
-/// Retries exact bucket writes until their outcome is known. The judge needs the revision of every applied write.
+/// Retries writes to exact buckets until their outcome is known. The judge needs the revision of every applied write.
 async fn settle_writes(run: &Run, deadline: Instant) {
     let open = std::mem::take(&mut *run.open_writes.lock().unwrap_or_else(PoisonError::into_inner));
     let settled = stream::iter(open).for_each_concurrent(AT_ONCE, async |mut write| {
@@ -80,7 +80,7 @@ async fn compare_replicas(run: &Run, workload: &'static Workload, deadline: Inst
             match comparison {
                 Comparison::Equal => drop(open.remove(&key)),
                 Comparison::Different(_) => {}
-                // A node that is away may come back in time.
+                // A node that is down may return before the deadline, so try again in the next pass.
                 _ if !is_last => break,
                 Comparison::Partial(missing) => {
                     let site = run.site.map(|site| format!(" of site {site}")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Follows the change feed for one workload's keys, switching nodes for each page.
+//! The *follower*: a client that reads the change feed for one workload's keys, switching nodes for each page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// The version of the file.
 const FORMAT: u32 = 1;
 
-/// The version of a file with several sites. A release that ignores sites would report false anomalies.
+/// The format version of a history with several sites. It is higher so that older releases reject the file: they would
+/// ignore the sites, and report false anomalies.
 const SITES_FORMAT: u32 = 2;
 
 /// Everything that a run has seen.
@@ -163,7 +164,7 @@ pub enum Kind {
     /// A key whose replicas still differ at the end of the run. Each item describes one replica, with version ids in
     /// `values`.
     Replicas,
-    /// All keys of the workload at one site, when no change was on its way between the sites.
+    /// All keys of the workload at one site, listed after the sites had caught up with each other.
     SiteCopy,
 }
 

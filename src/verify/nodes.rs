@@ -1,6 +1,7 @@
 //! Single requests to single nodes.
 //!
-//! The client library is not used here. It repeats requests and avoids failing nodes, and the judge has to see each attempt.
+//! The client library is not used here, because it retries requests and avoids failing nodes. The judge must see each
+//! attempt.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub struct Nodes {
     http: reqwest::Client,
 }
 
-/// A request that any node can take.
+/// A request that can be sent to any node.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     method: Method,

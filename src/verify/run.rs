@@ -17,7 +17,7 @@ use crate::nodes::{Nodes, Request, Response};
 use crate::workloads::{BucketKind, SITE_WORKLOADS, WORKLOADS, Workload};
 use crate::{buckets, ending, sites};
 
-/// How long a node has for a request before or after the workloads.
+/// The timeout of requests that are sent before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
 
 /// The feature level that document buckets require.
@@ -34,13 +34,13 @@ pub struct Plan {
     pub nodes: Nodes,
     /// Other clusters that share the buckets. If there are any, the buckets must be new, because the run drops them.
     pub other_sites: Vec<Nodes>,
-    /// The ordinary bucket. The others have the same name with `-exact`, `-documents`, `-indexed` and `-unique`.
+    /// The ordinary bucket's name. The other buckets append `-exact`, `-documents`, `-indexed` and `-unique` to it.
     pub bucket: String,
     /// How long the workloads run.
     pub duration: Duration,
-    /// How long the cluster has afterwards to answer all requests and to make its replicas agree.
+    /// The time allowed after the workloads for the cluster to answer all requests and for its replicas to agree.
     pub settle: Duration,
-    /// Operations a second, at most.
+    /// The maximum number of operations per second.
     pub rate: u32,
     /// Whether GETs use the level `one`.
     pub reads_at_one: bool,
@@ -113,7 +113,7 @@ pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History>
     Ok(history)
 }
 
-/// Prepares a run on one site, without the workloads that its cluster can't run yet.
+/// Prepares a single-site run. Leaves out the workloads that need a higher feature level than the cluster has.
 async fn prepare_alone(run: &mut Run) -> anyhow::Result<()> {
     let level = buckets::feature_level(run).await?;
     if level < SESSIONS_LEVEL {

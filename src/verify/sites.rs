@@ -35,7 +35,7 @@ pub(crate) async fn prepare(runs: &[Run]) -> anyhow::Result<()> {
     })
 }
 
-/// For each site, its names for the other sites.
+/// For each site, returns the names under which it knows the other sites.
 async fn names_of_others(runs: &[Run]) -> anyhow::Result<Vec<Vec<String>>> {
     let clusters = try_join_all(runs.iter().map(cluster_id)).await?;
     let mut all = Vec::new();
@@ -91,7 +91,8 @@ async fn set_sites(run: &Run, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until each site says that it has all writes that were acknowledged before this call. Returns whether all do.
+/// Waits up to `patience` until each site reports that it has all writes acknowledged before this call. Returns whether
+/// every site did so in time.
 pub(crate) async fn wait(runs: &[Run], patience: Duration) -> bool {
     let (since, request) = (Instant::now(), Request::get("/v1/sites".into()));
     let each = runs.iter().map(async |run| {

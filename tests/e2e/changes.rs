@@ -20,7 +20,7 @@ use crate::process::eventually;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Switches `changes` on or off in a bucket. All nodes know it when the response comes.
+/// Switches `changes` on or off in a bucket, and checks that every node has the new setting once the response arrives.
 pub async fn switch(cluster: &Cluster, bucket: &str, is_on: bool) {
     let target = format!("/v1/buckets/{bucket}");
     let patch = Request::new("PATCH", &target).header("Content-Type", "application/json");
@@ -86,7 +86,7 @@ impl Mirror {
         self.since = text(&page["next"]).into();
     }
 
-    /// Reads pages, each through another node, until one has `caught_up`.
+    /// Reads pages, switching nodes for each one, until a page has `caught_up`.
     async fn catch_up(&mut self, cluster: &Cluster, more: &str) {
         for i in (0..cluster.nodes.len()).cycle().take(1_000) {
             let page = page(cluster, i, &format!("since={}&values=true{more}", self.since)).await;
@@ -473,7 +473,7 @@ async fn many_readers_share_their_calls() {
         put(&cluster, key, "v").await;
         join_all(all.iter_mut().map(|events| events.until(key))).await;
     }
-    // Each reader by itself would make 4 calls for each of the writes.
+    // Without sharing, each reader would cause 4 replica calls per write.
     let made = calls(&cluster).await - before;
     assert!(made < READERS as f64, "{made} calls");
 }

@@ -32,7 +32,7 @@ async fn five_thousand_connections_are_served_or_turned_away() {
     // One connection is the early client's; the test's own earlier requests may still hold others.
     let left = crowd.connected - crowd.turned_away;
     assert!((MAX_CONNECTIONS - 20..MAX_CONNECTIONS).contains(&left), "{left} are left");
-    // An accepted client is served. Another one is turned away with an answer that says why.
+    // A client that is already connected is still served. A new client gets an error that explains the rejection.
     early.send(&put("meanwhile")).await.expect("an answer").expect(204);
     let late = cluster.ask(0, Request::get("/v1/kv/crowd/k")).await;
     late.expect_problem(503, "too-many-connections");

@@ -56,8 +56,8 @@ async fn a_copy_of_a_running_node_exits_and_names_the_original() {
     cluster.ask(2, Request::put("/v1/kv/b/k?consistency=all", "after")).await.expect(204);
     let read = cluster.ask(2, Request::get("/v1/kv/b/k")).await;
     assert_eq!(read.expect(200).text(), "after");
-    // Check that the peers did not record the copy's boot. If they had, they would not confirm the original's clean
-    // stop, and the original would retire its actors.
+    // Check that the peers did not register the copy's start as this node's latest. If they had, they would not confirm
+    // the original's clean stop, and the original would retire its actors.
     assert!(cluster.sigterm(2).await.success());
     cluster.launch(2);
     cluster.wait_ready().await;
@@ -138,8 +138,8 @@ async fn folders_that_were_saved_one_after_the_other_start_as_a_new_cluster() {
     }
     cluster.kill9_all();
     (0..3).for_each(|i| put_back(&cluster, i));
-    // Start the last node first, because only its folder knows that the second folder is outdated. If the second node
-    // learned that after starting, it would assume that it was replaced.
+    // Start the last node first, because only its folder shows that the second node's folder is outdated. If the second
+    // node learned that only after starting, it would assume that another process had replaced it.
     cluster.launch(2);
     eventually("the last folder answers greetings", Duration::from_secs(60), || async {
         cluster.nodes[2].log().contains("actors were retired")

@@ -1,5 +1,5 @@
-//! All nodes end at once, by a crash or cleanly: acknowledged writes survive, and actors are
-//! retired where they must be and only there (correctness, section 2).
+//! All nodes stop at once, by a crash or cleanly. Acknowledged writes must survive, and actors must be retired only
+//! when that is required (correctness, section 2).
 
 use tokio::time::Instant;
 

@@ -34,7 +34,7 @@ fn largest_data_file(dir: &Path) -> PathBuf {
     files.max_by_key(size).expect("a data file").path()
 }
 
-/// Fails if a compaction has just deleted the file.
+/// Overwrites bytes in the middle of the largest data file. Fails if a compaction has just deleted that file.
 fn damage_largest_file(dir: &Path) -> std::io::Result<PathBuf> {
     let path = largest_data_file(dir);
     let mut file = fs::File::options().write(true).open(&path)?;
@@ -61,8 +61,8 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     (0..3).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     write(&cluster, 0..KEYS, 0, "all").await;
-    // Only a compaction finds the damage. A running compaction may have passed the block already, and then deletes the
-    // file. So keep damaging files, and keep writing to trigger compactions.
+    // Only a compaction finds the damage. A running compaction may already have read the damaged block, and then
+    // deletes the file without noticing. So keep damaging files, and keep writing to trigger compactions.
     let mut damaged: Option<PathBuf> = None;
     let deadline = Instant::now() + Duration::from_secs(180);
     while !cluster.nodes[2].log().contains("salvaging its readable parts") {
@@ -162,7 +162,8 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     })
     .await;
     cluster.wait_ready().await;
-    // A hanging disk does not block a shutdown either, because unflushed data is in the log.
+    // A hanging fsync of a data file does not block a shutdown either, because unflushed data is in the write-ahead
+    // log.
     let of_data_files = hangs.with_extension("sst");
     fs::write(&of_data_files, "").expect("written");
     assert!(cluster.sigterm(2).await.success());

@@ -14,7 +14,7 @@ use crate::process::eventually;
 const DISK: &str = "size=160m";
 /// Allows slightly more files than a node needs.
 const DISK_FOR_FEW_FILES: &str = "size=160m,nr_inodes=200";
-/// The minimum free space. It exceeds what the test writes between two of the node's free space checks.
+/// The minimum free space. It is more than the test can write between two of the node's checks of free space.
 const FLOOR: &str = "storage.min_free_bytes = \"64MiB\"\n";
 const NO_FLOOR: &str = "storage.min_free_bytes = 0\n";
 const BALLAST: usize = 32 << 20;
@@ -252,7 +252,8 @@ async fn a_disk_without_room_for_files_serves_reads_and_recovers() {
     drop(cluster);
 }
 
-/// In this mode a separate thread fsyncs the log. It must not turn a transient failure into a permanent one.
+/// With `durability = "interval"`, a separate thread fsyncs the write-ahead log. That thread must not turn a transient
+/// failure into a permanent one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_that_is_synced_at_intervals_recovers_without_a_restart() {
     let settings = format!("{NO_FLOOR}durability = \"interval\"\n");

@@ -50,7 +50,7 @@ async fn a_join_goes_on_though_the_new_node_and_a_source_are_killed_in_it() {
         load.tolerate(victim);
         cluster.kill9(victim);
         cluster.launch(victim);
-        // Otherwise a coordinator could see two replicas as down at once.
+        // Wait before the next kill. Otherwise a coordinator could see two replicas as down at once.
         cluster.wait_ready().await;
     }
     cluster.wait_settled(0).await;

@@ -56,7 +56,7 @@ async fn a_disconnect_before_the_response_writes_all_or_nothing() {
     assert!(written > 0, "a sent request is served though nobody waits for the answer");
 }
 
-/// Waits until no node has a client connection but the test's own.
+/// Waits until every node has closed all client connections, except the one that fetches its metrics.
 async fn all_closed(cluster: &Cluster) {
     for i in 0..cluster.nodes.len() {
         let what = format!("node {i} has noticed that all clients are gone");

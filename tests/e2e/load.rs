@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
 use crate::process::eventually;
 
-/// How long a client waits before it gives a paused node up.
+/// The response timeout. It ends requests that were sent to a paused node.
 const PATIENCE: Duration = Duration::from_secs(12);
 
 /// The write progress of one client.

@@ -1,4 +1,4 @@
-//! Concurrent plain and conditional writes, which each key's first live replica serializes.
+//! Concurrent writes without a context, both plain and conditional. Each key's first live replica serializes them.
 
 use std::time::Duration;
 

@@ -51,7 +51,7 @@ async fn write_all(cluster: &Cluster, through: &[usize], value: &str) {
     }
 }
 
-/// Checks on a sample of keys whether a node holds them all. Triggers no read repair.
+/// Whether `node` holds every key of a sample. Triggers no read repair.
 async fn holds_all(cluster: &Cluster, node: usize) -> bool {
     let sample = (0..count()).step_by((count() / 100).max(1));
     for i in sample {
@@ -166,7 +166,7 @@ async fn a_rebuild_without_a_source_deletes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sloppy_write_reaches_its_replica_though_the_fallback_was_restarted() {
     let mut cluster = Cluster::start(4).await;
-    // A key that nodes 0, 1 and 2 hold.
+    // Find a key whose replicas are nodes 0, 1 and 2, so that node 3 is its fallback.
     let mut key = None;
     for i in 0.. {
         let answer = cluster.ask(0, Request::get(format!("/v1/explain/sloppy/k{i}"))).await;

@@ -1,5 +1,5 @@
-//! Reserves ports for nodes. They lie below the ephemeral range, so no outgoing connection takes the port of a stopped
-//! node. A UDP socket with the same number reserves each port across all test processes.
+//! Reserves TCP ports for nodes. The ports lie below the ephemeral range, so no outgoing connection takes the port of a
+//! stopped node. A test reserves a port by binding the UDP port with the same number, which works across processes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -67,7 +67,7 @@ async fn a_directory_of_the_first_release_opens_whole() {
     assert!(cluster.sigterm(0).await.success());
 }
 
-/// The files that `tests/fixtures/make.py` has written with a release.
+/// The files that `tests/fixtures/make.py` created by running an earlier release.
 struct Fixture {
     folder: PathBuf,
     /// The contents of `given.json`: contexts, a cursor and change feed positions that the old release returned, the
@@ -160,7 +160,7 @@ async fn hints(cluster: &Cluster) -> u64 {
     count
 }
 
-/// Starts the nodes of a fixture, and checks that the third one gets the writes that it missed as hints.
+/// Starts the nodes of a fixture, and checks that hints deliver the writes that the third node missed.
 async fn open(fixture: &Fixture) -> Cluster {
     let mut cluster = fixture.cluster().await;
     let clock = fixture.clock(&cluster);

@@ -18,8 +18,8 @@ use crate::http::{Answer, Client, Request};
 
 const BUYERS: usize = 10;
 const STOCK: usize = 140;
-/// The number of sales allowed for each of the six faults. Buyers then wait for the next fault, so that the stock does
-/// not run out early.
+/// The number of sales allowed during each of the six faults. Buyers then wait for the next fault, so that the stock
+/// does not run out early.
 const SALES_OF_A_FAULT: usize = 20;
 /// How long a buyer waits for one node.
 const PATIENCE: Duration = Duration::from_secs(2);

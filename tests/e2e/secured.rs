@@ -69,7 +69,8 @@ impl Secured {
         for i in 0..n {
             let mut tls = certificates.cert(&["node", &cluster.nodes[i].id]).await;
             if i == 0 {
-                // One node is enough to make certificates for others.
+                // Only the first node gets the key of the certificate authority. That is enough to issue certificates
+                // for new nodes.
                 let key = certificates.file("authority-key");
                 tls += &format!("authority_key = {key:?}\n");
             }

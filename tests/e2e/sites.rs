@@ -210,7 +210,7 @@ async fn increment(nodes: &[SocketAddr], ids: Range<u32>) {
     }
 }
 
-/// Returns the node that has died.
+/// Sends increments, and meanwhile kills the node that pulls `counters`. Returns the index of that node.
 async fn increment_while_a_node_dies(site: &mut Cluster, ids: Range<u32>) -> usize {
     let nodes = site.http_all();
     tokio::join!(increment(&nodes, ids), kill_puller(site, "counters")).1

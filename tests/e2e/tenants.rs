@@ -62,7 +62,7 @@ impl SharedNode {
     }
 }
 
-/// A batch of PUTs. Each value has 1,000 bytes, and its key as the field `t`.
+/// A batch of PUTs. Each value is a JSON object, padded to 1,000 bytes, whose field `t` holds the key.
 fn puts(is_atomic: bool, bucket: &str, keys: &[&str]) -> Request {
     let put = |key| json!({"method": "PUT", "bucket": bucket, "key": key, "text": format!("{:1000}", json!({"t": key}).to_string())});
     Request::json(

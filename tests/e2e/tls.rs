@@ -235,7 +235,7 @@ async fn silent_connections_and_half_handshakes_leave_others_unharmed() {
         }
         crowd.push(stream);
     }
-    // Wait until the connections count as silent.
+    // Wait until the connections have been silent long enough for the node to evict them.
     sleep(Duration::from_millis(1_100)).await;
     for round in 0..20 {
         // A connection of its own each time.

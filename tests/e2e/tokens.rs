@@ -78,11 +78,11 @@ async fn a_conditional_write_fails_if_the_key_has_changed() {
     assert_eq!(cluster.ask(1, Request::get(KEY)).await.expect(200).text(), "second");
 }
 
-/// The secret of a cluster whose tokens this test makes itself.
+/// A fixed cluster secret, so that the test can create valid context tokens itself.
 const SECRET: &str = "a secret of tests";
 
-/// The longest token that nodes accept, for [`KEY`]. Older releases made such tokens. It names hundreds of actors, as
-/// after hundreds of crashes.
+/// A token for [`KEY`] of nearly the maximum length that nodes accept. Older releases made such tokens. It names
+/// hundreds of actors, as it would after hundreds of crashes.
 fn long_token() -> String {
     let actors = (1..=670u64).map(|n| ActorId::new(n << 50));
     let context: Context = actors.map(|actor| Dot::new(actor, 1).expect("in range")).collect();

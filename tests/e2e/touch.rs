@@ -62,7 +62,8 @@ async fn a_touch_keeps_the_value_and_loses_no_concurrent_write() {
     let read = cluster.ask(1, Request::get(target)).await.expect(200);
     assert_eq!((read.text().as_str(), read.header("Starling-Expires")), ("signed in", None));
 
-    // A node that stalls for 500 ms counts as failing, and may cause siblings. A busy machine must not fail the test.
+    // A node that stalls for 500 ms counts as failing, and may cause siblings. That can happen on a busy machine, so
+    // allow three tries for a race without siblings.
     let mut races = 1;
     while race_has_siblings(&cluster, target).await {
         assert!(races < 3, "each of {races} races on healthy nodes had siblings");

@@ -289,7 +289,8 @@ async fn requests_and_answers_have_at_most_16_mib() {
 async fn a_value_that_can_never_fit_the_response_gets_a_final_status() {
     let server = Server::start().await;
     let mut client = server.client().await;
-    // The second value is just below 16 MiB in base64, and leaves no space for the other results.
+    // The first value exceeds 16 MiB in base64. The second is just below that, but leaves no space for the other
+    // results.
     for bytes in [13_000_000, 12_582_000, 1, 1] {
         server.script.then(one(vec![0; bytes]));
     }

@@ -255,7 +255,7 @@ async fn connections_beyond_the_limit_are_turned_away() {
         client.closed().await;
     }
     assert_eq!(server.script.refused.load(Ordering::Relaxed), 3);
-    // A request for a key is refused; one for the state of the node gets an answer.
+    // A request for a key is refused, but health checks and metrics are still served.
     let mut client = server.client().await;
     assert_eq!(client.ask("GET", "/v1/kv/b/healthz", &[]).await.problem(), "too-many-connections");
     for target in ["/healthz", "/readyz", "/metrics"] {
@@ -382,7 +382,7 @@ async fn rejections_are_identical_on_the_fast_and_the_normal_path() {
     assert_eq!(other.ask("GET", "/v1/kv/b/k", &[]).await.status, 200);
 }
 
-/// The node serves requests one at a time, so they queue.
+/// The scripted node completes one request at a time, so requests queue up.
 #[tokio::test]
 async fn the_concurrency_limit_falls_while_requests_queue() {
     const AT_ONCE: usize = 80;

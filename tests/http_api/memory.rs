@@ -90,7 +90,7 @@ async fn a_slow_sender_does_not_block_other_clients() {
     assert_eq!(slow.reply("PUT").await.status, 204);
 }
 
-/// Limits under which every large transfer that takes longer than [`SHORT`] is a slow one.
+/// Limits under which every large transfer counts as too slow once it has taken longer than [`SHORT`].
 fn impatient() -> HttpLimits {
     HttpLimits { body_timeout: SHORT, least_bytes_per_second: u32::MAX, ..limits() }
 }

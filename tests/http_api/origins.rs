@@ -17,14 +17,14 @@ async fn server_with(limits: HttpLimits) -> Server {
     Server::open_to(Origins::new("node-1.example", [shop]), limits).await
 }
 
-/// Checks that the page of the shop can read an answer, with all of its headers.
+/// Checks that a page from the origin [`SHOP`] can read a response, with all of its headers.
 fn is_readable(reply: &Reply) {
     assert_eq!(reply.header("access-control-allow-origin"), Some(SHOP), "{reply:?}");
     let vary = reply.header("vary").expect("Vary");
     assert!(vary.split(", ").any(|name| name == "Origin"), "{vary}");
     let exposed = reply.header("access-control-expose-headers").expect("names");
     let exposed: BTreeSet<&str> = exposed.split(", ").collect();
-    // Browsers either always or never expose these headers.
+    // These headers need not be listed. Browsers always expose the first, and the others only concern the connection.
     let others = ["content-length", "transfer-encoding", "connection"];
     for name in reply.names() {
         let is_meant = !name.starts_with("access-control-") && !others.contains(&name);

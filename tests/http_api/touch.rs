@@ -85,7 +85,7 @@ async fn without_exactly_one_value_nothing_is_written() {
     assert!(server.script.writes.lock().expect("no panic").is_empty());
 }
 
-/// The value may be gone when the request is sent again.
+/// A retried touch must get its original response, even if the value was deleted in between.
 #[tokio::test]
 async fn a_replayed_touch_gets_its_first_response_though_the_key_has_changed() {
     let server = Server::start().await;

@@ -53,7 +53,7 @@ fn runs_are_as_large_as_promised() {
         operations += outcome.operations;
         succeeded += outcome.succeeded;
     }
-    // In some seeds few operations succeed, but overall most must.
+    // Some seeds have few successful operations, but over all seeds more than half must succeed.
     assert!(succeeded * 2 > operations, "{succeeded} of {operations}");
 }
 

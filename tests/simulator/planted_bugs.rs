@@ -25,7 +25,7 @@ const ALARM: &str = "no false alarm";
 /// The bug whose only harm is false alarms.
 const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 
-/// The seeds within which a bug has to be found.
+/// The seeds to try for a bug. At least one of them must reveal it.
 fn seeds_for(bug: PlantedBug) -> Range<u64> {
     if PlantedBug::OF_CHANGES.contains(&bug) {
         PLOTS_FROM..PLOTS_FROM + 2 * PLOT_COUNT

@@ -24,7 +24,7 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     first_contradiction(evidence).into_iter().collect()
 }
 
-/// Finds the last read of a key that has an older revision than an acknowledged write before it.
+/// Finds the last read of `key` that returned an older revision than a write acknowledged before the read began.
 fn missed_write<'a>(evidence: &Evidence<'a>, key: &str, uses: &[KeyUse<'a>]) -> Option<Finding> {
     let may_be_deleted =
         uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());

@@ -25,7 +25,7 @@ fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Ope
     let adds_siblings = workload.bucket == BucketKind::Indexed || workload.records_replaced();
     let writes = writes_by_value(uses);
     let is_deleted = uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());
-    // Whether all values of a state were acknowledged before the write of this value began.
+    // Whether every value in `state` was acknowledged before the write of `value` began.
     let is_older = |state: &[String], value: &String| {
         let is_before = |old| {
             Some(writes.get(old)?.is_acknowledged() && writes[old].precedes(writes.get(value)?))

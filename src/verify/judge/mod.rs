@@ -18,7 +18,7 @@ mod sites;
 mod tests;
 mod values;
 
-/// The minimum number of successful reads, and of acknowledged writes, in each workload.
+/// The verdict "sound" requires this many successful reads, and this many acknowledged writes, in each workload.
 const ENOUGH: u64 = 10;
 
 /// How many findings of one anomaly in one workload a report shows.
@@ -42,7 +42,7 @@ pub(crate) struct KeyUse<'a> {
     pub revision: u64,
 }
 
-/// Judges a history. With `expects_fresh`, reads at `one` have to keep the promises of `quorum`.
+/// Judges a history. With `expects_fresh`, plain reads at consistency level `one` are judged like reads at `quorum`.
 pub fn judge(history: &History, expects_fresh: bool) -> Report {
     let mut operations = Cow::from(&history.operations);
     if expects_fresh {

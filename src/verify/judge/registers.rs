@@ -1,4 +1,4 @@
-//! Keys of an ordinary bucket that have one writer. Each write replaces what the key holds.
+//! Checks single-writer keys of an ordinary bucket as linearizable registers. Each write replaces what the key holds.
 
 use std::collections::BTreeMap;
 

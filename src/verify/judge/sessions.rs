@@ -71,13 +71,13 @@ fn misses<'a>(read: &KeyUse<'a>, write: &KeyUse<'a>, writes: &ValueWrites<'a>) -
     read.values.iter().all(|value| writes.get(value).is_some_and(is_older))
 }
 
-/// The anomaly of a read that is behind an earlier operation of its session.
+/// Chooses the anomaly for a read that shows an older state than `earlier`, a previous operation of its session.
 fn behind(earlier: &KeyUse<'_>) -> Anomaly {
     if earlier.is_acknowledged() { Anomaly::StaleRead } else { Anomaly::WentBack }
 }
 
 /// Finds a read that misses a `quorum` write, although the write was acknowledged more than `max_staleness` before the
-/// read. The final listing may not be stale at all.
+/// read. The final listing is checked too, with a bound of zero.
 fn beyond_bound<'a>(uses: &[KeyUse<'a>], writes: &ValueWrites<'a>) -> Option<SessionFault<'a>> {
     uses.iter().rev().find_map(|read| {
         let (anomaly, bound_ms) = match (read.operation.kind, read.operation.guarantee) {

@@ -9,7 +9,7 @@ use crate::history::{History, Kind, Operation, SiteFacts};
 use crate::report::{Anomaly, Finding};
 use crate::workloads::Workload;
 
-/// Returns the findings and the doubts of one workload.
+/// Returns the findings of one workload, and any reasons for the verdict "not proved".
 pub(super) fn check(
     sites: &[SiteFacts],
     workload: &'static Workload,

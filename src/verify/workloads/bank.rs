@@ -1,4 +1,5 @@
-//! Transfers between accounts by atomic batches. Batches and lists read all accounts, and the total must never change.
+//! Moves money between accounts with atomic batches. Each read covers all accounts, by a batch or a listing, and their
+//! total must never change.
 
 use rand::RngExt as _;
 

@@ -23,8 +23,8 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 const KEYS: u64 = 2;
 
-/// With more retried writes than this on one key, the check tolerates increments that were counted twice. A key keeps
-/// only 128 receipts to detect duplicates. Each retried write uses up one, and the active senders need the rest.
+/// A key keeps only 128 receipts to detect duplicates. Each retried write uses up one, and the active senders need the
+/// rest. So if a key has more retried writes than this, the check tolerates increments that were counted twice.
 const MOST_REPEATED: usize = 64;
 
 #[derive(Default, Deserialize)]

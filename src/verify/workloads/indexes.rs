@@ -1,7 +1,7 @@
 //! Writes, moves and deletes JSON values in buckets with indexes, and queries them in small pages.
 //!
-//! In the ordinary bucket, some values are written as siblings. In the exact one, keys claim and swap the terms of a
-//! unique index.
+//! In the ordinary bucket, some values are written as siblings. In the exact bucket, a value may have a *claim*: a
+//! number that a unique index allows for only one key of its `group`. Clients set claims, and swap them between keys.
 
 use std::ops::Range;
 
@@ -88,7 +88,7 @@ fn new_value(client: &mut Client<'_>) -> (String, IndexedValue) {
     (key(period, number), IndexedValue { group, id, tags, ..IndexedValue::default() })
 }
 
-/// Exchanges the terms of two keys in one atomic batch. A unique index must allow that.
+/// Swaps the claims and tags of two keys in one atomic batch. A unique index must allow that.
 async fn swap_claims(client: &mut Client<'_>) {
     let (period, first) = (client.period(), client.random.random_range(0..KEYS));
     let keys = [key(period, first), key(period, first + client.random.random_range(1..KEYS))];

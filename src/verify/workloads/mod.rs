@@ -59,7 +59,7 @@ impl BucketKind {
 pub(crate) struct Workload {
     pub name: &'static str,
     pub bucket: BucketKind,
-    /// Makes at least one operation. Each written value must be unique.
+    /// Performs one step of a client: at least one operation. Each written value must be unique.
     pub step: for<'a> fn(&'a mut Client<'_>) -> LocalBoxFuture<'a, ()>,
     /// Checks the promises that only this workload can check.
     pub check: fn(&Evidence<'_>) -> Vec<Finding>,

@@ -6,7 +6,7 @@ use super::{BucketKind, Workload};
 use crate::client::Client;
 use crate::judge::sessions;
 
-/// Uses one key at a time, so that a node often reads it twice within the staleness bound.
+/// Uses one key per period, so that a node often reads that key twice within the staleness bound.
 pub(super) const ORDINARY: Workload = Workload {
     name: "sessions",
     bucket: BucketKind::Ordinary,

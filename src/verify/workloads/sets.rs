@@ -37,7 +37,7 @@ fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     check_growth(evidence, elements)
 }
 
-/// Checks that no read and no follower misses an element of a set that only grows.
+/// Checks a set that only grows: no read may miss an element, and the change feed may never show the set losing one.
 pub(super) fn check_growth(evidence: &Evidence<'_>, elements: Elements) -> Vec<Finding> {
     let found = evidence.keys.iter().filter_map(|(key, uses)| {
         let (element, before, read) = missed_element(uses, elements)?;

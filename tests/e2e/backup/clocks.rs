@@ -36,7 +36,7 @@ async fn assert_expiry_follows_the_node(node_ahead: Duration, warning: &str) {
     }
     shell.ends(0, &format!("backup create {}", backup.display())).await;
     fs::write(&export, shell.ends(0, "export b").await.0).expect("it is written");
-    // A running node could read the file while it is empty.
+    // Stop the node first. Rewriting the clock file truncates it, and a running node could read it while it is empty.
     cluster.sigterm_all().await;
     set_clock(node_ahead + Duration::hours(2));
     cluster.launch(0);

@@ -24,7 +24,8 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     let ahead: u64 = 1 << 52;
     shell.at(&cluster, 0).ends(0, &format!("bucket set stock --min-revision {ahead}")).await;
     fill(&cluster, "stock", 120, "quorum").await;
-    // The third node misses these writes. The backup later covers the first and the third node.
+    // The third node misses the next writes. The backup is later taken from the first and the third node, so only one
+    // of its two copies has them.
     cluster.kill9(2);
     cluster.wait_state(0, 2, "down").await;
     let late = Request::put("/v1/kv/stock/1?ttl=none&timeout=30s", "late")

@@ -60,7 +60,7 @@ async fn a_file_that_was_damaged_before_the_backup_is_not_in_it() {
     let shell = Shell::new(cluster.folder()).at(&cluster, 0);
     let target = cluster.folder().join("b").display().to_string();
     fill(&cluster, "bulk", 600, "all").await;
-    // The restart writes the log into data files.
+    // Restart the node, so that it flushes its write-ahead log into data files.
     cluster.kill9(2);
     cluster.launch(2);
     cluster.wait_ready().await;
@@ -70,7 +70,8 @@ async fn a_file_that_was_damaged_before_the_backup_is_not_in_it() {
     shell.ends(0, &format!("backup create {target}")).await;
     shell.ends(0, &format!("backup verify {target}")).await;
     assert_eq!(shell.json(&format!("backup show {target}")).await["buckets"]["bulk"]["keys"], 600);
-    // The node has logged the damage as an internal error, which would fail the test.
+    // The node has logged the damage as an internal error. Empty its log, because dropping the cluster fails the test
+    // if a log has such an error.
     cluster.kill9(2);
     assert!(cluster.nodes[2].log().contains("a data file of this node is damaged"));
     fs::write(cluster.nodes[2].log_file(), "").expect("written");
@@ -83,7 +84,7 @@ struct FakeS3 {
     needs_checksums: bool,
     refuses_checksums: bool,
     is_full: bool,
-    /// The status of a bulk delete.
+    /// The HTTP status to return for a bulk delete.
     for_bulk_deletes: u16,
     /// The number of upcoming uploads that get `503 SlowDown`.
     slow_downs: u32,

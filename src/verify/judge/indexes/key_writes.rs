@@ -1,6 +1,6 @@
 //! Infers from the timing of a key's writes which values it must hold, and which it can no longer hold.
 //!
-//! A write replaces all values that a quorum read would return, unless it adds a sibling. A write with an unknown
+//! Unless a write is sent as a sibling, it replaces all values that a quorum read would return. A write with an unknown
 //! outcome may take effect at any later time.
 
 use std::collections::{BTreeMap, BTreeSet};

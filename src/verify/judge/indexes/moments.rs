@@ -77,7 +77,7 @@ impl<'a> BucketStates<'a> {
         keys.filter(|key| key.value.group == group).collect()
     }
 
-    /// Finds a key outside this write that holds the same claim as `value` in the given state.
+    /// Finds a key that `write` does not touch, and that holds the same claim as `value` in the given bucket state.
     fn rival(
         &self,
         write: &Operation,
@@ -159,7 +159,7 @@ impl<'a> BucketStates<'a> {
         None
     }
 
-    /// The first state that has all revisions of a write or a read.
+    /// The earliest bucket state that includes every revision that `operation` wrote or read.
     fn least_state(&self, operation: &Operation) -> usize {
         let greatest = operation.items.iter().map(|item| item.revision).max().unwrap_or(0);
         self.writes.partition_point(|write| revision(write) <= greatest)

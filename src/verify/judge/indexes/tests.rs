@@ -4,7 +4,7 @@ use crate::judge::judge;
 use crate::report::Anomaly::{self, *};
 use crate::report::Verdict;
 
-/// A key with a value whose id is `id`, which is also its revision. The first tag is its claim.
+/// A key and its value. `id` is both the value's id and the key's revision. The first tag is also the claim.
 fn item(key: &str, id: u64, tags: &[i64]) -> Item {
     let (group, claim) = ("g".into(), tags.first().copied());
     let value =
