@@ -34,7 +34,7 @@ use crate::transport::{
 };
 use starling_types::{MessageVersions, Release};
 
-/// Delays from this length on can be cut short by [`LoopbackNetwork::hurry`].
+/// Delays of at least this length can be cut short by [`LoopbackNetwork::hurry`].
 const LONG_DELAY: Duration = Duration::from_secs(1);
 
 /// The network that connects the nodes attached to it. Clones are the same network.

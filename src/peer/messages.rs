@@ -177,10 +177,10 @@ pub enum Request {
     /// Compares hash tree roots, for a node that receives or hands over these vnodes. Vnodes with equal roots need no
     /// exchange.
     SameRoots(Vec<(VnodeId, u64)>),
-    /// Reads a key even from an incomplete vnode. Sent by a replica whose own copy is damaged.
+    /// Reads a key's record, even if the receiver's vnode is incomplete. Sent by a replica whose own copy is damaged.
     Take { path: KeyPath, table: ReplicationFactor },
-    /// Tells the receiver to adopt the sender's purge number for a vnode and reread its records. The sender has
-    /// rejected records that were read under a lower number.
+    /// Tells the receiver to adopt the sender's purge number for a vnode. The sender rejects records that the receiver
+    /// has read under a lower number, and can fetch them again afterwards.
     Adopt { vnode: VnodeId, purge: PurgeNumber },
     /// Asks which shared vnodes differ. Carries their roots, 8 bytes each, ordered by table and partition.
     Roots(Bytes),
@@ -351,8 +351,8 @@ pub enum PurgeOrder {
     Enter(PurgeNumber),
     /// Adopt this purge number, and confirm that you keep no hint for this partition.
     NoHints(PurgeNumber),
-    /// Delete these husks, if they are unchanged: all replicas have adopted this purge number and confirmed
-    /// them.
+    /// Delete these husks, if they are unchanged. Sent once all replicas have adopted this purge number and confirmed
+    /// the husks.
     Delete(PurgeNumber, Vec<PurgeKey>),
     /// Confirm that each key's record has one of the two digests given for it. Used for another site's purge. Since
     /// version 14.

@@ -210,8 +210,8 @@ async fn without_sync_a_crashed_node_counts_towards_no_read_until_it_is_repaired
     }
 }
 
-/// P11: each of these restarts draws a new actor, so the key's context grows by one. The token that
-/// a client carries stays within its bound, and nothing else breaks.
+/// Promise P11: each unclean restart draws a new actor, so the key's context grows by one entry. The token that a
+/// client carries stays within its bound, and nothing else breaks.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_unclean_restarts_leave_tokens_within_their_bound() {
     let mut world = World::new(3).started().await;
@@ -235,7 +235,8 @@ async fn a_thousand_unclean_restarts_leave_tokens_within_their_bound() {
     assert_eq!(world.values(2, &key).await, ["1000"]);
 }
 
-/// With one batch per vnode, the first writes after a start would wait for one fsync after the other.
+/// A new actor must be fsynced. If each vnode stored its actor in a separate batch, the first writes after a start
+/// would wait for a series of fsyncs.
 #[tokio::test(start_paused = true)]
 async fn the_first_write_draws_the_actors_of_all_vnodes_at_once() {
     let mut world = World::new(3).started().await;

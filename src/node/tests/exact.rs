@@ -1,4 +1,4 @@
-//! Exact buckets: retention, and their status reports. The simulator's plots cover faults.
+//! Exact buckets: retention, and their status reports. The simulator tests them under faults.
 
 use std::time::Duration;
 

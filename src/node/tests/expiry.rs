@@ -156,7 +156,7 @@ async fn expired_values_are_purged_while_disks_are_full() {
     world.within(3_600 + 10 * GRACE.as_secs(), "all is gone", is_empty).await;
 }
 
-/// If the replica dropped the expired value, it would serve the previous value again.
+/// If the live replicas dropped the expired value early, the returning replica would bring back the previous value.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_was_down_while_a_value_expired_does_not_bring_back_the_one_before() {
     let mut world = three().await;
@@ -312,7 +312,8 @@ async fn before_all_nodes_are_upgraded_nothing_expires() {
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
 }
 
-/// The date under which a damaged record is indexed can't be read from the record.
+/// An expiring record has an index entry under its expiry date. If the record is damaged, the entry has to be found
+/// without that date.
 #[tokio::test(start_paused = true)]
 async fn emptying_a_bucket_removes_the_date_entry_of_a_damaged_record() {
     let world = three().await;

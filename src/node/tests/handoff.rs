@@ -339,7 +339,8 @@ async fn a_hint_stays_while_no_replica_is_left_to_receive_it() {
     assert_eq!(values_of(&world.get_at(4, &key, Level::One).await.expect("it is here")), ["v"]);
 }
 
-/// A node that replaces its own lost disk loses what it received if the transition is aborted.
+/// Node 3 has lost its disk, and is refilled in a transition. An abort would drop the data that it has received, so
+/// delivering the hint to node 3 alone is not enough.
 #[tokio::test(start_paused = true)]
 async fn a_hint_for_a_lost_disk_stays_until_the_others_have_it() {
     let (mut world, key) = kept_for_an_answer().await;

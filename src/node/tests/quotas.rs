@@ -36,7 +36,7 @@ fn quota() -> Json {
     json!({"limits": {"stored_bytes": 1_000}})
 }
 
-/// A bucket with keys of 10 bytes each.
+/// Starts a cluster and fills a bucket. Each key counts as 10 bytes: 4 for the key and 6 for its value.
 async fn filled(properties: Json, keys: usize) -> World {
     let world = World::new(3).started().await;
     world.settle().await;

@@ -156,7 +156,7 @@ async fn damage_found_while_a_node_is_suspended_is_repaired_when_it_resumes() {
     world.within(30, "it is repaired", is_mended).await;
 }
 
-/// Node 2 is declared lost while node 3 is still fetching its missing data from it.
+/// Node 2 is declared dead while node 3 is incomplete, and still needs node 2's data.
 #[tokio::test(start_paused = true)]
 async fn replacing_a_dead_node_needs_accept_loss_while_another_replica_is_incomplete() {
     let mut world = World::new(3).started().await;

@@ -1,4 +1,5 @@
-//! Sessions and `max_staleness` on whole nodes (correctness, section 17). The simulator finds the other planted bugs.
+//! Sessions and `max_staleness` on whole nodes (correctness, section 17). Planted bugs that have no test here are left
+//! to the simulator.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;

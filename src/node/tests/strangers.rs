@@ -28,10 +28,10 @@ fn bytes_of(digits: &str) -> Vec<u8> {
     digits.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
-/// The number of distinct request names.
+/// The number of distinct request names that `requests` returns.
 const KINDS: usize = 38;
 
-/// One request of each kind, by name.
+/// One request of each kind up to protocol version 12, by name.
 fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
     let sent = SENT.lines().filter_map(|line| line.strip_prefix("request "));
     let sent = sent.map(|digits| {

@@ -153,7 +153,7 @@ async fn a_stored_recovery_is_not_undone_by_an_earlier_state() {
     assert_eq!(world.state(1).epoch, present.epoch);
 }
 
-/// The vnode may have been read before it was dropped.
+/// Loading may have read the vnode's digests before the drop, so the loaded tree can't be trusted.
 #[tokio::test(start_paused = true)]
 async fn a_vnode_dropped_while_the_trees_load_has_no_known_root() {
     let world = World::new(1).started().await;

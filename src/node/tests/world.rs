@@ -248,7 +248,7 @@ impl World {
         self.places.get(&i).copied().unwrap_or(i)
     }
 
-    /// Starts a node from a copy of its disk, at another node's address.
+    /// Starts node `of` from a copy of its disk, at `address(place)`.
     pub(super) async fn start_copy(
         &mut self,
         of: usize,

@@ -3,9 +3,9 @@
 //! A former holder accepts no writes. It sends each current replica the records that the replica lacks. Then it drops
 //! the vnode's actor and data in one batch. The partition is not purged until the former holder has reported that drop.
 //!
-//! Nothing has to be sent if every current replica has this node's hash tree root of the vnode, or had it when this
-//! epoch began (`past_roots`). Other vnodes are compared key by key: a write during the change of epochs may have
-//! reached one node and not another.
+//! Nothing has to be sent if the vnode's hash tree root on this node equals its root on every current replica, either
+//! now or when this epoch began (`past_roots`). Other vnodes are compared key by key: a write during the change of
+//! epochs may have reached one node and not another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,8 +67,8 @@ impl Handover {
         if self.is_slow_to_release() {
             return Some(next());
         }
-        // First drop the vnodes whose roots match on all replicas. That result could become outdated during the slow
-        // comparison of the other vnodes.
+        // First drop the vnodes whose roots match on all replicas. Comparing the other vnodes is slow, and the match
+        // could become outdated meanwhile.
         let everywhere = self.held_by_all(&layout, &former).await;
         for chunk in everywhere.chunks(DROPPED_TOGETHER) {
             if !self.drop_in_foreground(&layout, chunk.to_vec()).await {
@@ -109,7 +109,8 @@ impl Handover {
         let (release, at) = (Arc::clone(self), layout.stamp);
         let dropping = async move { release.drop_for_good(&at, &vnodes).await };
         let dropped = self.runtime.tasks.in_foreground(dropping).await;
-        // This fails if another epoch has come, or if the disk fails, which is reported elsewhere.
+        // The drop fails if the epoch has changed, a backup pauses removals, or the disk fails. Disk failures are
+        // reported elsewhere.
         dropped
             .inspect_err(|error| {
                 tracing::warn!(%error, "could not drop handed-over data yet");
@@ -203,8 +204,8 @@ impl Handover {
             return self.drop_quarantined(layout, vnode, bucket).await;
         }
         self.bring_what_is_lacking(layout, vnode, Some(bucket)).await?;
-        // Retire the actor. Dropping the records forgets which dots it has minted, so it could reuse them if the keys
-        // move back here.
+        // Retire the actor. The records show which dots it has minted. Without them, it could mint the same dots again
+        // if the keys move back here.
         if !self.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
             self.replica.vnodes.retire_for_good(vnode).await?;
         }
@@ -224,7 +225,8 @@ impl Handover {
         }
     }
 
-    /// Removes a handed-over bucket's keys from quarantine. No replica's record will arrive to release them.
+    /// Removes a handed-over bucket's keys from quarantine. A key normally leaves quarantine when a replica's record
+    /// arrives, but this node no longer gets records of these keys.
     async fn drop_quarantined(
         &self,
         layout: &Arc<Layout>,
@@ -239,7 +241,7 @@ impl Handover {
         Ok(())
     }
 
-    /// Sends every present replica the records of a vnode that it lacks.
+    /// Sends every current replica the records of a vnode that it lacks.
     async fn bring_what_is_lacking(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -324,7 +326,7 @@ impl Handover {
             // replica refuses it, the refusal has the right number for the retry.
             records.iter_mut().for_each(|(_, carried)| carried.purge = PurgeNumber::default());
         }
-        // Nothing is purged while this node holds the vnode.
+        // The partition is not purged until this node has dropped the vnode, so these records can't predate a purge.
         let (source, deadline) = (RecordSource::Unpurged, self.reach.holder_deadline());
         self.reach.give(&layout.stamp, (peer, vnode), source, records, deadline).await?;
         Ok(())

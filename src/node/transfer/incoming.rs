@@ -21,7 +21,8 @@ const FORMAT: u8 = 2;
 /// The old format, without a recovery number. Such entries are ignored, so their vnodes are received again.
 const FORMAT_WITHOUT_RECOVERY: u8 = 1;
 
-/// The rate is averaged over one to two of these periods only, because it varies with client load.
+/// The transfer rate is averaged over the last one to two periods of this length. The window is short because the rate
+/// varies with client load.
 const RATE_OF: Duration = Duration::from_secs(15);
 
 /// The persisted progress of a vnode.

@@ -36,8 +36,8 @@ const PAGE_BYTES: u32 = 1 << 20;
 /// replica that is down.
 #[derive(Debug, Default)]
 struct ReadFrom {
-    /// The count of detected data losses, and the cluster state, when `vnodes` was filled. If either changes, all
-    /// replicas are read again: they may have received more data since.
+    /// The number of data losses detected so far and the cluster state, both as of when `vnodes` was filled. If either
+    /// changes, all replicas are read again: they may have received more data since.
     since: Option<(u64, StateStamp)>,
     vnodes: BTreeMap<VnodeId, Vec<(NodeId, DataIncarnation)>>,
 }
@@ -142,8 +142,8 @@ impl Mending {
         (open, left)
     }
 
-    /// Whether this cluster was formed from copied folders that are still sending their records to the replicas
-    /// (correctness, section 11, rule 7).
+    /// Whether this cluster was formed from copied data directories (*folders*), and their nodes are still handing
+    /// records over to the replicas (correctness, section 11, rule 7).
     fn waits_for_folders(&self) -> bool {
         let layout = self.layout.get().expect("only a serving node repairs");
         let is_first = layout.state.layout_version.get() == 1;
@@ -162,9 +162,9 @@ impl Mending {
         let others = set.indices().filter(|replica| !set.is_here(*replica));
         let others = others.map(|replica| set.peer(replica));
         let (gone, others): (Vec<&Arc<Peer>>, Vec<_>) = others.partition(|peer| peer.is_gone());
-        // With no other replica to read, the vnode is complete only if no other copy can return: it is the sole
-        // replica, or the others were lost in a forced recovery. Nodes that a transition declares dead may return after
-        // an abort.
+        // If there is no other replica to read, the vnode counts as complete only if no other copy can return. Either
+        // the vnode is the sole replica, or the others were lost in a forced recovery. A node that a transition has
+        // declared dead is not lost: it may return if the transition is aborted.
         let is_lost = |peer: &&Arc<Peer>| {
             layout.state.node(&peer.id).is_some_and(|node| node.role == Role::Lost)
         };

@@ -35,11 +35,11 @@ use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 /// How long one request may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many vnodes are received at once; while clients are being served, one.
+/// How many vnodes are received at once. While clients are being served, only one is received at a time.
 const VNODES_TOGETHER: usize = 4;
 
-/// The ratio of pause time to work time when clients are slowed the most. It exceeds the default, because a transition
-/// already sends each write to more nodes.
+/// The ratio of pause time to work time under the heaviest client load. It exceeds the default of `Pace`, because a
+/// transition already adds load: each write goes to more nodes.
 const RESTS: u32 = 8;
 
 /// The size limit of a page of records.

@@ -25,8 +25,8 @@ use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
 /// How many vnodes' roots are compared in one message.
 const ROOTS_AT_ONCE: usize = 64;
 
-/// How often roots are compared, and how long apart: a write that is under way makes two replicas differ for
-/// a moment.
+/// How many times roots are compared, and the pause between the comparisons. One comparison is not enough, because a
+/// write in flight makes two replicas differ for a moment.
 const COMPARISONS: u32 = 4;
 const BETWEEN_COMPARISONS: Duration = Duration::from_millis(25);
 
@@ -146,7 +146,7 @@ impl Transfer {
         job.from.iter().flat_map(of_table).collect()
     }
 
-    /// The old replicas of a table from which a vnode has to be received.
+    /// The old replicas in `table` that have to send their data for `vnode`.
     pub(super) fn old_holders(
         &self,
         layout: &Layout,

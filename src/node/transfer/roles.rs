@@ -96,7 +96,8 @@ impl Transfer {
         Ok(())
     }
 
-    /// The vnodes that have to receive data, as a whole or for moving buckets, and have not begun yet.
+    /// The vnodes whose transfer to this node has yet to begin. Each is either new here, or gets the keys of a bucket
+    /// whose n changes (`comes`).
     fn to_begin(&self, layout: &Layout, comes: &[Bucket]) -> Vec<(VnodeId, TakenIn)> {
         let Some(transition) = layout.state.transition_id() else { return Vec::new() };
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
@@ -112,8 +113,8 @@ impl Transfer {
         fresh.map(|vnode| (vnode, TakenIn::new(transition))).collect()
     }
 
-    /// The vnodes whose data stays here in a layout: this node holds them, is receiving them, or has yet to
-    /// release them.
+    /// The vnodes whose data stays here in a layout: this node holds them, is receiving them, or has yet to hand them
+    /// over.
     fn kept_vnodes(&self, layout: &Layout) -> BTreeSet<VnodeId> {
         let me = layout.this();
         let transition = layout.state.transition_id();

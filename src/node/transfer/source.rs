@@ -1,5 +1,5 @@
-//! The sending side of a vnode transfer. Also tells a former holder, before it drops a vnode, which of its records this
-//! node still lacks (correctness, section 7, rules 11, 12 and 15).
+//! The sending side of a vnode transfer. Also responds to a former holder that is about to drop a vnode, and asks which
+//! records this node still lacks (correctness, section 7, rules 11, 12 and 15).
 
 use std::sync::Arc;
 
@@ -293,8 +293,8 @@ impl Source {
                 continue;
             }
             match Summary::from_stored_bytes(&stored) {
-                // Send husks too: if all other replicas have stripped a deleted key, only the husk tells the
-                // receiver that it was deleted.
+                // Send husks too. If all other replicas have replaced a key's tombstones by a husk, only the husk tells
+                // the receiver that the key was deleted.
                 Ok(_) => records.push((path, stored)),
                 // The record is intact, but this release can't read it. Fail instead of skipping it, or the receiver
                 // would take its copy of the vnode for complete.

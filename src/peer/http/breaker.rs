@@ -111,8 +111,8 @@ impl Breaker {
         self.changed.notify_waiters();
     }
 
-    /// Resets the backoff after a long-lived connection. If every new connection reset it, a peer that accepts and
-    /// hangs up would be redialled without a pause.
+    /// Resets the backoff after a long-lived connection. A new connection alone does not reset the backoff. Otherwise a
+    /// peer that accepts and hangs up would be redialled without a pause.
     pub(super) fn held(&self) {
         self.lock().failures = 0;
     }

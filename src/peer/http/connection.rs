@@ -37,8 +37,8 @@ struct Calls {
 }
 
 impl Calls {
-    /// Whether the peer owes a response. Includes abandoned calls: otherwise, if all calls had short timeouts, a dead
-    /// connection would never be silent for long enough to be detected.
+    /// Whether the peer owes a response. Abandoned calls count too. Otherwise each timeout could restart the
+    /// measurement of the peer's silence, and calls with short timeouts would never detect a dead connection.
     fn expects_a_frame(&self) -> bool {
         self.has_given_up || !self.waiting.is_empty()
     }

@@ -57,7 +57,8 @@ pub(super) struct Dialled {
     pub(super) doubt: Option<Doubt>,
 }
 
-/// A name look-up that was unresolved when a cached address was dialled. Its result may show that the peer has moved.
+/// A name look-up that had not succeeded yet when a cached address was dialled. Its result may show that the peer has
+/// moved.
 pub(super) struct Doubt {
     lookup: Lookup,
     at: SocketAddr,
@@ -202,7 +203,7 @@ async fn secure(
 }
 
 /// Whether another process accepts connections at `to`. The timeout starts once the name is resolved. Skips `own`, this
-/// process's address, because a name shared by all nodes also resolves to it.
+/// process's address, because `to` may be a name that resolves to all nodes, including this one.
 pub async fn takes_connections(to: &PeerAddress, own: SocketAddr, within: Duration) -> bool {
     let place = Names::of_system().place(to);
     let Ok(Ok(FoundAddresses::Now(sockets) | FoundAddresses::Before(sockets, _))) =

@@ -19,7 +19,7 @@ use crate::http::wire::Wire;
 use crate::transport::{BreakReason, Lane, NotSentReason, Written};
 use starling_tls::Standing;
 
-/// One-way messages kept while the first connection is made.
+/// The most one-way messages that are buffered while a connection is being made.
 const EARLY_MESSAGES: usize = 64;
 
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl Link {
         matches!(*self.state.borrow(), LinkState::Idle)
     }
 
-    /// Whether calls fail at once until connecting works again.
+    /// Whether calls currently fail at once. They do so until connecting works again.
     pub(super) fn is_waiting(&self) -> bool {
         matches!(*self.state.borrow(), LinkState::Waiting)
     }

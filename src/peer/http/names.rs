@@ -1,10 +1,9 @@
 //! Looks up the addresses of peers.
 //!
-//! Looking up a name may take seconds, for instance 5 for each dead server in `resolv.conf`; it blocks a
-//! thread and can't be cancelled. So a name has one look-up at a time, shared by all that wait for it.
-//! Look-ups have threads of their own, which the process does not wait for when it ends. Each attempt to
-//! connect looks the name up again, as the peer may have moved; if that takes long, it uses the addresses
-//! found last.
+//! A look-up may take seconds, for instance 5 s for each dead server in `resolv.conf`. It blocks a thread and can't be
+//! cancelled. So each name has one look-up at a time, and all callers share it. Look-ups run on their own threads, and
+//! the process exits without waiting for them. Each attempt to connect looks the name up again, because the peer may
+//! have moved. If that look-up is slow, the attempt uses the addresses found last.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -23,7 +23,8 @@ pub struct HttpOptions {
     pub max_queue_frames: usize,
     /// The limit on concurrent requests per incoming connection. At the limit, reading pauses. Default 16,384.
     pub max_handlers: usize,
-    /// The limit on incoming connections. Further connections are closed at once. Default 4096.
+    /// The limit on incoming connections. At the limit, a new connection is closed at once, unless it can replace one
+    /// that has fallen silent during its handshake. Default 4096.
     pub max_connections: usize,
     /// How long an incoming connection may take to send its HTTP request. Default 10 s.
     pub header_timeout: Duration,

@@ -103,8 +103,8 @@ impl Outbox {
         true
     }
 
-    /// Registers the task to wake when there is something to write. Call it at each poll, before looking at
-    /// the queue: a wake-up uses the registration up.
+    /// Registers the task to wake when there is something to write. Each wake-up clears the registration, so call this
+    /// on every poll, before checking the queue.
     pub(super) fn register(&self, context: &Context<'_>) {
         self.writer.register(context.waker());
     }

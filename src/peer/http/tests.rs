@@ -1,5 +1,5 @@
-//! These tests use real sockets, and so real time: they wait for events, with a bound that only a hang
-//! reaches.
+//! These tests use real sockets, so they run in real time. They wait for events, with a timeout that expires only if a
+//! test hangs.
 
 mod calls;
 mod intruders;

@@ -1,8 +1,9 @@
 //! The I/O of an upgraded connection: reads frames, and writes the frames in its outbox.
 //!
 //! One task polls both directions. An immediate response is therefore written in the poll that read its request,
-//! without waking another task. Frames queued while the socket was busy go out in one write. Before writing frames from
-//! other tasks, the task yields once so that they are batched. There is no timed batching delay.
+//! without waking another task. Frames queued while the socket was busy go out in one write. Before it writes frames
+//! that other tasks have queued, the task yields once, so that more frames can join the same write. There is no timed
+//! batching delay.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

@@ -163,7 +163,8 @@ struct Figures {
     /// The last attempt was refused.
     refused: bool,
     refusals: u64,
-    /// When the current silence began: at the last response, or when a call was sent with no other in flight.
+    /// When the current silence began. It is reset by each response, and by a call that is sent while no other call is
+    /// in flight.
     quiet_since: Option<Instant>,
     /// Notified when the calls in flight break.
     breaks: Arc<Notify>,

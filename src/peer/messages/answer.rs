@@ -44,8 +44,8 @@ pub enum Answer {
     Keys(Vec<Result<KeysAnswer, Refusal>>),
     /// To [`Request::Deliver`](super::Request::Deliver): one result per vnode, as in [`Answer::Pushed`].
     Delivered(Vec<Result<Vec<Option<Carried>>, Refusal>>),
-    /// To [`Request::Push`](super::Request::Push): for each record, the merged one, if it differs from the
-    /// one sent.
+    /// To [`Request::Push`](super::Request::Push): one entry per record sent. An entry has the merged record, or `None`
+    /// if that equals the record sent.
     Pushed(Vec<Option<Carried>>),
     /// To [`Request::Purge`](super::Request::Purge).
     Purge(PurgeAnswer),
@@ -128,7 +128,8 @@ pub enum Answer {
     MintedExtended(Box<Minted>, starling_protocol::document::Counters, Option<String>),
     /// To [`Request::Index`](super::Request::Index). Since version 14.
     Index(Box<super::IndexAnswer>),
-    /// To [`Request::Sizes`](super::Request::Sizes): the bytes of each bucket, or `None` if some vnode is not measured. Since version 14.
+    /// To [`Request::Sizes`](super::Request::Sizes): the bytes of each bucket, or `None` if some vnode is not measured.
+    /// Since version 14.
     Sizes(Vec<Option<u64>>),
     /// To [`Request::PullNotes`](super::Request::PullNotes). Since version 14.
     PullNotes(Vec<(PullId, PullNote)>),

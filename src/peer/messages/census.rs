@@ -8,7 +8,7 @@ pub struct BucketCount {
     pub keys: u64,
     /// The total size of the values.
     pub bytes: u64,
-    /// Only some of the vnodes were counted.
+    /// Only some of the vnodes were counted, and the totals are extrapolated from them.
     pub is_estimated: bool,
 }
 

@@ -9,8 +9,7 @@ use starling_types::{Bucket, Key, KeyPath, ReplicationFactor, VnodeId};
 /// A request about changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ChangesAsk {
-    /// Asks for the position at which a new reader starts in the receiver's change list. The response contains no
-    /// changes.
+    /// Asks where in the receiver's change list a new reader has to start. The response contains no changes.
     Begin(Bucket),
     /// Reads the receiver's change list from a given stamp on.
     List {

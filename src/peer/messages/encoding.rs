@@ -38,7 +38,7 @@ pub struct Aside {
     pub trace: Option<TraceParent>,
     /// Identifies the sender's current boot and its disk position.
     pub mark: Option<Mark>,
-    /// The sender's data directory, where the message does not name it.
+    /// The sender's data directory. Set if the message's body does not name the directory.
     pub sender: Option<DataIncarnation>,
     /// How overloaded the sender is in serving its clients, from 0 to 100. Sent in responses to background work, so
     /// that the requester can slow down. `None` if the sender has served no client lately.
@@ -266,7 +266,7 @@ pub(super) fn append<T: Serialize>(value: &T, buffer: Vec<u8>) -> Vec<u8> {
     postcard::serialize_with_flavor(value, Appending(buffer)).expect("plain data always encodes")
 }
 
-/// Copies slices whole. `postcard::to_extend` appends them byte by byte.
+/// A postcard output that appends each slice in one copy. `postcard::to_extend` would append it byte by byte.
 struct Appending(Vec<u8>);
 
 impl Flavor for Appending {

@@ -142,7 +142,8 @@ pub enum ExactAnswer {
     Confirmed(ExactPage, Acks),
     /// Nothing was done: too few members have a copy of the bucket to store a write safely. Since version 14.
     TooFewCopies(Acks),
-    /// Takes the place of [`Self::Seat`] if the node's data has eras. Since version 14.
+    /// Takes the place of [`Self::Seat`] if the node's data has eras ([`EraHead`]), which that variant can't carry.
+    /// Since version 14.
     SeatWithEras(SeatReport, EraHead),
     /// Takes the place of [`Self::Confirmed`] for a query of an index. Since version 14.
     Indexed(ExactPage, IndexPageEnd),
@@ -199,7 +200,7 @@ impl ExactAnswer {
         }
     }
 
-    /// The same response for a cluster below feature level 3.
+    /// Converts the response for a cluster below feature level 3, by removing its counts of acknowledgements.
     #[must_use]
     pub fn without_counts(self) -> Self {
         match self {
@@ -222,7 +223,8 @@ impl ExactPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
     pub bucket: Bucket,
-    /// The generation that the member belongs to.
+    /// The group's generation that the member belongs to. A new one begins when the group is founded again after losing
+    /// its majority.
     pub generation: u32,
     pub id: MemberId,
     /// The last entry that the member has applied.

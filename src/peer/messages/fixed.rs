@@ -1,5 +1,6 @@
-//! Encodes data incarnations and cluster states of requests at a fixed length. Most of their numbers are
-//! random: at postcard's variable length, they would cost more than all the rest of a request.
+//! Fixed-length encodings for the ids in a request's envelope: those of data directories and of the cluster state. Most
+//! of their numbers are random, and so are large. As postcard's varints, they would cost more than all the rest of a
+//! request.
 
 use serde::de::{Error, Visitor};
 use serde::{Deserializer, Serializer};

@@ -63,7 +63,7 @@ pub enum Refusal {
     /// The deadline had passed by the receiver's clock. Holds that clock's time, in ms since 1970. Since version 12.
     #[error("the deadline had passed by its clock")]
     LateByClock(u64),
-    /// The bucket rejects writes while it is being dropped, or its key groups are being changed. Since version 12.
+    /// The bucket rejects writes, because it is being dropped or its key groups are being changed. Since version 12.
     #[error("the bucket is being changed or dropped")]
     Closed,
     /// The certificate does not match the request's sender, or that node may not make this request. Since version 12.

@@ -50,8 +50,8 @@ impl Mark {
 pub struct StartReport {
     /// The last disk position of each earlier boot.
     pub ends: Vec<Mark>,
-    /// The last boot at which the node already knew that its directory may have been rolled back. Writes missing from
-    /// earlier boots are not reported as a new rollback.
+    /// The latest boot at which the node knew that its directory may have been rolled back. That rollback explains any
+    /// writes that are missing from earlier boots, so they are not reported as a new one.
     pub restored: BootNumber,
     /// The directory is *behind*: it may have been rolled back. The node does not vote until it has caught up.
     pub is_behind: bool,
@@ -79,7 +79,7 @@ impl StartReport {
 pub struct Opinion {
     /// The peer's latest known boot, and the highest disk position seen in it.
     pub mark: Mark,
-    /// In that boot, the directory lacks writes that it had in an earlier boot.
+    /// In the boot that `mark` names, the directory lacks writes that it had in an earlier boot.
     pub is_lacking: bool,
 }
 
@@ -91,8 +91,8 @@ pub struct Greeting {
     pub report: StartReport,
     /// The sender's knowledge of the receiver's data directory.
     pub opinion: Option<Opinion>,
-    /// The key with which the receiver can later verify the sender's `GreetingAnswer::proof`. Responses never contain a
-    /// key.
+    /// The sender's key. When the receiver later greets the sender, it uses this key to verify the response's
+    /// `GreetingAnswer::proof`. Responses never contain a key.
     pub key: Option<u128>,
     /// The value that the receiver must hash into `GreetingAnswer::proof`.
     pub challenge: u128,

@@ -126,7 +126,7 @@ pub struct Comparison {
     pub node: NodeId,
     /// How many vnodes both hold.
     pub vnodes: u64,
-    /// Seconds since a shared vnode was last confirmed equal on both nodes: the maximum over these vnodes.
+    /// The longest time, in seconds, for which a shared vnode has not been confirmed equal on both nodes.
     pub oldest_proof: f64,
     /// Records that were exchanged.
     pub records: u64,

@@ -13,7 +13,7 @@ use super::version::{Origin, VersionHead};
 #[cfg(test)]
 mod tests;
 
-/// A surviving attempt of a retried write, where another attempt was already replaced.
+/// A surviving attempt of a retried write. Another attempt of the same write was already replaced.
 struct LateAttempt {
     head: VersionHead,
     receipt: Receipt,
@@ -27,7 +27,8 @@ struct LateAttempt {
 impl LateAttempt {
     /// Whether this version may itself have replaced an attempt. Hiding it would then lose a write.
     fn may_have_replaced_one_of(&self, all: &[Self]) -> bool {
-        // A client may repeat a write with the context of its own failed attempt.
+        // A client may retry a write with the context of its own failed attempt, and so replace that attempt.
+        // `knew_replaced` rules this out: the minter would have found the attempt's receipt.
         if self.head.origin != Origin::Plain && !self.head.knew_replaced {
             return true;
         }

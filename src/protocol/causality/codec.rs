@@ -3,9 +3,9 @@
 //! - A *state* is the canonical context, the number of versions, and the versions in dot order. Each version has: actor
 //!   (8 bytes), counter, the stamp's two numbers, checksum (8 bytes), and a flags byte (1 for a tombstone, otherwise
 //!   0). Digests are computed over the state.
-//! - Format 2 adds flags (4 for an expiry, whose date follows; 8 times the version's origin), and receipts after the
-//!   versions. A state that uses none of these stays in format 1, so that every release computes the same digest for
-//!   it.
+//! - Format 2 adds receipts after the versions, and uses more of the flags byte. Flag 4 means that an expiry date
+//!   follows, and the higher bits hold the version's origin. A state that uses none of these stays in format 1, so that
+//!   every release computes the same digest for it.
 //! - Format 3 adds flag 2: the version's minter knew all the versions that it replaced.
 //! - A record is the format number (1 byte), the state, the values in the order of their versions, and xxh3-64 (8
 //!   bytes) over all of that. So a summary can be decoded without decoding any value. Later formats must keep the first

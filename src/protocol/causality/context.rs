@@ -137,9 +137,9 @@ impl Context {
         dots.filter(|dot| self.contains(*dot)).collect()
     }
 
-    /// Whether the context `elsewhere` has a dot of `actor` whose counter exceeds both `floor` and all its counters in
-    /// `self`. If so, the actor's vnode has lost writes, or `elsewhere` is false. The caller then retires the actor and
-    /// raises an alarm.
+    /// Whether the context `elsewhere` has a higher counter of `actor` than this vnode knows of. The known counters are
+    /// those in `self`, and `floor`, the actor's highest purged counter. If so, the actor's vnode has lost writes, or
+    /// `elsewhere` is wrong. The caller then retires the actor and raises an alarm.
     pub fn lacks_history_of(&self, actor: ActorId, floor: u64, elsewhere: &Self) -> bool {
         elsewhere.max_counter(actor) > floor.max(self.max_counter(actor))
     }

@@ -18,7 +18,7 @@
 //!            A              B              C
 //!            new            new            old
 //! mint       new            new            old, next     C has never heard of a write over `old`
-//! sent to A  next           new            old, next     A has: its context contains `old`
+//! sent to A  next           new            old, next     A knows of that write: its context contains `old`
 //! ```
 //!
 //! - *A quorum read shows no false sibling.* The result of a quorum read is held by a write quorum. Each replica of
@@ -35,12 +35,12 @@
 //! - A client reads `new` from the only replica that has it, at a level below a quorum or with `read_repair` other than
 //!   `blocking`. Its next write, through another replica, does not remove `old`. `old` survives until the first replica
 //!   is back or, if that disk is lost, until a client resolves the siblings.
-//! - A write without a token first reads at its level, without read repair. Suppose that it ends in a 504 and reaches
-//!   only the one replica that held the replaced version. A retry with its token through another replica does not
-//!   remove `old`, as above.
+//! - A write without a token first reads at its level, without read repair. Suppose that only one replica held `new`,
+//!   and that the write reaches only that replica and ends in a 504. The client retries through another replica, with
+//!   the token from the 504. The retry does not remove `old`, as above.
 //! - A client reads a husk, which no longer records which dot was the tombstone. Its next write goes through a replica
-//!   that still has the tombstone. The tombstone may remain as a sibling until that replica merges with one that has
-//!   stripped it.
+//!   that still has the tombstone. The tombstone may remain as a sibling until that replica merges with one that holds
+//!   the husk.
 
 use super::context::Context;
 use super::dot::Dot;

@@ -84,7 +84,8 @@ impl FromStr for Dot {
 
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // One write, so that the string of `to_string` need not grow. Batches and lists format a dot for each key.
+        // Call `write_str` only once, so that `to_string` never has to grow its string. This matters because batches
+        // and lists format a dot for each key.
         let actor = Hex::new(self.actor.get().into());
         f.write_str(&[actor.last(16), "-", itoa::Buffer::new().format(self.counter)].concat())
     }

@@ -7,7 +7,8 @@ use starling_types::HlcStamp;
 pub const MAX_DRIFT_MS: u64 = 500;
 
 /// Stamps keep rising if wall time goes back by at most this much. A larger step means that the clock was wrong, so
-/// stamps go back too. Otherwise this node's writes would beat all others in `lww` buckets until wall time caught up.
+/// stamps go back too. If they stayed ahead, this node's writes would beat all others in `lww` buckets until wall time
+/// caught up.
 pub const MAX_STEP_BACK_MS: u64 = 60_000;
 
 /// A node's clock. Its stamps stay close to wall time, follow every observed stamp, and increase unless wall time goes

@@ -2,8 +2,8 @@
 //!
 //! A client may make a write conditional on the date that it read (`If-Unmodified-Since`). So no later update may have
 //! that date, even within the same second. A version that replaces one from the same second is therefore dated a second
-//! later. Readers see that date only once its second has begun. Until then they see the actual second of the write, and
-//! a write conditional on that date fails even if nothing has changed.
+//! later. Readers see that date only once its second has begun. Until then they see the actual second of the write. A
+//! write that is conditional on this earlier date fails, even if nothing has changed.
 
 use super::version::VersionHead;
 use starling_types::HlcStamp;

@@ -87,8 +87,8 @@ impl Receipts {
         self.latest().map(|stamp| stamp.wall_ms().saturating_add(REMEMBERED_MS))
     }
 
-    /// Adds a new write's receipt as the newest, even if other nodes' clocks are ahead. Otherwise it might be evicted
-    /// first.
+    /// Adds a new write's receipt, with a stamp later than all existing ones. Those may come from clocks that are
+    /// ahead, and the new receipt would otherwise be evicted before them.
     pub(super) fn add(&mut self, receipt: Receipt) {
         let after = |latest: HlcStamp| match latest.logical().checked_add(1) {
             Some(logical) => HlcStamp::new(latest.wall_ms(), logical),

@@ -20,8 +20,8 @@ impl Survivors<Version> {
     /// section 5, `update`).
     ///
     /// `actor` is the current actor of the minting vnode. `floor` is that actor's highest counter in any record that
-    /// the vnode purged. Under the key's lock, the caller must check that the actor's history is complete, including by
-    /// [`Context::lacks_history_of`] for `seen`. Otherwise a dot could be minted twice.
+    /// the vnode purged. The caller must hold the key's lock, and check that the actor's history is complete. One part
+    /// of that check is to pass `seen` to [`Context::lacks_history_of`]. Otherwise a dot could be minted twice.
     ///
     /// # Panics
     /// If the actor's counters are exhausted. Real writes never get that far, and the caller's history check catches a

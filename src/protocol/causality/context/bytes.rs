@@ -3,8 +3,8 @@
 //! The canonical encoding begins with the number of actors. Then, for each actor:
 //! - its id (8 bytes, big-endian);
 //! - twice its entry in the vector, plus 1 if it has single dots above that entry;
-//! - if it has single dots: the number of runs minus 1, and for each run its distance from the previous dot minus 2 and
-//!   its length minus 1.
+//! - if it has single dots: the number of their runs minus 1, and then two numbers for each run. The first is the run's
+//!   distance from the previous dot minus 2. The second is its length minus 1.
 //!
 //! All numbers except the ids are varints.
 

@@ -2,8 +2,8 @@
 //! versions that each writer had seen.
 //!
 //! A write may reach only one replica, as after a 504, and its client continues with that write's token. A read returns
-//! once two replicas hold its result. In this test, so does the read that precedes a write without a token. A real node
-//! skips that read repair; the `cover` module describes the consequences.
+//! once two replicas hold its result. In this test, that also applies to the read that precedes a write without a
+//! token. A real node does no read repair there; the `cover` module describes the consequences.
 
 use std::collections::{BTreeMap, BTreeSet};
 

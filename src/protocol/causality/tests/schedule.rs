@@ -133,8 +133,8 @@ fn write_with_token(world: &mut World, at: usize, token: usize, deletes: bool) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
-    /// Checks that no version is wrongly superseded or kept as a sibling, that each dot has one value, and that no
-    /// purged version returns.
+    /// Checks that no version is wrongly superseded or wrongly kept as a sibling, that each dot has one value, and that
+    /// no purged version returns.
     #[test]
     fn records_match_the_model_of_the_full_history(schedule in any_schedule()) {
         let mut world = World::new();
