@@ -1,7 +1,12 @@
 //! The command line, with one file per subcommand.
 //!
-//! Values and tables go to stdout, everything else to stderr. Exit codes: 0 success, 1 failure,
-//! 2 wrong usage, 3 a `get` that found siblings, 4 and 5 `cluster status --check`, 4 a `verify` that proved nothing.
+//! Values and tables go to stdout, everything else to stderr. Exit codes:
+//! - 0: success
+//! - 1: failure
+//! - 2: wrong usage
+//! - 3: `get` found siblings
+//! - 4 and 5: `cluster status --check` found a problem
+//! - also 4: `verify` proved nothing
 //!
 //! This crate must never contain a call into a running node except through the HTTP API.
 

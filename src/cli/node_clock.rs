@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 
 use crate::output::{span, tell};
 
-/// If two clocks differ by more, one of them counts as wrong.
+/// If two clocks differ by more than this, one of them counts as wrong.
 pub(crate) const TOLERANCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,8 @@ impl NodeClock {
     /// Warns if this machine's clock differs much.
     pub(crate) fn of_response(reported: OffsetDateTime, round_trip: Duration) -> Self {
         let ahead = OffsetDateTime::now_utc() - reported;
-        // The node read its clock at an unknown moment of the request. A local clock that fits is more precise.
+        // The node read its clock at an unknown moment during the request. If the local clock showed the same time at
+        // some moment of the request, it is the more precise estimate.
         if !ahead.is_negative() && ahead <= round_trip {
             return Self::local();
         }

@@ -25,7 +25,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 #[error("{0}")]
 pub(crate) struct NotYet(pub(crate) String);
 
-/// The reasons that were printed. Some alternate, for example if each names one of several failing nodes.
+/// The reasons for waiting that were printed recently. Remembering only the last is not enough, because reasons can
+/// alternate, for example if each names one of several failing nodes.
 #[derive(Default)]
 struct Printed {
     last: String,

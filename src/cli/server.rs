@@ -193,7 +193,8 @@ impl ServerArgs {
     }
 }
 
-/// Reads an invitation from a file or stdin. It is not an argument, because other users can see arguments.
+/// Reads an invitation from a file or stdin. The invitation itself is not a command-line argument, because other users
+/// can see those.
 fn read_invitation(path: &Path) -> anyhow::Result<Invitation> {
     let text = match path == Path::new("-") {
         true => std::io::read_to_string(std::io::stdin().lock()),

@@ -205,7 +205,7 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether `revoked` is the last admin token, except for the nodes' own.
+/// Whether `revoked` is the last admin token, not counting the nodes' own tokens.
 fn is_last_admin(revoked: &TokenView, all: &[TokenView]) -> bool {
     let rules = |token: &TokenView| token.rights.iter().any(|right| right == Right::Admin.name());
     let mut others = all.iter().filter(|it| it.id != revoked.id && !it.name.starts_with(OF_NODE));

@@ -85,7 +85,7 @@ pub(super) async fn run(args: FollowArgs) -> anyhow::Result<Outcome> {
     }
 }
 
-/// Waits for a page, and says on stderr when the nodes stop and begin to respond.
+/// Waits for a page. Prints a note on stderr if the nodes stop responding, and another when they respond again.
 async fn next_page(
     changes: &mut Changes<Bytes>,
     with_values: bool,

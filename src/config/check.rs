@@ -16,9 +16,9 @@ use starling_peer::PeerAddress;
 const MAX_VALUE_BYTES: usize = 256 << 20;
 /// The placeholder secrets of the examples in `config/`.
 const PLACEHOLDERS: [&str; 1] = ["replace-me: 16 bytes or more"];
-/// Less block cache than this, and every read goes to the disk.
+/// With a smaller block cache, every read would go to the disk.
 const MIN_BLOCK_CACHE_BYTES: usize = 1 << 20;
-/// Less memtable than this, and every few writes make a file.
+/// With smaller memtables, a file would be written after every few writes.
 const MIN_MEMTABLE_BYTES: usize = 1 << 20;
 
 /// The minimum `idle_timeout`. Clients keep their idle connections for nearly this long.
@@ -103,7 +103,8 @@ fn heard_only_here(settings: &Settings) -> Option<&str> {
     (settings.peer.ip().is_loopback() && !is_here).then_some(advertised)
 }
 
-/// Reports TLS settings that need another one. The files are checked later, when they are loaded.
+/// Reports TLS settings that are missing although another setting requires them. The files are checked later, when they
+/// are loaded.
 fn tls(settings: &Settings, findings: &mut Findings) {
     let tls = &settings.tls;
     let mut need = |key: &str, is_given: bool, why: &str| {

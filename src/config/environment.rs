@@ -1,4 +1,5 @@
-//! Settings from `STARLING_` variables: the key in capitals, its dots as underscores.
+//! Settings from environment variables. A variable's name is `STARLING_` and the setting's key in capitals, with
+//! underscores for dots.
 
 use std::ffi::OsString;
 

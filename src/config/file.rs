@@ -40,7 +40,7 @@ fn unreadable(error: &std::io::Error) -> Problem {
 
 /// The text of a file, without the byte order mark that some editors put before it.
 fn text(bytes: &[u8]) -> Result<&str, Problem> {
-    // Without a mark, every other byte of an ASCII text in UTF-16 is zero.
+    // Detect UTF-16 by its byte order mark, or by a zero byte: in UTF-16, every second byte of ASCII text is zero.
     if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..]) {
         return Err(Problem::Encoding("text in UTF-16"));
     }

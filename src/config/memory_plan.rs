@@ -13,8 +13,8 @@ const MIB: u64 = 1 << 20;
 /// The memory use of an idle node.
 const IDLE_BYTES: u64 = 64 * MIB;
 
-/// Headroom for values that no configured budget covers, as a multiple of `max_value_bytes`. These are values that
-/// peers send, that are read for comparison, or that are being written to files.
+/// Headroom for values that no configured budget covers, as a multiple of `max_value_bytes`. It covers values from
+/// peers, values that are read for comparison, and values that are being written to files.
 const UNCOUNTED_VALUES: usize = 16;
 
 /// The share of the memory that is left to the system, for sockets and files.

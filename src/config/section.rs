@@ -72,7 +72,7 @@ impl<'f> Section<'f> {
         self.take(name)
     }
 
-    /// Takes one value, or a list of them. Those that are wrong are reported and left out.
+    /// Takes one value, or a list of values. Invalid values are reported and left out.
     pub(super) fn take_some<One: FromValue, Item: FromValue>(
         &mut self,
         name: &'static str,
@@ -168,8 +168,8 @@ impl<'f> Section<'f> {
                 continue;
             }
             let here = nearest(&name, &self.known).map(|near| self.key_of(&near));
-            // In TOML, every key below a table header belongs to that table, so the key may be meant for another
-            // section.
+            // The key may belong to another section. That mistake is easy in TOML, which puts every key below a table
+            // header into that table.
             let elsewhere = || keys_in(&name, &value).find(|key| KEYS.contains(&&**key));
             let nearest = here.or_else(elsewhere).or_else(|| nearest(&self.key_of(&name), &KEYS));
             self.report(&name, origin, Problem::Unknown { nearest });

@@ -79,7 +79,7 @@ pub struct Settings {
     /// `max_requests`: concurrent client requests; more get 429. The limit is lowered while all requests are slow.
     /// Default 1,024.
     pub max_requests: usize,
-    /// `max_watchers`: requests that wait for changes at once; more are answered with 429. They don't count towards
+    /// `max_watchers`: how many requests may wait for changes at the same time; more get 429. They don't count towards
     /// `max_requests`. Default 2,048.
     pub max_watchers: usize,
     /// `max_in_flight_bytes`: the memory budget of requests and responses. A request that does not fit waits briefly,
@@ -96,8 +96,8 @@ pub struct Settings {
     pub idle_timeout: Duration,
     /// `shutdown_delay`: how long the node still serves after SIGTERM, while `/readyz` returns 503. Default 0.
     pub shutdown_delay: Duration,
-    /// `gc_grace`: how long a deletion is kept before it is purged; at least twice the longest
-    /// request timeout, which is 60 s. Default 1 h.
+    /// `gc_grace`: how long a deletion is kept before it is purged. At least 120 s, which is twice the longest request
+    /// timeout. Default 1 h.
     pub gc_grace: Duration,
     /// `allow_short_gc_grace`: lets `gc_grace` be below its minimum, for tests. Default false.
     pub allow_short_gc_grace: bool,
@@ -175,7 +175,8 @@ pub struct HintSettings {
     /// `hints.max_bytes`: the budget for hints. Beyond it, new hints are refused, or dropped and left to anti-entropy.
     /// 0: none are kept. Default 1 GiB.
     pub max_bytes: u64,
-    /// `hints.max_age`: how long a hint is kept, unless it counted towards a write's consistency level. Default 3 h.
+    /// `hints.max_age`: how long a hint is kept. A hint that counted towards a write's consistency level is kept until
+    /// it is delivered. Default 3 h.
     pub max_age: Duration,
     /// `hints.max_bytes_per_second`: how fast hints are replayed to a node that is back; 0: as fast as
     /// possible. Default 64 MiB.
@@ -284,7 +285,8 @@ pub struct TlsSettings {
     /// `tls.authority`: the certificates of the cluster's certificate authority; several during a rotation. Only node
     /// and client certificates that it has signed are accepted.
     pub authority: Option<PathBuf>,
-    /// `tls.authority_key`: the authority's private key, on nodes that give certificates to invited ones.
+    /// `tls.authority_key`: the certificate authority's private key. Set on nodes that issue certificates to invited
+    /// nodes.
     pub authority_key: Option<PathBuf>,
     /// `tls.peer.certificate`: a separate certificate for the peer port.
     pub peer_certificate: Option<PathBuf>,

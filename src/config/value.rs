@@ -252,7 +252,7 @@ impl FromValue for DurationOrZero {
         let (number, rest) = number_and_unit(value.as_text()?)?;
         let has_unit = !rest.starts_with(|c: char| c.is_ascii_digit());
         let ms = duration::parse_ms(&format!("{number}{rest}")).filter(|_| has_unit)?;
-        // No setting needs more than a year, and a year can't cause an overflow.
+        // Allow at most a year. No setting needs more, and the limit rules out overflows.
         (ms <= 365 * 24 * 3_600_000).then(|| Self(Duration::from_millis(ms)))
     }
 }

@@ -1,8 +1,9 @@
 //! Fuzz targets for strings that nodes issue and later receive back (tokens, contexts, cursors and invitations), and
 //! for names.
 //!
-//! Some of these strings are signed, and no mutation would pass the signature check. So the targets parse the unsigned
-//! content, and then sign it.
+//! Some of these strings are signed, and no mutated one would pass the signature check. So a target treats its input as
+//! the content without the signature. It parses that content, signs it, and checks that the signed string can be read
+//! back.
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;

@@ -83,7 +83,7 @@ impl App {
         asked: impl FnOnce() -> RefusedCall<'a>,
     ) -> Result<(), Failure> {
         let Err(failure) = judged else { return Ok(()) };
-        // Other failures mean that tokens are not available yet, which is not the caller's fault.
+        // Count only failures that are the caller's fault. Any other code means that this node can't check tokens yet.
         let is_of_caller = matches!(failure.code(), Code::Unauthenticated | Code::Forbidden);
         if auth != AuthMode::Off && is_of_caller {
             let is_served = auth == AuthMode::Warn;
@@ -280,7 +280,7 @@ fn allow_keys(caller: &Caller, begin: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Keeps an isolated token, which may see only its own buckets, away from status routes that would reveal other
+/// Rejects an isolated token on status routes that would reveal other buckets. Such a token may see only its own
 /// buckets.
 fn allow_status(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
     let grant = &caller.entry.grant;

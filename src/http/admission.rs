@@ -98,7 +98,8 @@ impl Admission {
         self.admit_within(self.limit.load(Ordering::Relaxed), idle)
     }
 
-    /// Admits a request that must be served even while requests for keys are refused.
+    /// Like `admit`, but checks against `max_requests` instead of the adaptive limit. Used for requests that must be
+    /// served even while key requests are rejected.
     pub(super) fn admit_first(&self, idle: usize) -> Result<Permit<'_>, usize> {
         self.admit_within(self.max_requests, idle)
     }
@@ -200,7 +201,7 @@ fn next_limit(limit: usize, max: usize, in_flight: usize, excess: f64) -> usize 
     if excess <= 1.0 {
         return (limit + limit / 8 + 1).min(max);
     }
-    // Requests that are queued already take a while to drain: at most halve the limit at once.
+    // Cut to no less than half of the requests in flight in one step, because the existing queue needs time to drain.
     let share = excess.recip().max(0.5);
     ((in_flight as f64 * share) as usize).clamp(least, limit.max(least))
 }
@@ -216,7 +217,7 @@ impl Default for Times {
 }
 
 impl Times {
-    /// Up to 67 s; longer times count as that.
+    /// Enough steps for 67 s. Longer times count as 67 s.
     const STEPS: usize = 4 * 26;
 
     fn add(&self, took: Duration) {

@@ -1,4 +1,4 @@
-//! Time limits for uploads and downloads that hold memory which other requests are waiting for.
+//! Time limits for uploads and downloads. They apply only while other requests are waiting for memory.
 //!
 //! A slow or malicious client holds memory for its value for as long as the transfer lasts. That is harmless while the
 //! memory budget has space. Once another request waits for memory, a transfer is ended if its average rate is below

@@ -59,7 +59,7 @@ impl AsRef<[u8]> for PlacedBytes {
 pub enum Piece {
     /// Sent unchanged.
     Plain(Bytes),
-    /// Sent in base64, and encoded in small parts on its way.
+    /// Sent in base64. It is encoded in small parts while it is being sent.
     Base64(Bytes),
 }
 
@@ -122,7 +122,7 @@ impl Payload {
         self.share = Some(share);
     }
 
-    /// Keeps the request counted towards `requests_at_once` until the body is sent. A small body releases the slots
+    /// Holds the request's `requests_at_once` slots until the body is sent. For a small body, releases them
     /// immediately, so that they are free when the client's next request arrives.
     pub(super) fn keep_places(&mut self, places: Vec<TenantPlace>) {
         if self.more.is_some() || self.len() > SMALL_BYTES as u64 {
@@ -329,7 +329,7 @@ pub fn version(dot: Dot) -> HeaderValue {
     joined(&[actor.last(16), "-", itoa::Buffer::new().format(dot.counter())])
 }
 
-/// The header of a read that has asked only one member of an exact bucket.
+/// The `Starling-Stale` header, for a read of an exact bucket that has asked only one member of its group.
 pub fn possibly_stale() -> (http::HeaderName, HeaderValue) {
     (super::headers::STALE.clone(), HeaderValue::from_static("possible"))
 }

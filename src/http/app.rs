@@ -140,7 +140,7 @@ pub struct App {
 #[derive(Clone)]
 pub struct Api {
     pub app: Arc<App>,
-    /// Routes all requests except key requests, through [`App::answer`] to their handlers.
+    /// Routes requests to [`App::answer`], which calls their handlers. Key requests bypass this router.
     pub router: Router,
 }
 
@@ -511,7 +511,7 @@ fn check_host(head: &Parts) -> Result<(), Failure> {
     Err(Failure::new(Code::InvalidRequest, detail))
 }
 
-/// Whether it is `uri-host [":" port]`, which may be empty.
+/// Whether `host` has only the characters of `uri-host [":" port]`. An empty host is valid.
 pub(super) fn is_host(host: &[u8]) -> bool {
     let is_plain = |b: &u8| {
         b.is_ascii_alphanumeric()

@@ -43,7 +43,8 @@ pub(super) fn summary(body: &impl Serialize) -> String {
     shortened(value.to_string())
 }
 
-/// A patch with all its fields, because `null` and `false` are meaningful in a patch.
+/// Formats a patch for the log. Unlike `summary`, keeps all fields, because `null` and `false` are meaningful in a
+/// patch.
 pub(super) fn whole(patch: &impl Serialize) -> String {
     shortened(serde_json::to_value(patch).unwrap_or_default().to_string())
 }

@@ -166,8 +166,7 @@ impl<'a> RequestBody<'a> {
         Ok(whole.freeze())
     }
 
-    /// The next chunk, or `None` at the end. `max_bytes` limits the whole body. A body that is streamed this way takes
-    /// no share of memory.
+    /// The next chunk, or `None` at the end. `max_bytes` limits the whole body. Unlike `read`, this reserves no memory.
     ///
     /// # Errors
     /// The errors of [`read`](Self::read), except `overloaded`.

@@ -78,8 +78,8 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
     Ok(answer::json(&view))
 }
 
-/// `PUT` and `DELETE /v1/buckets/{bucket}`: answers with the bucket's new properties; 202 if its
-/// data has to move, or an index that it declares is still being built.
+/// `PUT` and `DELETE /v1/buckets/{bucket}`: responds with the bucket's new properties. The status is 202 if the
+/// bucket's data has to move, or if a declared index is still being built.
 ///
 /// # Errors
 /// `invalid-bucket`, `unsupported-media-type`, `value-too-large`, `invalid-request`,

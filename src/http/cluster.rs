@@ -47,7 +47,8 @@ pub async fn patch(
     show(app, call).await
 }
 
-/// The estimated memory per partition, for three replicas with short names. The JSON is no larger.
+/// The estimated memory per partition in a ring table, for three replicas with short names. The partition's JSON needs
+/// at most as much.
 const PARTITION_BYTES: usize = 256;
 /// A table with more partitions is streamed.
 const MAX_PARTITIONS_AT_ONCE: usize = 4_096;

@@ -237,7 +237,7 @@ fn has_long_target(unread: &[u8]) -> bool {
     target.len() > MAX_TARGET_BYTES
 }
 
-/// Whether a new client's first request is for health or metrics. Leaves it in the buffer.
+/// Whether a new client's first request is for health or metrics. The request stays in the buffer.
 pub async fn is_for_operations(stream: &mut BufReader<impl Stream>, patience: Duration) -> bool {
     let Ok(Ok(first)) = timeout(patience, stream.fill_buf()).await else { return false };
     // Such requests are short, and come in one piece.

@@ -35,7 +35,7 @@ impl Framing {
             self.behind_head = head_end(bytes).map(|end| len - end as u64);
             self.body = None;
         } else {
-            // More bytes arrived before or during the body. If hyper has not yet reported the body's length, they could
+            // These bytes continue the current request. If hyper has not yet reported the body's length, they could
             // still be headers, so stop tracking the boundary.
             self.behind_head =
                 self.behind_head.filter(|_| self.body.is_some()).map(|had| had + len);
@@ -43,7 +43,7 @@ impl Framing {
         }
     }
 
-    /// hyper has read the header block. `bytes` is the length of the body, if the header block states it.
+    /// Records that hyper has read the headers. `bytes` is the length of the body, if the headers state it.
     pub fn has_body(&mut self, bytes: Option<u64>) {
         self.body = bytes;
         self.give_up_beyond_body();

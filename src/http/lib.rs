@@ -8,7 +8,7 @@
 //!
 //! 1. `server` accepts the connection, and `port` does the TLS handshake.
 //! 2. `connection` drives hyper over `wire`, which wraps the stream.
-//! 3. axum's router, built from the table in `router`, finds the route.
+//! 3. axum's router, built from the table in `router`, finds the route. Key requests use `router::find_key` instead.
 //! 4. `app` wraps the handler with admission, timing, metrics and the common headers.
 //! 5. `kv` parses the request into the node's types, and calls the [`Service`](starling_node::operation::Service).
 //! 6. `answer` and `error` turn the result into a response.

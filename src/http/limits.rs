@@ -10,7 +10,7 @@ pub struct HttpLimits {
     pub max_connections: usize,
     /// Requests in flight at once while the node is not overloaded; more are answered with 429.
     pub max_requests: usize,
-    /// Requests that wait for changes at once; more are answered with 429.
+    /// How many requests may wait for changes at the same time; more are answered with 429.
     pub max_watchers: usize,
     /// The total time for receiving a request's headers; also how long a new connection may be silent.
     pub header_timeout: Duration,

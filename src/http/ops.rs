@@ -59,7 +59,7 @@ pub async fn log(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&app.observer.log()))
 }
 
-/// `PUT /v1/log` sets the filter. `DELETE /v1/log` returns to that of the settings.
+/// `PUT /v1/log` sets the log filter. `DELETE /v1/log` restores the configured one.
 ///
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`.

@@ -111,8 +111,9 @@ impl Origins {
     /// Adds the CORS headers to the response for a request that was rejected before parsing. Looks for the `Origin`
     /// header in `came`, the raw bytes received.
     ///
-    /// If the headers are cut off before any `Origin`, every origin may read the response. That is safe, because it
-    /// only gives the reason for the rejection. A web client needs that reason to know that nothing was written.
+    /// If the headers are cut off before any `Origin`, every origin may read the response. That is safe, because the
+    /// response only gives the reason for the rejection. A web client needs that reason to know that nothing was
+    /// written.
     #[doc(hidden)]
     pub fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
         match unread::header(came, &ORIGIN) {

@@ -48,7 +48,7 @@ pub struct Given<'a> {
 /// value. Returns false if the option is unknown.
 pub type TakeOwn<'o, 'a> = &'o mut dyn FnMut(&str, bool, &'a str) -> Result<bool, Failure>;
 
-/// Options that can come in both ways: the names of the parameter and of the header.
+/// The two names of each option: as a query parameter, and as a header.
 const CONSISTENCY: [&str; 2] = ["consistency", "Starling-Consistency"];
 const R: [&str; 2] = ["r", "Starling-R"];
 const W: [&str; 2] = ["w", "Starling-W"];
@@ -72,7 +72,7 @@ pub struct RawParameters<'a> {
     context: Option<&'a str>,
     sender: Option<Given<'a>>,
     meta: Vec<(&'a str, &'a str)>,
-    /// `r` and `w` may come together.
+    /// Set for a batch, which may have both `r` and `w`.
     is_for_batch: bool,
 }
 
@@ -283,7 +283,7 @@ impl<'a> RawParameters<'a> {
     /// Checks what a PATCH of a key asks for.
     ///
     /// # Errors
-    /// `invalid-parameter` without a new `ttl`, and with metadata.
+    /// `invalid-parameter` if the request has no new `ttl`, or if it has metadata.
     pub fn check_touch(&self) -> Result<(), Failure> {
         let wrong = |detail: &str| Err(Failure::new(Code::InvalidParameter, detail));
         match self.lifespan()? {
@@ -406,7 +406,7 @@ pub fn parse_timeout(name: &str, text: &str) -> Result<Duration, Failure> {
     })
 }
 
-/// `wait`: a time like a timeout, or zero, at most [`MAX_WAIT`].
+/// Parses `wait`: a duration from zero to [`MAX_WAIT`]. The default is zero.
 ///
 /// # Errors
 /// `invalid-parameter`.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::say_goodbye;
 use starling_tls::{Credentials, Newcomer, Opening, Stream, Visitor, opening};
 
-/// How long a plain HTTP client has to read the error on a TLS port.
+/// How long a TLS port waits for a plain HTTP client to read the error.
 const LINGER: Duration = Duration::from_millis(500);
 
 /// The response to a request without TLS. It is plain text instead of a problem document, because the reader is a

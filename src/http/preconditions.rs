@@ -1,5 +1,5 @@
-//! `If-Match` and `If-None-Match` (RFC 9110, section 13.1). An entity tag is `"<set>"`, with the suffix `.j` or `.m`
-//! for the two formats of siblings. Writes compare only `<set>`.
+//! `If-Match` and `If-None-Match` (RFC 9110, section 13.1). An entity tag is `"<set>"`, where `<set>` is a hash of the
+//! key's set of versions. For siblings it has the suffix `.j` (JSON) or `.m` (multipart). Writes compare only `<set>`.
 //!
 //! Writes also support `If-Unmodified-Since`. Other date conditions are ignored.
 

@@ -35,7 +35,7 @@ const BACKLOG: u32 = 4_096;
 const MAX_GOODBYES: usize = 64;
 /// How long the node waits for an over-limit client's first request, and then for that client to read the error.
 const GOODBYE_LINGER: Duration = Duration::from_millis(500);
-/// How long a connection beyond the limit may last if it asks for health or metrics.
+/// The time limit of an over-limit connection that requests health or metrics.
 const MAX_WATCH: Duration = Duration::from_secs(2);
 /// How long accepting pauses when the system has no more descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -135,7 +135,7 @@ impl Drop for Place {
     }
 }
 
-/// Counts a connection as closed however its task ends.
+/// Counts a connection as closed when dropped, so that this also happens if the connection's task is aborted.
 struct Counted(Arc<App>);
 
 impl Drop for Counted {
@@ -202,7 +202,8 @@ impl Server {
         let (stopping, alive) = (self.stopping.clone(), self.alive.clone());
         let (newcomer, seat) = self.newcomers.enter();
         let held = (place, counted, alive);
-        // Separate futures, so that plain connections don't take the memory that TLS needs.
+        // Spawn a different future for each case, so that a plain connection does not allocate the memory that TLS
+        // needs.
         let task = match self.credentials.clone() {
             None => tokio::spawn(async move {
                 let _held = held;

@@ -32,7 +32,8 @@ const SOME_ID: &str = "________________________________";
 /// A request with more headers takes the normal path.
 const MAX_HEADERS: usize = 32;
 
-/// Cached refusals, by method: first of requests without an `Idempotency-Key`, then of those with one.
+/// The cached rejections, indexed by method. The first half is for requests without an `Idempotency-Key`, and the
+/// second half for requests with one.
 #[derive(Debug, Default)]
 pub(super) struct Refusals([Mutex<Option<Arc<CannedAnswer>>>; 2 * METHODS.len()]);
 

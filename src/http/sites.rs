@@ -1,4 +1,4 @@
-//! `/v1/sites`, and `/v1/replication` for the other sites themselves.
+//! `/v1/sites`, which operators call, and `/v1/replication`, which other sites call.
 
 use super::answer::{self, Answer};
 use super::app::{App, Call};

@@ -31,7 +31,7 @@ struct ClusterFields {
 }
 
 impl Cluster {
-    /// Also warns of wrong clocks.
+    /// Fetches the cluster view, and warns about each node whose clock is wrong.
     pub(crate) async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let asked = Instant::now();
         let response = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;

@@ -29,7 +29,7 @@ pub(crate) struct Destination {
 pub(crate) struct WrittenBatch {
     /// The number of entries, including those that were skipped.
     pub entries: u64,
-    /// How many of them have expired.
+    /// How many of the entries had expired.
     pub expired: u64,
     /// How many entries were skipped in favour of the bucket's existing values.
     pub left_alone: u64,

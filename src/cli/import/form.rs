@@ -95,7 +95,7 @@ impl Form {
 
 impl TextForm {
     /// # Errors
-    /// As [`Form::of`]. Here the text is UTF-8.
+    /// The format is unsupported, as for [`Form::of`]. Here `first` has already been decoded to UTF-8.
     pub(super) fn of(first: &[u8]) -> anyhow::Result<Self> {
         let text = first.trim_ascii_start();
         if text.is_empty() {
@@ -112,8 +112,8 @@ impl TextForm {
     }
 }
 
-/// Recognises a CSV export by its header. Check this first, because its keys and values may match another format's
-/// magic bytes.
+/// Recognises a CSV export by its header. Check this before the other formats, because the export's keys and values may
+/// match their magic bytes.
 fn is_csv_export(first: &[u8]) -> bool {
     first.starts_with(csv_export::HEADER.as_bytes())
 }

@@ -17,8 +17,8 @@ pub(crate) enum Replacing {
     Everything,
     /// Only values that are not newer than the imported entry.
     Older,
-    /// Like `Everything`, but skips any of the first `among_first` entries that the bucket already has unchanged. Used
-    /// to resume a restore.
+    /// Like `Everything`, but compares the first `among_first` entries with the bucket, and skips those that are
+    /// already stored unchanged. Used to resume a restore.
     Differing {
         among_first: u64,
     },
@@ -82,8 +82,8 @@ async fn read(
     Ok(keys.into_iter().zip(results).collect())
 }
 
-/// Removes the keys that are newer in the bucket. The other writes get the condition that their keys are still as they
-/// were read.
+/// Removes a key's writes from the batch if the bucket has a newer value. Each other key is written only if it has not
+/// changed since it was read.
 fn leave_out_newer(present: ReadKeys, batch: &mut Batch) -> anyhow::Result<()> {
     for (key, result) in present {
         let Some(first) = batch.writes.get_mut(&key).and_then(|all| all.front_mut()) else {

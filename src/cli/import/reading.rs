@@ -30,7 +30,7 @@ const AHEAD: usize = 100;
 pub(crate) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
-    /// About how many bytes it has in a request.
+    /// The entry's approximate size in a request.
     pub(super) sent_bytes: usize,
     /// Spaces around its cells were removed.
     pub(super) is_trimmed: bool,

@@ -64,7 +64,7 @@ pub(super) fn peek(input: Input, most_bytes: u64) -> anyhow::Result<(Vec<u8>, In
     Ok((first.clone(), Box::new(Cursor::new(first).chain(rest))))
 }
 
-/// A reader with its own offset, because all handles of an open file share one.
+/// Reads a file at its own offset. Cloned file handles share one offset, so they can't read independently.
 struct FromStart {
     file: Arc<File>,
     offset: u64,

@@ -83,7 +83,7 @@ impl Write {
             if left_ms != Some(0) {
                 // An exported value without an expiry must not get the bucket's default ttl.
                 let endless = || version.modified.as_ref().map(|_| ENDLESS.to_owned());
-                // Cap the ttl: if a faster clock set the date, the remaining time may exceed the maximum.
+                // Cap the ttl. If the clock that set the expiry was ahead, the remaining time may exceed the maximum.
                 let limited = left_ms.map(|left_ms| format!("{}ms", left_ms.min(Ttl::MOST_MS)));
                 let ttl = limited.or_else(endless);
                 writes.push_back(Self {
@@ -177,7 +177,8 @@ impl Write {
         Ok(())
     }
 
-    /// Builds a single request for the write. Release 0.1.0 does not support `ttl`.
+    /// Builds a single request for the write. `knows_ttl` is false for a node of release 0.1.0, which does not support
+    /// `ttl`. The request then omits `ttl=none`.
     pub(super) fn request(
         &self,
         client: &Client,

@@ -16,7 +16,7 @@ use starling_api::buckets::BucketsView;
 use starling_api::sites::{PullState, PullView, SitesView};
 use starling_types::{Bucket, SiteName};
 
-/// How long the nodes have to find the buckets that hold keys.
+/// The timeout for listing all buckets that hold keys.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Args, Debug)]

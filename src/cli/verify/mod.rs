@@ -42,10 +42,11 @@ Exit codes: 0 sound; 1 an anomaly, or the run could not begin; 2 wrong usage;
 /// A limit is needed because the history is kept in memory.
 const MOST_OPERATIONS: u64 = 1_000_000;
 
-/// The maximum duration. It must be well below a day, because each run deletes the keys of day-old runs.
+/// The maximum duration of a run. It must be well below a day, because each run deletes the keys of runs that are a day
+/// old.
 const LONGEST: Duration = Duration::from_secs(6 * 3_600);
 
-/// How long a node has for the first request, which asks for its cluster.
+/// The timeout for the first request to each node, which asks which cluster the node belongs to.
 const FIRST_RESPONSE: Duration = Duration::from_secs(10);
 
 /// The exit code of a warning, as in `cluster status --check`.
@@ -98,7 +99,7 @@ pub(super) struct VerifyArgs {
     node: NodeArgs,
 }
 
-/// Takes a time with a unit, or seconds as `starling bench` does.
+/// Parses a duration with a unit. A bare number means seconds, as in `starling bench`.
 fn parse_time(text: &str) -> Result<Duration, String> {
     let time = text.parse::<Ttl>().or_else(|_| format!("{text}s").parse());
     let time = time.ok().map(|time| Duration::from_millis(time.ms())).filter(|it| *it <= LONGEST);
@@ -250,9 +251,9 @@ async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Handles stop signals, and returns when the process must exit at once. The first signal stops the workloads and
-/// allows the cleanup; the second returns. Before the workloads start there is nothing to clean up, so the first signal
-/// returns.
+/// Handles stop signals, and returns when the process must exit at once. The first signal stops the workloads, and lets
+/// the cleanup run. The function returns on the second signal. Before the workloads start there is nothing to clean up,
+/// so it returns on the first.
 async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
     signals.received().await;
     if progress.begun.is_cancelled() {

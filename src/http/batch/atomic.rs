@@ -20,8 +20,8 @@ use starling_node::operation::{
 /// Runs an atomic batch. `body` is the raw request, which is hashed to recognise retries.
 ///
 /// # Errors
-/// `precondition-failed`, `wrong-type` or `not-unique` with the result of each operation, `not-exact`, and the errors of a write. The error of a single
-/// operation is that of the whole batch.
+/// If one operation fails, the whole batch fails with that operation's error. `precondition-failed`, `wrong-type` and
+/// `not-unique` come with the result of each operation. Also `not-exact`, and the errors of a write.
 pub async fn run(
     app: &App,
     call: &Call<'_>,
@@ -108,8 +108,8 @@ fn refusal_of(refusals: Vec<Failure>) -> Failure {
     failure.with_results(refusals)
 }
 
-/// Cuts the session tokens out of the body, and returns the remaining slices. These are hashed to recognize a retry,
-/// which may carry newer tokens.
+/// Cuts the session tokens out of the body, and returns the remaining slices. The slices are hashed to recognize a
+/// retry. The tokens must not affect the hash, because a retry may carry newer ones.
 fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec<&'b [u8]> {
     let mut parts = Vec::new();
     for token in operations.iter().filter_map(|operation| operation.said.session.as_deref()) {
@@ -124,8 +124,8 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
     parts
 }
 
-/// Converts an operation into the node's type. `terms` has the options of the whole batch, and keeps the newest session
-/// of all operations.
+/// Converts an operation into the node's type. `terms` has the options of the whole batch. Its session is replaced if
+/// this operation has a newer one.
 fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,

@@ -49,8 +49,9 @@ const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 /// Carries out a batch.
 ///
 /// # Errors
-/// `unsupported-media-type`, `invalid-parameter`, all of `RequestBody::read`, and `invalid-request`, which names the
-/// operation that can't be read. `not-ready` if all operations get it. Nothing of the batch was done then.
+/// `unsupported-media-type`, `invalid-parameter`, the errors of `RequestBody::read`, and `invalid-request`, which names
+/// the malformed operation. `not-ready` if every operation fails with that code. In each of these cases, no operation
+/// was applied.
 pub async fn run(
     app: &App,
     call: &mut Call<'_>,
@@ -146,8 +147,8 @@ async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<EndedOperat
     ended
 }
 
-/// Carries sessions forward between a batch's operations on one key. Maps the token that the client sent to that
-/// session's latest token.
+/// Maps a session token that the client sent to that session's latest token. It is passed from each operation to the
+/// next one on the same key, so that the session includes the batch's earlier operations.
 type RenewedSessions = BTreeMap<String, String>;
 
 /// Consecutive operations that run together: either all reads or all writes.

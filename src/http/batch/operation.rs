@@ -107,8 +107,9 @@ impl<'a> Requested<'a> {
         Ok(Self { app, terms, call })
     }
 
-    /// Picks either the read or the write options for a whole, non-empty atomic batch. Exact writes allow only
-    /// quorum. So if either has another level, picks those options, and the node rejects the batch.
+    /// Picks one set of options for a non-empty atomic batch: either the reads' or the writes'. Writes to an exact
+    /// bucket allow only `quorum`. So options with another consistency level are preferred, which lets the node see
+    /// that level and reject the batch.
     pub(super) fn atomic_terms(&self) -> RequestOptions {
         let is_usual =
             |terms: &&RequestOptions| terms.level.is_none_or(|level| level == Level::Quorum);

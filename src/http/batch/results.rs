@@ -168,7 +168,7 @@ impl<'a> Results<'a> {
             return Err(Failure::new(Code::ValueTooLarge, detail));
         }
         let all = self.json.len() + bytes;
-        // Leave space for the remaining results, because errors must always be reported.
+        // Leave space for a short result for each remaining operation, so that its error can always be reported.
         if all + self.left * RESULT_BYTES > MAX_BYTES {
             let detail = "with this value the response would be larger than 16 MiB; ask for it in another batch";
             return Err(Failure::new(Code::Overloaded, detail));

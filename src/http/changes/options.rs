@@ -36,7 +36,8 @@ pub fn parse(app: &App, call: &Call<'_>) -> Result<(Follow, Duration), Failure> 
         RawParameters::collect_beside(head.uri.query(), &head.headers, Kind::List, &mut own)?;
     let timeout = asked.terms(Kind::List, || app.replica_count(&bucket))?.timeout;
     let ListOptions { selection, limit, with_values, .. } = of_list.parse(bucket)?;
-    // A browser that reconnects sends the first URL again, and the position in this header.
+    // A reconnecting browser repeats the original URL, and sends its latest position in `Last-Event-ID`. So that header
+    // overrides `since`.
     let last_event = head.headers.get("last-event-id").filter(|id| !id.is_empty());
     let last_event = last_event.map(|id| parameters::text("Last-Event-ID", id)).transpose()?;
     let since = match last_event.or(since.as_ref().map(|since| &*since.text)) {

@@ -35,7 +35,7 @@ pub(super) async fn read(
         LevelView::Name(name) => Level::parse_name(&name).ok(),
         LevelView::Count(count) => Level::parse_count(&count.to_string()).ok(),
     });
-    // No read can ask for `any`: one replica is the least.
+    // Reads don't support `any`, so use the lowest level that they do support.
     let level = level.map(|level| if level == Level::Any { Level::One } else { level });
     let get = |level| {
         let terms = RequestOptions { level, ..write.terms.clone() };
@@ -56,7 +56,7 @@ pub(super) fn unchanged_since(date_s: u64, found: &GetAnswer, seen: &Seen) -> Co
     let is_unchanged = found.modified.is_none_or(|modified| modified.dated_s <= date_s);
     // With siblings, also require a context: a date alone does not prove that the client has seen all of them.
     let are_seen = found.siblings < 2 || seen.is_told();
-    // If a check failed, return a condition that never matches, instead of an error. The write then gets the normal 412
-    // or, if it retries a successful write, that write's stored result.
+    // If a check failed, return a condition that never matches, instead of an error. The write then gets the normal
+    // 412. But a retry of a successful write still gets that write's stored result.
     Condition::SetIsOneOf(if is_unchanged && are_seen { vec![found.set] } else { Vec::new() })
 }

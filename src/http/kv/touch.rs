@@ -47,7 +47,8 @@ pub async fn touch(
         let detail = "PATCH of a key takes no body, as it keeps the value; PUT stores another one";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
-    // Compute the idempotency hash before the stored value is filled in, because a retry may read a different value.
+    // Compute the idempotency hash now, before `write` gets the key's current value. A retry may read a different
+    // value, but must have the same hash.
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     let date_s = preconditions::unmodified_since(&head.headers);
     let bucket = app.service.bucket(&write.mutation.path.bucket)?;

@@ -39,7 +39,7 @@ pub async fn put(
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
-    // The body comes last, so that errors in the header block are answered before the client sends it.
+    // Read the body last, so that a request with invalid headers is rejected before the client sends its body.
     let bytes = body.read(app.limits.max_value_bytes).await?;
     take_body(call, &mut write, bytes)?;
     heed_date(app, &head.headers, &mut write).await?;

@@ -143,7 +143,7 @@ pub fn kv_write() -> Value {
     }})
 }
 
-/// One response for each status that errors have.
+/// Describes one response for each error status, and lists that status's error codes in it.
 pub fn error_responses() -> Value {
     let mut responses = Map::new();
     for about in &ABOUT {

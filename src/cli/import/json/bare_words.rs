@@ -3,7 +3,7 @@
 /// An upper bound on the length of these words.
 pub(super) const LONGEST_BYTES: usize = 10;
 
-/// Explains a syntax error at this byte of the text, if such a word is its cause.
+/// Explains a syntax error at offset `at`, if its cause is a literal such as `NaN` or `None`.
 pub(super) fn explain(text: &[u8], at: usize) -> Option<String> {
     let is_of_word = |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+');
     let (before, after) = text.split_at_checked(at)?;

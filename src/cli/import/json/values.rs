@@ -30,7 +30,8 @@ enum Form {
     Spread,
 }
 
-/// A reader that counts lines. JSON has line feeds only between tokens.
+/// A reader that counts the lines of a JSON text, so that errors can name their line. JSON has line feeds only between
+/// tokens.
 struct Numbered {
     input: Input,
     /// The number of the line that is being read.

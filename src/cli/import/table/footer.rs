@@ -31,7 +31,7 @@ pub(super) struct Profile<'a> {
 struct ColumnProfile {
     has_empty_cell: bool,
     has_marked_cell: bool,
-    /// Some cell is not a number, a code or an address.
+    /// Some cell has words, as opposed to a number, a code such as `A17`, or an email address.
     has_words: bool,
     /// The column's sum, parsed with a decimal point and with a decimal comma.
     sums: [f64; 2],
@@ -66,8 +66,8 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Judges whether the remaining rows form a footer, by comparing them with the rows added so far. If any of them is
-    /// data, all are.
+    /// Judges whether the rows in `rest` form a footer, by comparing them with the rows added so far. If any row in
+    /// `rest` looks like data, the verdict is `Data`.
     pub(super) fn judge<'r>(&self, rest: impl Iterator<Item = &'r Row>) -> FooterVerdict {
         if self.rows == 0 {
             return FooterVerdict::Data;
@@ -171,7 +171,7 @@ fn has_digit(cell: &str) -> bool {
     cell.contains(|it: char| it.is_ascii_digit())
 }
 
-/// Reads an amount with a decimal point, and with a decimal comma.
+/// Parses an amount twice: once assuming a decimal point, and once assuming a decimal comma.
 fn numbers(cell: &str) -> [Option<f64>; 2] {
     if cell.is_empty() || cell.contains(char::is_alphabetic) {
         return [None; 2];

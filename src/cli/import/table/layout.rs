@@ -43,8 +43,8 @@ struct RowSurvey<'a> {
     rows: usize,
     /// The first row with a cell in the unnamed first column.
     first_filled: Option<usize>,
-    /// For how many leading rows the unnamed first column holds the row number. Item 0 assumes numbering from 0, and
-    /// item 1 from 1.
+    /// The number of leading rows whose cell in the unnamed first column is the row's number. `numbered[0]` assumes
+    /// that rows are numbered from 0, and `numbered[1]` from 1.
     numbered: [usize; 2],
 }
 
@@ -83,7 +83,7 @@ impl Layout {
         Box::new(self.header.below(rows).take(self.data_rows))
     }
 
-    /// The field that stores a column, if there is one.
+    /// The name of the JSON field that stores a column; `None` if the column is left out.
     pub(super) fn field(&self, column: usize) -> Option<&str> {
         let name = self.header.row.cells.get(column).map(str::trim);
         name.filter(|name| !name.is_empty() || self.first_column == FirstColumn::Data(column))

@@ -16,8 +16,8 @@ use super::place::Place;
 use super::short;
 use crate::exit::WrongUsage;
 
-/// How many rows are searched for the names of the columns, and for a footer. Many tables have a title above them, or totals
-/// below.
+/// How many rows are searched at the start for the header, and at the end for a footer. Many tables have a title above
+/// the header, or totals below the data.
 const MOST_SEARCHED: usize = 20;
 
 /// A row as it is written.
@@ -82,8 +82,8 @@ impl Header {
             };
             first.iter().enumerate().find_map(|(at, row)| {
                 let keys_at = keys.iter().map(|key| place(row, key)).collect::<Option<Vec<_>>>()?;
-                // Title rows are narrower than the header. If a row above is at least as wide, the name matched a data
-                // cell by chance.
+                // Only title rows may precede the header, and they are narrower. If a row above is at least as wide,
+                // this row is data, and one of its cells matched the column's name by chance.
                 let (above, most) = (&first[..at], row.filled());
                 let is_title = |row: &Row| row.filled() <= 1 || row.filled() < most;
                 let above = above.iter().all(is_title).then_some(above)?;

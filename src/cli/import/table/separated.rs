@@ -38,7 +38,8 @@ struct Written {
 }
 
 impl Table {
-    /// Finds the key columns. Chooses the separator that gives their header the most columns.
+    /// Finds the header that has the key columns. If several separators give such a header, chooses the one that gives
+    /// the most columns.
     ///
     /// # Errors
     /// A key column is missing, or a quote is not closed.

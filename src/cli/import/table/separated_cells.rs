@@ -38,7 +38,7 @@ enum At {
 
 /// The line ends that were preprocessed, and that `line_of` has not passed yet.
 struct ReadLines {
-    /// The number of the line that was last asked for.
+    /// The line number that `line_of` last returned.
     line: u64,
     /// The offset of each line feed and carriage return, and whether it starts a new line.
     ends: VecDeque<(u64, bool)>,

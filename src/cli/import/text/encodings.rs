@@ -207,8 +207,8 @@ impl Letters {
                 u64::from(matches!(byte, 0x8a | 0x8c | 0x8e | 0x9a | 0x9c | 0x9e | 0x9f));
             letters.usual += u64::from(*byte >= 0xc0);
             let touches = |byte: Option<&u8>| byte.is_some_and(|byte| !byte.is_ascii());
-            // Don't take the ° of "20 °C" for a letter. It has the same byte in most encodings, so it does not help to
-            // tell them apart.
+            // Don't count the ° of "20 °C" as a letter. It is the same byte in most encodings, so it says nothing about
+            // the file's encoding.
             let touches_letter = follows || (precedes && *byte != 0xb0);
             let is_letter = *byte >= 0xc0 || touches_letter || touches(before) || touches(after);
             letters.are_none &= !is_letter;

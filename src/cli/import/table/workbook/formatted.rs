@@ -18,7 +18,7 @@ pub(super) struct NumberCell<'a> {
     number: f64,
 }
 
-/// The numbers in these rows of the sheet, which count from 0.
+/// The numeric cells in `rows`. Row numbers start at 0.
 pub(super) fn numbers<'a>(
     cells: &'a Range<Data>,
     rows: &'a [u32],

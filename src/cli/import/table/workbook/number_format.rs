@@ -19,7 +19,7 @@ pub(super) enum Shown {
 #[derive(Debug)]
 pub(super) struct NumberFormat(Vec<Section>);
 
-/// A part of a format between semicolons.
+/// One of the semicolon-separated parts of a format.
 #[derive(Debug, Default)]
 struct Section {
     /// The text within the brackets, such as `<=99999`.
