@@ -98,7 +98,8 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
     let version = version.filter(|version| spoken.include(*version));
     let version = version.unwrap_or(spoken.newest());
     let not_serving: Reply = Err(Refusal::NotServing);
-    // Responses to reads carry the time, because readers check expiry against the latest of all clocks.
+    // Responses to reads carry this node's time, because the coordinator judges expiry by the latest of the nodes'
+    // clocks.
     let is_read = matches!(
         reply,
         Ok(Answer::Record(..)
@@ -167,7 +168,7 @@ impl Node {
     ) -> Reply {
         let deadline = deadline_of(&envelope);
         // Record a forwarded write's id before the checks below. If a check rejects the write, the sender may retry on
-        // another replica, so this node must also reject a late duplicate.
+        // another replica. This node must then reject a late duplicate too, or the write could be applied twice.
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }
@@ -307,8 +308,8 @@ impl Node {
         }
     }
 
-    /// Handles all requests except reads and writes. A separate function keeps the futures of reads and writes small:
-    /// each is copied more than once on its way into its task.
+    /// Handles all requests except reads and writes. This is a separate function to keep the futures of reads and
+    /// writes small. Their size matters, because they are copied several times when their tasks are spawned.
     async fn reply_to_rarer(
         self: &Arc<Self>,
         at: StateStamp,

@@ -24,10 +24,10 @@ use starling_protocol::listing::Cursor;
 use starling_protocol::operation::ReplicaOutcome;
 use starling_types::{Bucket, INDEXES_SINCE, PartitionId};
 
-/// How long a node has to report its builds.
+/// The timeout for fetching the states of a node's index builds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a declaration waits for its builds, and how often it polls them.
+/// How long a request that declares indexes waits until they are built, and how often it polls their states.
 const BUILD_PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 

@@ -140,7 +140,8 @@ impl Node {
         }
     }
 
-    /// Answers with a whole record, once there is memory for it: many may be asked for at once.
+    /// Responds with a whole record. Waits for the memory budget first, because peers may request many large records at
+    /// once.
     async fn answer_record(&self, place: &Place, terms: &CallTerms) -> Reply {
         let (mut share, room) = (Growing::default(), &self.runtime.memory.peers);
         loop {
@@ -267,8 +268,8 @@ impl Node {
         taken.into_iter().map(reply).collect()
     }
 
-    /// Converts a forwarded request to a `Write`. Rejects it if its deadline has passed by this node's clock, because
-    /// it could overwrite a value that the client has written since.
+    /// Converts a forwarded request to a `Write`. Rejects the request if its deadline has passed by this node's clock.
+    /// The client may have given up and written a newer value, which the late write could overwrite.
     fn forwarded_write(&self, request: Request, terms: &CallTerms) -> Result<Write, Refusal> {
         let (request, kind, sender, session) = match request {
             Request::MintExtended(extended) => {

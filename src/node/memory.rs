@@ -8,8 +8,8 @@
 //! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
 //! - `peers`: responses on their way to other nodes.
 //!
-//! This can't deadlock, because a request never waits for a budget in which it already has a reservation. Batches are
-//! the exception, so their reads time out after [`PATIENCE`].
+//! This can't deadlock, because a request never waits for a budget in which it already has a reservation. A client's
+//! batch is the exception: it may wait while it holds a reservation, so its reads time out after [`PATIENCE`].
 //!
 //! A slow client delays only other clients with large values. It can't tie up `writes` or `peers`, because that memory
 //! is released as soon as disks and other nodes respond.

@@ -1,4 +1,4 @@
-//! Logs settings that have no effect in the cluster that the data directory belongs to.
+//! Logs a message about settings that have no effect, because the data directory already belongs to a cluster.
 
 use starling_config::Settings;
 use starling_protocol::cluster::ClusterState;

@@ -111,7 +111,7 @@ impl Freshness {
     }
 }
 
-/// The part of a read's response that answers its [`Freshness`].
+/// The session token and staleness that a read returns, if its [`Freshness`] requested them.
 #[derive(Clone, Debug, Default)]
 pub struct ReadFreshness {
     /// The session's next token.
@@ -240,7 +240,7 @@ pub enum TopologyError {
         "the cluster state has changed meanwhile; check it, and retry if the request still applies"
     )]
     EpochChanged,
-    /// A node that was declared dead, or a majority that was declared lost, responds.
+    /// The request declares a node dead, or a majority lost, but those nodes still respond.
     #[error("{0}")]
     Alive(String),
     /// The request is invalid for this cluster.
@@ -590,8 +590,8 @@ pub trait Service: Send + Sync + 'static {
         Ok(BTreeMap::new())
     }
 
-    /// Revokes a certificate until its certificate authority expires, if that time is known. Returns once every live
-    /// node rejects the certificate.
+    /// Revokes a certificate. `until_ms` is the expiry of its certificate authority, if known: the revocation can be
+    /// forgotten then. Returns once every live node rejects the certificate.
     fn revoke(
         &self,
         serial: Serial,

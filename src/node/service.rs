@@ -30,8 +30,8 @@ use starling_types::{
     SiteName, TokenId,
 };
 
-/// Runs each operation in an exact bucket separately, and all others as one batch. The results are in the order of the
-/// operations.
+/// Runs the operations on exact buckets one per call, and all other operations as one batch. The results are in the
+/// order of the operations.
 async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
     operations: Vec<T>,
     is_exact: impl Fn(&T) -> bool,

@@ -1,22 +1,23 @@
 //! A node's lifecycle.
 //!
 //! ```text
-//! open      whose directory is it, and which start is this
+//! open      check the data directory's owner, and determine this start's number
 //!   ▼
-//! claim     does another process run on a copy of the directory? Then this one ends
+//! claim     exit if another process runs on a copy of the directory
 //!   ▼
 //! count     store this start, and remove the clean-stop marker (fsynced)
 //!   ▼
-//! form      wait until all founding nodes have promised the same epoch 1, unless it is known already;
-//!           a later node waits until it is applied
+//! form      without a stored cluster state: wait until all founding nodes have promised the same epoch 1,
+//!           or, to join an existing cluster, until a transition adds this node
 //!   ▼
-//! roles     drop vnodes without a role, if the last adoption was cut off
+//! roles     drop the vnodes that this node no longer holds, if a crash interrupted the adoption of a state
 //!   ▼
-//! trees     build the hash trees from the digests on disk; check by them what was in damaged files
+//! trees     build the hash trees from the digests on disk; use them to check the records of damaged files
 //!   ▼
-//! greet     register this start with the peers; they tell whether this is an older copy, or stopped cleanly
+//! greet     register this start with the peers; they report whether the directory is an older copy, and whether
+//!           the last stop was clean
 //!   ▼
-//! retire    unless the last stop was provably clean: a new era of actors
+//! retire    retire all actors, unless the last stop was provably clean
 //!   ▼
 //! catch up  adopt the cluster state that was decided meanwhile
 //!   ▼
@@ -26,7 +27,7 @@
 //!   ▼
 //! rise      a new cluster raises its feature level to what its nodes support
 //!   ▼
-//! serve ──▶ stop: refuse new work, wait for the old, fsync, leave the marker, close
+//! serve ──▶ stop: refuse new work, wait for running work, fsync, write the clean-stop marker, close
 //! ```
 
 use std::sync::atomic::Ordering;
@@ -81,7 +82,7 @@ const DRAIN: Duration = Duration::from_secs(4);
 /// The timeout for fetching a peer's cluster state at startup.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// How long the store has to close.
+/// The timeout for closing the store, and for writing the clean-stop marker.
 const CLOSE: Duration = Duration::from_secs(1);
 
 /// A node's dependencies on the outside world.
@@ -113,8 +114,8 @@ pub struct Seams {
     pub rebuild: bool,
 }
 
-/// Adopts the states that were decided while this node was down. This precedes serving, because a token may have been
-/// revoked.
+/// Adopts the cluster states that were decided while this node was down. Call this before serving, so that the node
+/// does not accept an access token that was revoked meanwhile.
 async fn catch_up(epochs: &Arc<Epochs>, greeted: &Greeted) {
     for address in greeted.ahead() {
         Arc::clone(epochs).learn_from(address.clone(), Instant::now() + CATCH_UP).await;

@@ -30,7 +30,7 @@ const TOGETHER: usize = 64;
 /// Once a message has this many bytes, no further record is added.
 const RECORD_BYTES: usize = 256 << 10;
 
-/// How long a target has to take a message.
+/// The timeout for delivering one message.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of delivering a hint.
@@ -110,8 +110,8 @@ impl Handoff {
     }
 
     /// Delivers several hints in one message, if this node holds their records as a replica. Returns how many of the
-    /// first hints were delivered. `None` means that they must be delivered one by one: the target is not the only
-    /// receiver, a record can't be read, or the target rejects one.
+    /// first hints were delivered. `None` means that the caller must retry with fewer hints: the target is not the only
+    /// receiver, a record can't be read, or the delivery failed.
     pub async fn deliver_together(self: &Arc<Self>, chunk: &[(KeptHint, Hint)]) -> Option<usize> {
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         let (first, _) = chunk.first()?;
@@ -153,8 +153,8 @@ impl Handoff {
         };
         let mut receivers = receivers_of(&set, &others, id);
         if receivers.is_empty() {
-            // The target no longer holds this key. Send the hint to the current replicas. A replica that is only in the next
-            // set is not enough: it is dropped if the transition is aborted.
+            // The target no longer holds this key. Send the hint to the current replicas. Replicas that a running
+            // transition adds are not enough, because an abort would drop their data.
             receivers = others.into_iter().chain(set.local).collect();
             if receivers.iter().all(|replica| replica.0 >= set.n()) {
                 return Delivery::Failed;
@@ -303,8 +303,8 @@ fn receivers_of(set: &ReplicaSet, others: &[ReplicaIndex], target: &NodeId) -> V
     others.iter().copied().filter(is_target).collect()
 }
 
-/// Whether a hint's target is a remote replica of the key. During a transition, it must hold the key only in the hint's
-/// vnode.
+/// Whether a hint's target is a remote replica of the key. False if a transition also makes the target hold the key in
+/// a vnode other than the hint's.
 fn is_replica(layout: &Layout, kept: &KeptHint) -> bool {
     let set = layout.replica_set(&kept.place.path);
     let is_target = |replica: &ReplicaIndex| Some(&set.peer(*replica).id) == kept.target.as_ref();

@@ -1,5 +1,5 @@
-//! Hinted handoff: finds hints whose targets are back (Dynamo, section 4.6; correctness, section 4), and
-//! drops those that are too old. `replay` delivers them.
+//! Hinted handoff: finds hints whose targets are back (Dynamo, section 4.6; correctness, section 4), and drops those
+//! that are too old. The `deliver` module sends them.
 
 mod deliver;
 
@@ -117,8 +117,8 @@ impl Handoff {
         if let Err(error) = self.replica.hints.count_if_in_doubt().await {
             tracing::error!(%error, "hints can't be read");
         }
-        // Remove the hints of a dropped bucket now, while no delivery runs. A running delivery could send such a hint
-        // after the drop.
+        // Remove the hints of a dropped bucket here, between deliveries. Otherwise a delivery that had already read a
+        // hint could send it after the drop.
         let layout = self.layout.get().expect("the layout is set before handoff begins");
         if let Some(bucket) = layout.state.features.drops().running()
             && let Err(error) = self.hint_store.remove_all_of(bucket).await
@@ -215,12 +215,14 @@ impl Handoff {
             };
             let are_brought = self.replay_range(range, (are_up, is_sweep), || false, pace).await?;
             if are_up && !are_brought {
-                // Mark the receivers as refusing only if each of them has failed. A hint without a target was offered
-                // to all of them. If a hint had to reach several, it is unknown which one failed.
+                // Mark the receivers as refusing only if each is known to have failed: there is only one, or the hint
+                // has no target and so was offered to all. If a hint had to reach several receivers, it is unknown
+                // which one failed.
                 if target.is_none() || receivers.len() == 1 {
                     refusing.extend(receivers.into_iter().map(|(node, _)| node));
                 } else if !is_sweep {
-                    // Stop, or the working receivers would get the following hints again in every round.
+                    // Stop here. A hint stays until all its receivers have it, so the healthy receivers would otherwise
+                    // get the remaining hints again in every round.
                     break;
                 }
             }
@@ -298,8 +300,8 @@ impl Handoff {
         })
     }
 
-    /// Drops hints that are too old in one batch, except hints that counted toward a write's level. A hint with an
-    /// implausible date (see `local_time`) gets a new date, because it would not age otherwise.
+    /// Drops expired hints, all in one batch. Keeps hints that counted towards a write's consistency level. A hint with
+    /// an implausible date (see `local_time`) gets a new date, because it would not age otherwise.
     async fn drop_old_hints(self: &Arc<Self>, entries: Vec<(Bytes, Bytes)>) {
         let max_age_ms = self.runtime.settings.hints.max_age.as_millis() as u64;
         let mut old = Vec::new();

@@ -36,7 +36,7 @@ pub struct CurrentLayout {
 }
 
 impl Layout {
-    /// Refuses a session or `max_staleness` while some node may not know them.
+    /// Refuses a session or `max_staleness` while some node's release may not support them.
     pub fn require_sessions(&self) -> Result<(), OperationError> {
         match self.state.features.level() >= SESSIONS_SINCE {
             true => Ok(()),
@@ -87,7 +87,7 @@ impl CurrentLayout {
         layout.has_role(vnode).then_some(()).ok_or(Refusal::NoReplica)
     }
 
-    /// Whether a transition is streaming this key to this node, so that its record may not be fsynced yet.
+    /// Whether a transition is streaming this key to this node. If so, its record may not be fsynced yet.
     pub fn is_received(&self, vnode: VnodeId, path: &KeyPath) -> bool {
         let is_so = |layout: Arc<Layout>| layout.is_incoming(vnode) || layout.is_moving(path);
         self.get().is_some_and(is_so)
@@ -261,7 +261,8 @@ impl CurrentLayout {
         self.layout.load().as_ref().is_some_and(|it| !it.state.features.indexes(bucket).is_empty())
     }
 
-    /// Rejects reads of a closed bucket. The other nodes may have changed its kind, and accepted writes since.
+    /// Rejects reads of a bucket that is closed for a drop or a change of its kind. Other nodes may already have
+    /// finished that change and accepted new writes, which a read here would miss.
     pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let is_closed =
             self.layout.load().as_ref().is_some_and(|it| it.state.features.is_closed(bucket));

@@ -1,10 +1,10 @@
 //! The cluster state as a node works with it: its peers and their condition, and each key's replica
 //! set.
 //!
-//! While a transition runs, a key has a present and a next replica set. Its [`ReplicaSet`] holds
-//! both: first the present replicas, then those that are only in the next set. If the key's bucket
-//! moves to another table, a node in both sets holds the key twice, in two vnodes, and has two
-//! places here.
+//! While a transition runs, a key has a present and a next replica set. Its [`ReplicaSet`] holds both: first the
+//! present replicas, then those that are only in the next set. Each replication factor has its own partition table, so
+//! a bucket whose n changes moves to another table. A node in both sets then holds the key in two vnodes, and appears
+//! twice in the [`ReplicaSet`].
 
 mod current;
 pub mod latency;
@@ -321,7 +321,7 @@ impl Layout {
         self.is_in(transition.and_then(|it| it.table(vnode.table)), vnode, &self.next)
     }
 
-    /// Whether a table assigns a vnode to this node. The table's ring may have fewer partitions.
+    /// Whether a table assigns a vnode to this node. False if the ring has no such partition.
     fn is_in(&self, table: Option<&Table>, vnode: VnodeId, peers: &[Arc<Peer>]) -> bool {
         let table = table.filter(|_| vnode.partition.get() < self.state.partitions.get());
         let this = self.this();

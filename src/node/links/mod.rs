@@ -193,8 +193,8 @@ impl Links {
         let asked = sites.map(|(_, site)| {
             self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() })
         });
-        // Ignore a site that shares the bucket with a different set of sites. It could receive the key again from a
-        // site that was not asked.
+        // Don't accept the confirmation of a site that shares the bucket with a different set of sites. That site could
+        // receive the key again from a site that this one has not asked.
         let counts = |response: &ReplicationResponse| {
             response.sites == sites_of(layout, bucket)
                 || self.runtime.instruments.has(PlantedBug::ListsNotCompared)

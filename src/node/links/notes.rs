@@ -96,7 +96,7 @@ impl PullNotes {
         notes.into_iter().for_each(|(id, note)| self.offer(id, note.aged(away_ms), now));
     }
 
-    /// Stores the notes without an fsync. A lost note only repeats work.
+    /// Stores the notes without an fsync. If a note is lost, the pull only repeats some work.
     pub async fn store(&self) {
         let CoreParts { runtime, disk, .. } = &self.parts;
         if disk.refusal().is_some() {

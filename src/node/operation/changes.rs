@@ -134,8 +134,8 @@ pub trait KeyWatch: Send {
     /// Resolves when the key should be read again: its versions may differ from `shown`, or the wait is over.
     fn changed<'a>(&'a mut self, shown: EtagSet, patience: &'a Patience) -> BoxFuture<'a, ()>;
 
-    /// Whether the next read has to be at quorum. The wait learns of changes from a leader, and a single replica may
-    /// lag behind it.
+    /// Whether the next read has to be at quorum. In an exact bucket, the wait learns of changes from the Raft leader,
+    /// and a read of a single replica may not show them yet.
     fn needs_quorum(&self) -> bool {
         false
     }

@@ -58,7 +58,7 @@ struct Count<'a> {
     layout: &'a Layout,
     lacking: &'a Lacking,
     copies: Copies,
-    /// Down nodes that would each restore every missing quorum found so far.
+    /// The down nodes of which any one, if it returned, would restore all the missing quorums found so far.
     rescuers: Option<BTreeSet<NodeId>>,
     /// The worst partition so far: whether it has no quorum, and how many copies it lacks.
     most_lacking: (bool, u8),

@@ -16,7 +16,7 @@ use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
 use starling_types::{NodeId, Weight};
 
-/// Replicas that were not compared for this long are reported, unless the repair interval is set to be long.
+/// Replicas are reported if they were not compared for this long, or for three repair intervals if that is longer.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
 
 /// A node whose status is at most this old is certainly running.
@@ -49,7 +49,7 @@ pub(super) struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// The peer for a node, unless the peer of that name has another disk.
+    /// The peer for a node of the cluster state. `None` if that name now belongs to a node with another data directory.
     fn peer(&self, node: &ClusterNode) -> Option<&Arc<Peer>> {
         self.layout.peer(&node.id).filter(|peer| peer.incarnation == node.incarnation)
     }

@@ -1,4 +1,5 @@
-//! Counts the voters of exact buckets. They match the ring's replicas only once a transition has ended.
+//! Works out the health of exact buckets from their members' reports. The ring is not enough, because a Raft group's
+//! voters match the ring's replicas only once a transition has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +46,8 @@ impl<'a> ReportedGroup<'a> {
             said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
         // If no member with data has reported, assume that the ring's replicas are the voters. If the group was
-        // refounded from a node that is now down, add that node too: it may have failed before any other node copied
-        // its data.
+        // recovered from one node's copy and that node is now down, add it too: it may have failed before any other
+        // node copied its data.
         let members = latest.map(|it| it.members.clone()).unwrap_or_else(|| {
             let set = holders(layout, bucket);
             let present = set.peers.iter().take(set.n().into());

@@ -120,8 +120,8 @@ impl Overview {
         }
     }
 
-    /// Whether this node sees no majority of the nodes, and no quorum of most partitions. If only some partitions lack
-    /// a quorum, other nodes would serve clients no better.
+    /// Whether this node sees no majority of the nodes, and no quorum of most partitions. Both conditions are needed:
+    /// if only some partitions lack a quorum, clients would gain nothing by switching to another node.
     pub fn reaches_no_quorum(&self, layout: &Layout) -> bool {
         let down = layout.others().filter(|peer| !peer.is_up()).count();
         if 2 * down < layout.peers.len() {

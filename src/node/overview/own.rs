@@ -110,7 +110,7 @@ impl Overview {
         limits.map(|(name, value)| (name.into(), value as u64)).into()
     }
 
-    /// The nodes that others still hear from, and that this node's calls don't reach.
+    /// The nodes that the failure detector considers up, but that this node's calls don't reach.
     fn unreached(&self, layout: &Layout) -> Vec<NodeId> {
         let is_unreached = |peer: &&Arc<Peer>| {
             peer.is_up()

@@ -320,7 +320,8 @@ impl Peers {
         let Outgoing { to, speaks_for, request, deadline, request_id, trace, .. } = outgoing;
         let mut timeout = deadline.saturating_duration_since(Instant::now());
         if request.forwarded().is_some() || matches!(request, Request::Batch(_)) {
-            // Shorten the timeout, so that the replica's own report of an unfinished write arrives in time.
+            // Give the replica a shorter timeout. If the write does not finish, the replica's report of that then
+            // arrives before this node's deadline.
             timeout -= FORWARD_MARGIN.min(timeout / 10);
         }
         let envelope = EnvelopeRef {

@@ -40,7 +40,7 @@ const UNHEARD_GRACE: Duration = Duration::from_secs(4);
 /// How many messages may wait for the task. More are dropped, as SWIM expects of a network.
 const INBOX: usize = 1_024;
 
-/// The largest message, in bytes: they travel over streams, not in datagrams.
+/// The size limit of a SWIM message. It can exceed the MTU, because messages travel over streams, not in datagrams.
 const MAX_PACKET_BYTES: usize = 16 * 1024;
 
 /// A node's identity in SWIM. Of two identities of one node, the later boot wins. Within a boot, the higher `returns`
@@ -328,9 +328,10 @@ impl Swim {
 
     /// Gossips overdue suspicions again, so that the suspected nodes can refute them.
     ///
-    /// foca drops its timers when this node hears that it was declared down, so its suspicions of other nodes never
-    /// time out. Their retransmissions were used up while the network was cut. Raising the SWIM incarnation makes foca
-    /// gossip such a suspicion again.
+    /// After a network partition, this node may hear that it was declared down. foca then drops its timers, so this
+    /// node's suspicions of other nodes never time out. The suspected nodes don't hear of them either, because foca
+    /// used up its retransmissions during the partition. Raising a suspicion's SWIM incarnation makes foca gossip it
+    /// again.
     fn renew_suspicions(&mut self) {
         let (now, patience) =
             (Instant::now(), 2 * self.peers.runtime.settings.membership.suspicion);

@@ -99,7 +99,7 @@ impl Peers {
         }
     }
 
-    /// Whether this node can't talk to most of the others because of their releases.
+    /// Whether most nodes run releases that are incompatible with this node's.
     pub fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
         let is_foreign =
             |peer: &&Arc<Peer>| self.transport.condition(&peer.address()) == Condition::Foreign;
@@ -139,7 +139,7 @@ impl Peers {
         places.filter(|place| *place != settings.advertise_peer).collect()
     }
 
-    /// If this directory is a copied folder, the nodes of its new cluster.
+    /// If this data directory was copied from another cluster to form a new one, returns the nodes of the new cluster.
     fn nodes_of_copy(&self) -> Option<BTreeSet<NodeId>> {
         let opened = &self.runtime.opened;
         let renewal = opened.renewal.as_ref().filter(|renewal| renewal.is_copy)?;

@@ -27,7 +27,8 @@ use starling_types::{DataIncarnation, STARTS_SINCE};
 /// disk position this long ago.
 const OVERTAKEN_FOR: Duration = Duration::from_secs(10);
 
-/// A node in trouble greets once a second. It counts as running for this long after its last greeting.
+/// A peer counts as running for this long after its last greeting. A node in trouble, such as one on an outdated
+/// directory, greets once a second.
 const GREETED_LATELY: Duration = Duration::from_secs(4);
 
 /// The result of registering the boot that a peer announces in a greeting.
@@ -41,7 +42,8 @@ pub enum Registration {
     Lacking,
     /// A later start is registered.
     Replaced,
-    /// Below feature level 2: the directory lacks a start that this node has seen. Nothing was registered.
+    /// The peer's data directory has no record of a start that this node has seen, so it was rolled back. Nothing was
+    /// registered. Only occurs below feature level 2.
     RolledBack,
 }
 
@@ -150,7 +152,7 @@ impl Starts {
             known.is_heard = true;
             return true;
         }
-        // This check also refuses delayed messages, which would hide the planted bug. So skip it.
+        // The planted bug shows only if a delayed message arrives. This check would refuse that message, so skip it.
         if self.runtime.instruments.has(PlantedBug::PurgeWithoutFence) && !note.is_lacking {
             return true;
         }
@@ -172,8 +174,8 @@ impl Starts {
         self.with(peer.incarnation, |known| std::mem::take(&mut known.is_doubted)) == Some(true)
     }
 
-    /// Registers the start that a peer announces, and checks its directory under the same lock. So no message of an
-    /// earlier start can be admitted after the check.
+    /// Registers the start that a peer announces, and checks whether the peer's data directory has lost writes. Both
+    /// happen under one lock, so that no message of an earlier start can be admitted after the check.
     pub fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> Registration {
         let start = hello.start();
         let mut all = self.lock();

@@ -24,7 +24,7 @@ const MOST_BYTES: usize = 1 << 20;
 /// A longer request goes in a message of its own.
 const LONGEST_PACKED: usize = 65 << 10;
 
-/// How soon a newly added replica is asked again.
+/// The retry interval for a replica that a transition has just added, and that does not serve yet.
 const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
 
 /// The result of a call.
@@ -260,7 +260,8 @@ async fn call_batch(
     let takes_no_batches = failure.is_unbegun() && peers.transport.version(&peer.address()) < since;
     let was_behind = failure == PeerFailure::Refused(Refusal::Unlearnt);
     let alone = requests.into_iter().map(async |request| {
-        // The receiver has noted the operation id of a forwarded write, and would refuse it a second time.
+        // Resend each request alone if the peer doesn't support batches, or lacked this epoch. In the second case, skip
+        // forwarded writes: the peer has recorded their operation ids, and would refuse them as duplicates.
         match takes_no_batches || (was_behind && request.forwarded().is_none()) {
             true => call(peers, terms, peer, request).await,
             false => Err(failure.clone()),

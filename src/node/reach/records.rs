@@ -150,9 +150,9 @@ impl Reach {
         Instant::now() + self.peers.runtime.time_for_records(HOLDER_TIMEOUT)
     }
 
-    /// Whether records that were fetched from a holder have to be fetched again, because the holder read them under a
-    /// lower purge number than this node has. A purge may have reached this node and failed before it reached the
-    /// holder, so the holder is told the number first.
+    /// Whether records from a holder have to be fetched again, because the holder read them under a lower purge number
+    /// than this node's. If so, first makes the holder adopt this node's number. The holder might not learn it
+    /// otherwise, because the purge may have failed before reaching the holder.
     pub async fn must_fetch_again(
         &self,
         layout: &Layout,

@@ -18,8 +18,8 @@ use starling_protocol::merkle::{Comparison, compare, differing};
 use starling_storage::Syncing;
 use starling_types::{KeyPath, NodeId, VnodeId};
 
-/// How many records are prefetched at first. The count doubles each time, so that small records are batched, and few
-/// large ones are loaded needlessly.
+/// The number of records in the first prefetch. Each further prefetch doubles it. So small records are read in large
+/// batches, while a response that fills up with large records wastes few reads.
 const LOADED_FIRST: usize = 8;
 
 impl Repair {

@@ -87,8 +87,8 @@ impl Doubts {
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
-                // A transition compares incoming vnodes only by digests, which can be intact although records are lost.
-                // So mark those vnodes as incomplete.
+                // Mark the affected incoming vnodes as incomplete. The transition would not notice lost records,
+                // because it compares only digests, which may still be intact.
                 let coming = layout.next_vnodes().into_iter();
                 let coming =
                     coming.filter(|vnode| layout.is_incoming(*vnode) && concerns(doubt, *vnode));
@@ -151,7 +151,7 @@ impl Doubts {
         loop {
             let from = (&*self.disk, &self.replica.trees);
             let (records, next) = read_page(from, vnode, &range, |key| is_in(doubt, key)).await?;
-            // A husk is not in the tree: `settle_doubt` checks it.
+            // A husk has no digest in the tree to compare with, so pass every husk on to `settle_doubt`.
             let unlike = records.into_iter().filter(|it| !it.is_in_tree() || !it.is_right());
             wrong.extend(unlike.map(|record| record.place));
             match next {

@@ -7,7 +7,7 @@
 //!   branches of those             ─────────▶   which differ
 //!   leaves of those               ─────────▶   which differ
 //!   (key, digest) of those        ─────────▶   what it wants; records that differ or are missing
-//!   merges; then the records that the peer wants  ─▶  merges; says what it has, if something else
+//!   merges; then the records that the peer wants  ─▶  merges; returns merged records that differ
 //! ```
 //!
 //! Records are merged, each under its key's lock. Husks are not in the trees. A node that receives a record for a
@@ -39,11 +39,11 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How soon a comparison that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// The delay of a comparison that would duplicate running work.
+/// How long a comparison is postponed while hint delivery or another comparison is under way.
 const LATER: Duration = Duration::from_secs(1);
 
-/// After this time, a comparison yields to due comparisons with other peers. Otherwise refilling a node that lost its
-/// data would block them for hours.
+/// After this time, a comparison yields to due comparisons with other peers. Otherwise a comparison that refills a node
+/// after a data loss would block the others for hours.
 const TURN: Duration = Duration::from_secs(60);
 
 /// How many parcels (sets of vnodes that share messages) are exchanged at once, and how many vnodes each holds at most.

@@ -163,7 +163,7 @@ impl<'a> Parcel<'a> {
             given.push((vnode, answer.records));
         }
         for (vnode, path) in self.merge(given).await {
-            // The merged record is not the one that the peer has.
+            // The merge result differs from the peer's record, so send it back.
             wanted.insert((vnode, path));
         }
         let places: Vec<Place> =

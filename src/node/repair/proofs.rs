@@ -88,8 +88,8 @@ impl Proofs {
         peers.map(due).min()
     }
 
-    /// Records that these vnodes were equal on both nodes at time `at`, or that all differences from then have been
-    /// exchanged.
+    /// Records that these vnodes were equal on both nodes at time `at`, or that all differences that existed at that
+    /// time have since been exchanged.
     pub fn proven(&self, node: &NodeId, vnodes: &[VnodeId], at: Instant) {
         self.uncompared.compared(node, vnodes);
         let mut pairs = self.lock();

@@ -17,8 +17,8 @@
 //!
 //! In a shared bucket, the other sites are asked before the strip and before the fence (`purge_sites.rs`).
 //!
-//! An expired value is purged like a tombstone. The grace counts from its expiry, or from the record's last local
-//! update if that is later.
+//! An expired value is purged like a tombstone. The grace period counts from its expiry, or from the record's last
+//! local update if that is later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

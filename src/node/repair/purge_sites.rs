@@ -13,9 +13,11 @@ use starling_types::{Bucket, VnodeId};
 /// The step of a purge that comes next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextStep {
-    /// Every replica has to hold exactly this record, or its husk. Then no site can send the value again.
+    /// Every replica at the other sites has to hold exactly this record, or its husk. Then no site can send the deleted
+    /// value again.
     Strip,
-    /// Every replica has to hold exactly this husk, or nothing. A site that has not stripped yet still needs this husk.
+    /// Every replica at the other sites has to hold exactly this husk, or nothing. A site that still has the tombstone
+    /// can strip it only while this site keeps the husk.
     Fence,
 }
 

@@ -101,7 +101,8 @@ impl Repair {
                     .await
                     .map_err(|_| Refusal::StoreFailed)?;
                 // Also refuse if a hint was sent under the new purge number: a delayed copy would be accepted after the
-                // purge. Check this last, because a hint is sent before it is removed.
+                // purge. Check this after the search for hints. A hint is sent before it is removed, so one of the two
+                // checks then sees a hint that is being delivered.
                 let told = self
                     .replica
                     .hints
@@ -228,7 +229,8 @@ impl Repair {
         futures_util::stream::iter(confirmed).buffered(CHANGES_AT_ONCE).collect().await
     }
 
-    /// Whether each key has one of two digests, and is not being sent. Another site's purge relies on the result, so it is synced.
+    /// For each key, whether its record has one of the two expected digests, and is not being sent to other replicas.
+    /// Fsyncs before it returns, because another site's purge relies on the result.
     async fn holds(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -271,7 +273,8 @@ impl Repair {
         let Ok(Some(value)) = self.disk.store.get(Space::Deletes, key).await else { return false };
         let Ok(deleted) = Deleted::decode(&value) else { return false };
         let grace_ms = self.layout.grace_ms(&place.path.bucket);
-        // Check both clocks: the node's own monotonic time may have started from a wrong date.
+        // Check the grace period by the shared time as well as by local time. Local time starts from the wall clock at
+        // startup, which may have been wrong.
         let is_due = self.runtime.shared_ms().saturating_sub(from_ms) >= grace_ms;
         let age_ms = self.runtime.time().age_ms(deleted.since_ms.max(from_ms));
         deleted.digest == digest && is_due && age_ms >= grace_ms
@@ -301,8 +304,8 @@ impl Repair {
         deleted.map(|it| it.is_some_and(|it| it.after == TreeEntry::Absent)).collect()
     }
 
-    /// Raises the vnode's floor (the counter above which new dots are minted) to its actor's highest counter in these
-    /// husks. Call this before removing them, so that no dot is reused after a crash.
+    /// Raises the vnode's floor to the highest counter that the vnode's actor has in these husks. New dots are minted
+    /// above the floor. Call this before removing the husks, so that no dot is reused after a crash.
     async fn raise_floor_above(
         self: &Arc<Self>,
         vnode: VnodeId,

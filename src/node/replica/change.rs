@@ -55,7 +55,7 @@ type Repeated = Option<(usize, Box<Record>, TreeEntry)>;
 struct Changing {
     batch: Batch,
     changes: Vec<Queued>,
-    /// The batch holds a new dot, which other nodes may know of.
+    /// The batch holds a newly minted dot. Other nodes may learn of that dot even if the batch fails.
     is_minted: bool,
     hints: HintsOfBatch,
     moves: EntryMoves,
@@ -367,7 +367,8 @@ impl Replica {
         self.note_failed_batch(error);
         let is_kept = self.runtime.instruments.has(PlantedBug::ActorKeptAfterFailedBatch);
         for Queued { place, change, .. } in changes {
-            // A dot minted in the batch may be lost here, but known elsewhere.
+            // A dot minted in the batch may be lost here, but known to other nodes. Retire the actor, so that the dot
+            // is not minted again.
             if is_minted && !is_kept {
                 self.retire(place.vnode, Retirement::FailedBatch);
             }
@@ -391,8 +392,9 @@ impl Replica {
         self.hints.doubt();
     }
 
-    /// Waits until the records of edits that changed nothing are durable, so that the caller can report success. A
-    /// record that was just received in a transition may not be fsynced yet.
+    /// Handles edits that changed nothing. The caller may report success only once the existing records are durable,
+    /// and a record that was just received in a transition may not be fsynced yet. In that case, the returned future
+    /// syncs the store.
     fn already_there(self: &Arc<Self>, changes: &[Queued], terms: &ChangeTerms) -> Committing {
         let is_unsynced =
             |Queued { place, .. }: &Queued| self.layout.is_received(place.vnode, &place.path);

@@ -45,8 +45,8 @@ impl Disposal {
         Self { replica: Arc::clone(replica) }
     }
 
-    /// Drops a record left over from an earlier layout on a rolled-back disk: its key does not belong to its vnode, and
-    /// no other node needs it. Returns whether the record was such a leftover.
+    /// Drops a record if it is a leftover: its key does not belong to its vnode, and no other node needs it. A
+    /// rolled-back disk may have such records from an earlier layout. Returns whether the record was a leftover.
     pub async fn drop_if_left_over(&self, place: &Place) -> bool {
         let Some(layout) = self.replica.layout.get().filter(|layout| is_left_over(layout, place))
         else {
@@ -166,8 +166,8 @@ impl Disposal {
     }
 
     /// Commits a batch that drops vnodes, and clears their in-memory state. If the batch fails but may have been
-    /// applied, marks their trees for a rebuild and retires their actors: this node may hold the vnodes again before it
-    /// retries the drop.
+    /// applied, marks their trees for a rebuild and retires their actors. Neither can be trusted then, and this node
+    /// may be assigned the vnodes again before it retries the drop.
     pub async fn commit_drops<'a>(
         &self,
         batch: Batch,

@@ -17,7 +17,7 @@ use starling_storage::schema::parse_record_key;
 use starling_storage::{CommitError, Space};
 use starling_types::{ActorId, Bucket, Order, VnodeId};
 
-/// How many records one batch removes. Keys of other buckets that share their locks wait for the batch.
+/// How many records one batch removes. Keys share locks, so writes to other buckets may have to wait for the batch.
 const REMOVED_TOGETHER: usize = 256;
 
 impl Replica {
@@ -84,7 +84,7 @@ impl Replica {
                     let floor = floors.entry((vnode, minter.actor)).or_default();
                     *floor = record.context().max_counter(minter.actor).max(*floor);
                 }
-                // The dots of a damaged record are unknown.
+                // The dots of a damaged record are unknown, so no floor is safe. Retire the actor instead.
                 Err(_) => self.vnodes.retire_for_good(vnode).await?,
             }
         }

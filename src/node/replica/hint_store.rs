@@ -26,7 +26,7 @@ pub struct KeptHint {
     pub value: Bytes,
 }
 
-/// The check, before a delivered hint is removed, that no newer write arrived during the delivery.
+/// The condition for removing a delivered hint. It shows that no newer write arrived during the delivery.
 pub enum Unchanged {
     /// The hint is still the same.
     Hint,
@@ -246,8 +246,9 @@ impl HintStore {
         if gone.is_empty() {
             return true;
         }
-        // While a backup makes its checkpoints, keep hints that contain records: the target's checkpoint may predate
-        // the delivery. These hints are delivered again later.
+        // While a backup makes its checkpoints, keep hints that contain records. The target's checkpoint may predate
+        // the delivery, so the backup could otherwise lack both the hint and the write. These hints are delivered again
+        // later.
         let removal = self.replica.holds.removal();
         let has_record =
             |kept: &&KeptHint| Hint::decode(&kept.value).is_ok_and(|hint| hint.record.is_some());

@@ -2,9 +2,12 @@
 //! section 4.6; correctness, section 4).
 //!
 //! ```text
-//! a replica keeps        (target, key)           delivers its own current record
-//! a fallback keeps       (target, key), record   counts towards the level; never dropped for age or space
-//! `any`, no replica up   (any, key), record      likewise, until one replica has it
+//! kept by                     contents                remarks
+//! a replica                   (target, key)           the replica delivers its own current record
+//! a fallback                  (target, key), record   counts towards the level; never dropped for age or space
+//! the coordinator, if the     (any, key), record      like a fallback's hint; kept until one replica has the record
+//! level is `any` and no
+//! replica is up
 //! ```
 //!
 //! A hint is written and removed under the lock of its key, so that delivering an older write does

@@ -1,10 +1,11 @@
 //! Remembers each vnode's hash tree root from the start of an epoch, so that a former holder can cheaply check that its
 //! data was handed over (correctness, section 7, rule 15).
 //!
-//! A former holder receives no writes, so its root usually equals the root that the current replicas had when that
-//! epoch began. Clients' writes have changed their roots since. Writes and merges lose nothing, and such a partition is
-//! not purged. So a current replica that has ever had the former holder's root has all of that holder's data. The proof
-//! is void once this node has dropped the vnode, or has found missing or wrong data.
+//! A former holder receives no more writes. So its root usually equals the root that the current replicas had at the
+//! start of the epoch, although clients' writes have changed theirs since. Writes and merges lose nothing, and a
+//! partition is not purged while it has former holders. So a current replica that has ever had the former holder's root
+//! has all of that holder's data. This no longer holds once this node has dropped the vnode, or has found missing or
+//! wrong data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,8 @@ use crate::replica::trees::Trees;
 use crate::replica::vnodes::Vnodes;
 use starling_types::VnodeId;
 
-/// The number of epochs for which roots are kept. A former holder that was down for longer has to list its keys.
+/// The number of epochs for which roots are kept. A former holder that was down for more epochs has to compare its keys
+/// instead of its root.
 const MOST: usize = 4;
 
 #[derive(Debug, Default)]

@@ -15,7 +15,8 @@ use starling_protocol::cluster::StateStamp;
 use starling_storage::{Cached, ReadError, Space};
 use starling_types::{PurgeNumber, VnodeId};
 
-/// The limit on the record bytes in memory when only a part of each record is needed.
+/// How many bytes of records `read_many` loads at once. This bounds its memory when the caller keeps only a part of
+/// each record.
 const READ_AT_ONCE: usize = 1 << 20;
 
 /// Why a stored record could not be read.

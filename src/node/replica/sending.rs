@@ -1,6 +1,6 @@
 //! Tracks keys whose records are being sent to other replicas, so that they are not purged (correctness, section 6,
-//! "Strip"). This covers all vnodes of a key: if its bucket's n changes, a write that was minted in one vnode may
-//! continue in another.
+//! "Strip"). Keys are tracked regardless of their vnode: while a bucket's n changes, a write that was minted in one
+//! vnode may continue in another.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -160,7 +160,7 @@ impl Trees {
         match kind {
             DeletedKind::Tombstones => counts.tombstones += by,
             DeletedKind::Husk => counts.husks += by,
-            // The entry does not say whether the key has a value, so the server's census counts these.
+            // A dated entry does not show whether the key still has a live value. The census counts these keys instead.
             DeletedKind::Dated => {}
         }
     }
@@ -362,8 +362,8 @@ impl Trees {
         Ok(listed.collect())
     }
 
-    /// The stored digests of some records; `None` for a missing or damaged one. One call reads them all,
-    /// since `Space::Trees` is tuned for writes.
+    /// The stored digests of some records; `None` for a missing or damaged one. Reads them all in one call, because
+    /// `Space::Trees` is tuned for writes and separate lookups are slow.
     pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
         let shape = self.layout.shape();
         let ranges = places.iter().map(|place| KeyRange::only(place.tree_key(shape))).collect();
@@ -429,7 +429,7 @@ impl Trees {
         let stored = self.disk.store.get(Space::Trees, key.clone()).await?;
         let digest = stored.as_ref().and_then(|value| decode_digest(&key, value));
         if stored.is_some() && digest.is_none() {
-            // It is unknown which digest the tree in memory includes for this key.
+            // The stored digest is damaged, so it can't be taken out of the in-memory tree. Have the tree rebuilt.
             self.doubt(place.vnode);
         }
         Ok(match (digest, deleted) {

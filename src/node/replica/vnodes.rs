@@ -93,7 +93,7 @@ pub struct Vnodes {
     metas: Mutex<HashMap<VnodeId, Meta>>,
     /// The purge numbers of the vnodes when this run began.
     purges_before: BTreeMap<VnodeId, PurgeNumber>,
-    /// Counts detected data losses. A repair that began before the latest one can't mark its vnode as complete.
+    /// Counts detected data losses. A repair that began before the latest loss can't mark its vnode as complete.
     findings: AtomicU64,
     /// Held while a vnode's persisted part changes, so that changes reach the store in order.
     changing: tokio::sync::Mutex<()>,
@@ -127,8 +127,8 @@ impl Vnodes {
         })
     }
 
-    /// Creates and persists an actor for each of these vnodes that has none. After a start, all may lack one. A single
-    /// batch saves the first writes from waiting for one fsync per vnode.
+    /// Creates and persists an actor for each of these vnodes that has none. After a start, all vnodes may lack one.
+    /// They share one batch, so that the first writes wait for one fsync instead of one per vnode.
     pub async fn draw_actors(
         &self,
         vnodes: impl IntoIterator<Item = VnodeId>,

@@ -3,8 +3,8 @@
 //! | measure | shows |
 //! |---|---|
 //! | the p99 of this node's clients, compared with the p99 before the background work | slowdown of any cause: disk, network, peers |
-//! | how long new foreground work waits before it begins | that clients leave no processor free |
-//! | these two at the peers with which this node exchanges data | harm to clients that this node does not see |
+//! | how long new foreground work waits before it begins | whether the processors are saturated |
+//! | the same two measures, at the peers with which this node exchanges data | harm to other nodes' clients |
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,8 @@ const WINDOW_REQUESTS: u64 = 128;
 /// The strain rises or falls by this much after each window. It settles where clients suffer in half of the windows.
 const STEP: f64 = 0.125;
 
-/// If the strain was not read for this long, no background work has run, and the current p99 becomes the usual one.
+/// Only background work reads the strain. So if it was not read for this long, no such work has run, and the current
+/// p99 becomes the usual one.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
 
 /// At a strain of `RESTING` or more, background work mostly pauses. If clients still suffer for `CHANGED_AFTER`, the

@@ -41,7 +41,8 @@ pub struct Lineage {
     pub behind: Option<Behind>,
     /// The previous run stopped before it had compared all vnodes with their other replicas.
     pub is_uncompared: bool,
-    /// The directory's process was rolled back while it ran.
+    /// A peer has seen a higher disk position in the same boot, so the running process was rolled back along with its
+    /// disk. The directory then needs `--rebuild`.
     pub has_forgotten: bool,
 }
 
@@ -85,7 +86,8 @@ pub struct Upgraded {
     level: FeatureLevel,
     /// The date of the first start in this period.
     pub since_ms: u64,
-    /// The last boot that updated this record. Older releases don't update it, so a gap shows that one has run since.
+    /// The last boot that updated this value. Older releases don't update it. So if it is not the previous boot, an
+    /// older release has run since.
     boot: BootNumber,
     /// No older release ever opened the directory.
     pub is_first: bool,
@@ -129,7 +131,7 @@ pub struct Opened {
     pub recovery: Option<Recovery>,
     /// The state of the last recovery that all survivors have confirmed.
     pub recovered: Option<StateStamp>,
-    /// Actors drawn before this start are retired.
+    /// Actors that were created before the boot with this number are retired.
     pub actor_era: BootNumber,
     /// The period in which no older release has opened the directory; `None` for release 0.1.0.
     pub upgraded: Option<Upgraded>,

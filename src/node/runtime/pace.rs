@@ -58,7 +58,7 @@ impl Pace {
     }
 
     /// Sets how many nodes do this work at once. Each then rests proportionally longer. A client's request involves
-    /// several nodes, so it would otherwise meet a busy node more often.
+    /// several nodes, so without the longer rests it would meet a busy node more often.
     pub const fn together_with(mut self, nodes: u32) -> Self {
         self.together = nodes;
         self

@@ -1,5 +1,5 @@
-//! Remembers recent quorum reads, called *proofs*. A later read that includes a proof's result is no staler than the
-//! proof's age (correctness, section 17).
+//! Remembers recent quorum reads, called *proofs*. If a later read returns everything that a proof returned, that read
+//! is no staler than the proof's age (correctness, section 17).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

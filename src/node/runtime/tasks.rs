@@ -1,8 +1,8 @@
 //! The tasks of a node, all of them in its [`Process`].
 //!
-//! Repair and streams are *background* work. They run on separate, low-priority threads, so neither a long list nor a
-//! large page delays a client. Steps that others wait for (a commit that holds key locks, a closed gate) are spawned on
-//! the foreground threads.
+//! Repair and streams are *background* work. They run on separate, low-priority threads, so that their long
+//! computations don't delay clients. Steps that others wait for (a commit that holds key locks, a closed gate) are
+//! spawned on the foreground threads.
 //!
 //! Tasks spawned for a client's request inherit the request's [`Scope`]. Recurring work has no scope.
 

@@ -78,7 +78,8 @@ impl Sharing {
         Ok(cluster)
     }
 
-    /// Rejects a new address through which the shared buckets can't be read. It would replace a working one.
+    /// Rejects a site's new address if the shared buckets can't be read through it. Otherwise a bad address could
+    /// replace a working one.
     async fn check_access(
         &self,
         layout: &Layout,

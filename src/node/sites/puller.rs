@@ -29,7 +29,7 @@ use starling_types::KeyPath;
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// How often in a row a fetch is repeated because of purges, before the attempt counts as failed.
+/// How many consecutive times purges may force a fetch to be repeated. After that, the attempt fails.
 const MOST_REFETCHES: u32 = 8;
 
 pub(super) struct Puller {

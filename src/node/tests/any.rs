@@ -36,8 +36,8 @@ async fn a_write_at_any_is_stored_by_the_coordinator_alone_and_reaches_the_repli
     assert!(values.contains(&"w".to_owned()) && !values.contains(&"v".to_owned()), "{values:?}");
 }
 
-/// With n = 1, node 1's hints for the keys of node 2 must not block those for the keys of node 3, in either order on
-/// disk.
+/// With n = 1, node 1 keeps hints for keys of nodes 2 and 3, and only one of the two returns. The hints for the node
+/// that stays down must not block the others, whichever come first on disk.
 #[tokio::test(start_paused = true)]
 async fn hints_for_any_replica_do_not_wait_for_those_of_other_keys() {
     for (down, back) in [(2, 3), (3, 2)] {

@@ -129,7 +129,7 @@ pub struct GroupFacts {
     pub offers: Vec<OfferedCopy>,
     /// The bucket rejects writes, because too few nodes have it.
     pub lacks_copies: bool,
-    /// A member that runs lacks writes.
+    /// A live member lags behind the leader.
     pub is_catching_up: bool,
 }
 
@@ -168,9 +168,10 @@ pub struct CopiesLeft {
     pub partitions: u32,
     /// Partitions with too few live copies for a quorum.
     pub without_quorum: u32,
-    /// Other partitions that reject writes, because too few of their replicas after the transition are up.
+    /// Partitions that have a quorum but reject writes, because too few of their future replicas (after the running
+    /// transition) are up.
     pub blocked: u32,
-    /// Other partitions that reject writes, because too few of their replicas have a writable disk.
+    /// Partitions that have a quorum but reject writes, because too few of their replicas have a writable disk.
     pub unwritable: u32,
     /// The fewest live copies of a partition, and how many it should have.
     pub fewest: (u8, u8),
@@ -183,7 +184,7 @@ pub struct CopiesLeft {
 pub struct Change {
     pub joining: Vec<NodeId>,
     pub leaving: Vec<NodeId>,
-    /// Nodes that are down and waited for.
+    /// The down nodes that the transition waits for.
     pub waits_for: Vec<NodeId>,
     /// The new layout is in effect, and former holders are dropping their data.
     pub is_ending: bool,

@@ -44,8 +44,8 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     }
     let rescuers = &facts.copies.rescuers;
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
-    // Advise refilling nodes with empty disks only after the nodes declared lost in a forced recovery have been
-    // removed.
+    // If a forced recovery has declared nodes lost, they must be removed first. Only then advise refilling the nodes
+    // with empty disks.
     let are_emptied_next = are_emptied_to_blame(facts) && facts.given_up.is_empty();
     let act = match (&rescuers[..], &down[..], &facts.filling[..]) {
         ([], [], []) if are_emptied_next => {

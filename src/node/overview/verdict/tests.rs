@@ -424,7 +424,7 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
         Facts { expiring_tokens: vec![ExpiringToken { is_renewed: true, ..token }], ..well(3) };
     let revoke = "starling token revoke 00000000000000ab";
     assert_eq!(verdict(&facts).advice[0].command.as_deref(), Some(revoke));
-    // Scripts must see the warning even if the first sentence is harmless.
+    // Scripts must see the warning in `worst`, even if the main finding is only informational.
     let said = verdict(&Facts { change: Some(change([4])), ..facts });
     assert_eq!((said.severity, said.worst), (Severity::Info, Some(Severity::Warn)));
 }

@@ -26,8 +26,8 @@ use starling_types::{Bucket, KeyPath};
 /// A long-polling call gets its response this long before its deadline.
 pub const ANSWER_MARGIN: Duration = Duration::from_secs(2);
 
-/// How long a request waits for uncommitted batches. Other replicas may have listed those changes already, so without
-/// the wait a reader would get them twice.
+/// How long a request waits for uncommitted batches. Other replicas' feeds may already have those changes. Without the
+/// wait, a reader would get each change now from those replicas, and later again from this one.
 const OPEN_BATCHES: Duration = Duration::from_millis(150);
 
 /// The maximum size of one call's scan.
@@ -203,8 +203,9 @@ impl Replica {
         if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(held) }
     }
 
-    /// Describes a key's record, and since when the feed has it. Reads the record, then the key's feed row, then the
-    /// vnode's limit. In this order, a concurrent write can make `since` too late, but never too early.
+    /// Describes a key's record, with the stamp since which the feed has listed it (`since`). Reads the record, then
+    /// the key's feed row, then the vnode's limit. In this order, a concurrent write can make `since` too late, but
+    /// never too early.
     async fn held_key(self: &Arc<Self>, feed: &Feed, place: &Place) -> Result<HeldKey, Refusal> {
         let (record, bytes) = self.summary(place).await?;
         let row = self.key_row(feed, place).await?;

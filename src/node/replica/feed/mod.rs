@@ -54,8 +54,8 @@ struct FeedState {
     open: BTreeSet<u64>,
     /// The highest counter in any finished batch.
     ended: u64,
-    /// Each vnode's *limit*: the stamp up to which its entries may be missing. Never lower than on disk, because a
-    /// limit is raised here before its batch is queued.
+    /// Each vnode's *limit*: the stamp up to which its entries may be missing. A limit here is never lower than the one
+    /// on disk, because it is raised in memory before its batch is queued.
     limits: BTreeMap<VnodeId, ChangeStamp>,
     listings: BTreeMap<VnodeId, Listing>,
     /// Counts the requests to rebuild a vnode's feed entries. A scan that began before the latest request starts over.

@@ -32,8 +32,9 @@ pub(super) enum RowChange {
     Listed(Expiries),
     /// The entry stays, and the next expiry is noted.
     Dated(Option<u64>),
-    /// The record becomes a husk. The vnode's limit (the stamp up to which entries may be missing) is raised now, so
-    /// that all replicas raise it before any removes the entry.
+    /// The record becomes a husk. The entry stays, but the vnode's limit (the stamp up to which entries may be missing)
+    /// is already raised to the entry's stamp. So all replicas have raised their limits before any of them removes its
+    /// entry.
     Stripped,
     /// The record is removed.
     Purged,

@@ -184,8 +184,8 @@ fn rows_of(
 impl Replica {
     /// The changes of rows when one record replaces another. Needs the key's lock.
     ///
-    /// Unchanged rows are written again. An earlier, failed batch may have deleted them, and a restart may replay both
-    /// batches.
+    /// Unchanged rows are written again, because an earlier batch that was reported as failed may delete them. A
+    /// restart may replay that batch and then this one, which would leave the record without those rows.
     pub(super) fn changed_rows(&self, place: &Place, before: &Record, after: &Record) -> Batch {
         let mut batch = Batch::default();
         let Some(layout) = self.layout.get() else { return batch };

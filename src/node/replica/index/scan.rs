@@ -15,7 +15,8 @@ use starling_types::{Bucket, Order, ReplicationFactor};
 /// The limit on the rows that one call scans.
 const LOOKED_AT: ScanLimit = ScanLimit { entries: 16_384, bytes: 2 << 20 };
 
-/// A row is skipped this long after its value has expired, in ms. The coordinator's clock may be behind this node's.
+/// A row is skipped only once its value has been expired for this long, in ms. The margin allows for a coordinator
+/// whose clock is behind this node's.
 const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 impl Replica {
@@ -57,8 +58,9 @@ impl Replica {
         Ok(IndexAnswer::Rows(page?, VnodeSet::new(uncounted)))
     }
 
-    /// Reads the first rows of a range in a single scan: between two scans, a key could move to a term that the first
-    /// scan has passed. If too many rows have expired, the scan restarts with a higher limit.
+    /// Reads the first rows of a range in a single scan. A second scan that continued the first could miss a key whose
+    /// term has meanwhile moved into the part already scanned. If too many rows have expired, the scan restarts with a
+    /// higher limit.
     async fn first_rows(&self, range: &IndexRange, limit: usize) -> Result<RowPage, Refusal> {
         let expired_ms = self.runtime.shared_ms().saturating_sub(EXPIRY_MARGIN_MS);
         let (rows, limit) =

@@ -160,8 +160,8 @@ impl IndexUpkeep {
         if asked() == self.sweeps_done {
             return Ok(true);
         }
-        // Wait for running drops of vnodes, which block this lock. A drop requests its sweep before its records are
-        // gone.
+        // Wait for running drops of vnodes, which block this lock. A drop requests the sweep before it removes its
+        // records, so a sweep that began at once could keep their rows.
         let gate = work.lock([].into_iter()).await?;
         let (begun_for, next_row) = self.sweep.get_or_insert_with(|| (asked(), Bytes::new()));
         drop(gate);

@@ -110,8 +110,8 @@ impl SizeUpkeep {
         let mut pace = Pace::new(runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
         while !self.is_stopping() {
             let page = disk.store.scan(Space::Records, range.clone(), PAGE).await?;
-            // Wait for each key's lock. The page may include a write that has yet to report its size change, which
-            // would then be counted twice.
+            // Wait for each key's lock. The page may include a write that has yet to report its size change. Without
+            // the wait, that write would be counted twice: in the page, and by its report.
             for (key, _) in &page.entries {
                 drop(locks.lock(key).await);
             }
