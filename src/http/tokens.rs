@@ -25,7 +25,7 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&TokensView { tokens }))
 }
 
-/// `POST /v1/tokens`: answers with the secret, which is kept nowhere.
+/// `POST /v1/tokens`: creates a token, and returns its secret. The secret is not stored.
 ///
 /// # Errors
 /// `unsupported-media-type`, `value-too-large`, `invalid-request`, `token-conflict`, `upgrade-unfinished`.

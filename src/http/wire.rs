@@ -33,7 +33,7 @@ use super::presence::Presence;
 use starling_node::memory::Room;
 use starling_tls::Newcomer;
 
-/// Built once: every response's header block is searched.
+/// Finds the end of a header block. Built only once, because it is used for every response.
 static HEAD_END: LazyLock<memmem::Finder<'static>> =
     LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
 
@@ -80,7 +80,8 @@ struct WireState {
     allowance: Option<Allowance>,
     /// How much longer than `body_timeout` the current response may stall.
     pause: Duration,
-    /// Set until the first request arrives. Until then, the connection is closed first when there are too many.
+    /// Set until the first request arrives. If there are too many connections, those without a request are closed
+    /// first.
     newcomer: Option<Newcomer>,
 }
 

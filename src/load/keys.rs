@@ -94,8 +94,8 @@ pub struct Keys {
     /// The number of keys per insert.
     step: u64,
     next: AtomicU64,
-    /// All keys below this have been inserted. Kept apart from `next`, so that no reader asks for a
-    /// key that is still being written.
+    /// The inserts of all keys below this number have finished. Reads use this bound instead of `next`, so that they
+    /// never ask for a key that is still being written.
     inserted: AtomicU64,
     early: Mutex<BTreeSet<u64>>,
 }

@@ -69,8 +69,7 @@ impl Pacer {
         Rc::new(Self { schedule, count, due, taken: Cell::new(0) })
     }
 
-    /// Waits until a request is due, takes it, and returns when it was due. `None` when there are
-    /// no more.
+    /// Waits until a request is due, and takes it. Returns the request's due time, or `None` if no requests are left.
     pub async fn next(&self) -> Option<Instant> {
         self.due.acquire().await.ok()?.forget();
         let number = self.taken.get();

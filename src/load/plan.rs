@@ -30,7 +30,8 @@ pub enum Length {
 /// How long a rejected write is retried while the initial keys are loaded.
 const LOADING_PERSISTENCE: Duration = Duration::from_secs(60);
 
-/// Longer values are stored one by one: a batch of them would take much of a node's memory.
+/// The size limit, in bytes, for preloading values in batches. A batch of longer values would take much of a node's
+/// memory.
 const LONGEST_IN_BATCHES: u32 = 4_096;
 
 #[derive(Clone, Debug)]

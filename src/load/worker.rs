@@ -117,8 +117,8 @@ impl Worker {
             unsent = async { tokio::join!(clients, self.drive(pacer, period)).1 } => unsent,
             never = ticker.tick() => never,
         };
-        // Report twice, to flush both the current interval and the next. The next has the operations that finished
-        // after the current one's end.
+        // Report twice, to flush both the current interval and the next one. Operations that finished after the current
+        // interval's end were recorded in the next one.
         ticker.tell();
         ticker.tell();
         self.tell(Event::Ended { unsent });

@@ -18,7 +18,8 @@ pub struct ExactMembership {
 }
 
 impl Node {
-    /// Stops purges, and keeps delivered hints and moved vnodes, for a minute or until [`Node::end_hold`].
+    /// Suspends purges, and the deletion of delivered hints and moved vnodes. The hold lasts for a minute, or until
+    /// [`Node::end_hold`].
     ///
     /// # Errors
     /// The node does not serve, has too many holds, or its disk fails.

@@ -25,7 +25,7 @@ pub(super) fn check_caller(
 ) -> Result<(), Refusal> {
     let Caller::Proven(id) = caller else { return Ok(()) };
     let may_ask = match &envelope.request {
-        // Allowed only if the request does nothing except add the sender to the cluster.
+        // An `Apply` is allowed only if its transition does nothing except add the sender to the cluster.
         Request::Apply(change) => only_joins(change, id),
         // Membership is checked later for these requests: against the cluster state, or by asking the other nodes.
         request if request.asker() == Asker::Member => true,

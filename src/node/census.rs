@@ -26,8 +26,8 @@ const GROUPS_AT_ONCE: usize = 32;
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
 
-/// The sample size per bucket. Once a node has counted this much, it only counts the further vnodes that contain the
-/// bucket, and extrapolates the totals.
+/// The sample size per bucket. Once a node has counted this many keys or bytes, it stops counting the bucket's keys. It
+/// counts the remaining vnodes that contain the bucket instead, and extrapolates the totals.
 const ENOUGH: BucketCount = BucketCount { keys: 20_000, bytes: 32 << 20, is_estimated: false };
 
 /// A node's running count for one bucket.
@@ -39,7 +39,8 @@ struct BucketSample {
 }
 
 impl BucketSample {
-    /// Notes one more vnode with the bucket. Returns whether its keys are to be counted.
+    /// Counts one more vnode that contains the bucket. Returns whether the bucket's keys in that vnode should be
+    /// counted.
     fn enter_vnode(&mut self) -> bool {
         let is_counted = self.count.keys < ENOUGH.keys && self.count.bytes < ENOUGH.bytes;
         *if is_counted { &mut self.counted_vnodes } else { &mut self.skipped_vnodes } += 1;

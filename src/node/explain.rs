@@ -26,7 +26,7 @@ use starling_protocol::operation::OperationError;
 use starling_protocol::ring::Table;
 use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, VnodeId};
 
-/// How long the other nodes have to release damaged keys.
+/// The timeout for the other nodes to discard their damaged records and hints.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
@@ -144,8 +144,8 @@ impl Node {
                 released += more;
             }
         }
-        // Pull all keys from other sites again, since they may still have the lost records. This and the refounding
-        // come last, because they change the cluster state.
+        // Pull all keys from other sites again, since those sites may still have the lost records. Then refound the
+        // exact buckets that have lost their majority. Both steps come last, because they change the cluster state.
         self.cluster.topology.copy_again(None).await.map_err(|error| failed(error.to_string()))?;
         Ok(released + self.cluster.founder.accept_loss().await)
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use starling_types::OperationId;
 
-/// How long an operation is remembered. No request may take longer.
+/// How long an operation is remembered. This must exceed the longest request timeout.
 const REMEMBERED_FOR: Duration = Duration::from_secs(70);
 
 /// The maximum number of remembered operations. The oldest are evicted first.

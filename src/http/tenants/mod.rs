@@ -84,8 +84,8 @@ pub struct Metered {
     places: Vec<TenantPlace>,
     /// When the response may be sent. Set if a limit rejected the request or one of its operations.
     held_until: Option<Instant>,
-    /// The token was already charged one request when the batch was admitted, so the batch's first operation is not
-    /// charged a request again.
+    /// Set once a batch is admitted, which charges its token one request. That charge also pays for the batch's first
+    /// operation.
     is_prepaid: bool,
 }
 
@@ -189,7 +189,7 @@ impl Limiter {
         Ok(())
     }
 
-    /// Refuses a PUT or an edit while its bucket is over its quota. Without a known size, writes pass.
+    /// Refuses a PUT or an edit while its bucket is over its quota. Allows the write if the bucket's size is unknown.
     pub fn check_quota(&self, bucket: &Bucket) -> Result<(), Failure> {
         let Some(used) = self.service.used_bytes(bucket) else { return Ok(()) };
         let limits = self.service.limits_of(bucket);
@@ -246,8 +246,8 @@ impl Limiter {
         self.tenants(caller, Some(bucket)).into_iter().filter_map(debt).max()
     }
 
-    /// The token and the bucket, if they have limits. Token limits apply only with `enforce`, because otherwise a
-    /// client could omit its token.
+    /// The token and the bucket, if they have limits. Token limits apply only in [`AuthMode::Enforce`]. In other modes,
+    /// a client could evade them by omitting its token.
     fn tenants(&self, caller: Option<&Caller>, bucket: Option<&Bucket>) -> Vec<(Tenant, Limits)> {
         let entry = caller.filter(|_| self.service.auth() == AuthMode::Enforce).map(|it| &it.entry);
         let token = entry.map(|it| (Tenant::Token(it.holder.clone()), it.grant.tenancy().limits));

@@ -29,8 +29,8 @@ use starling_types::{Bucket, PartitionId};
 /// The minimum interval between rounds.
 const APART: Duration = Duration::from_millis(25);
 
-/// The next round waits for the previous round's readers to ask again, for this long per reader. A reader that misses
-/// the shared round causes its keys to be read a second time.
+/// How long a round waits, per reader, for the previous round's readers to ask again. A reader that misses the shared
+/// round needs another round, which reads the same keys a second time.
 const FOR_EACH_READER: Duration = Duration::from_micros(500);
 
 /// The longest that a round waits for readers, or for the round before it.

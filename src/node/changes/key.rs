@@ -41,7 +41,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct KeyWait {
     changes: Arc<Changes>,
     path: KeyPath,
-    /// The versions that replicas have reported. Other replicas are assumed to match the last read.
+    /// The versions that each replica last reported. A replica without an entry is assumed to match the last read.
     reported: BTreeMap<DiskId, u128>,
     /// The replica whose report has caused the last read.
     reporter: Option<DiskId>,

@@ -19,7 +19,7 @@ use starling_protocol::changes::{Witness, Witnesses};
 use starling_protocol::exact::DiskTag;
 use starling_types::WITNESSES_SINCE;
 
-/// How long a node has to confirm a witness. If it is silent, it is asked again before the next page.
+/// The timeout for a node to confirm a witness. A silent node is asked again before the next page.
 const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Changes {
@@ -53,8 +53,9 @@ impl Asking<'_> {
         mark.map(Mark::to_witness)
     }
 
-    /// Asks each node that has restarted since the reader's witness whether its disk still reaches that position. If
-    /// so, stores the node's new witness. Returns false if a disk was rolled back.
+    /// Checks the witnesses of the nodes that have restarted since the reader last read. Each such node is asked
+    /// whether its disk still has all writes up to the witness's disk position. If so, the node's new witness replaces
+    /// the old one. Returns false if a disk was rolled back.
     pub async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
         let has_started = |peer: &&Arc<Peer>| {
             let seen = witnesses.get(&peer.incarnation.into());

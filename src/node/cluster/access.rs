@@ -50,7 +50,7 @@ pub struct Access {
 pub struct Unconfirmed(Vec<NodeId>);
 
 impl Unconfirmed {
-    /// Fails unless all have confirmed.
+    /// Fails if any node has not confirmed the update.
     pub fn refuse(self) -> Result<(), TopologyError> {
         if self.0.is_empty() { Ok(()) } else { Err(TopologyError::Unconfirmed(self.0)) }
     }
@@ -109,7 +109,7 @@ impl Access {
         }
     }
 
-    /// Makes a token. It works on every node that is up.
+    /// Creates a token, and waits for the live nodes to adopt it.
     pub async fn create_token(self: &Arc<Self>, new: NewToken) -> Result<MadeToken, TopologyError> {
         if new.limits.sets_any() || new.grant.tenancy().is_isolated {
             self.require_tenancies()?;

@@ -79,7 +79,8 @@ struct ToldPurges<'a> {
 }
 
 impl ToldPurges<'_> {
-    /// Each other replica's current and promised purge number; `None` for a replica that has not responded.
+    /// The current and promised purge numbers of each of the vnode's other replicas; `None` for a replica that has not
+    /// responded.
     fn of(&self, vnode: VnodeId) -> Vec<Option<(PurgeNumber, PurgeNumber)>> {
         let numbers = |peer: &Arc<Peer>| {
             let vnodes = &self.by_node.get(&peer.id)?.vnodes;
@@ -119,8 +120,8 @@ impl Restoration {
         Self { parts: parts.clone(), greetings, epochs, register: Arc::clone(register) }
     }
 
-    /// Waits until this node may serve. A majority of the voters must not be behind. If this node is behind, it must
-    /// first drop the data that could resurrect purged keys.
+    /// Waits until this node may serve. That requires a majority of voters that are not known to be behind. If this
+    /// node is behind, it must first drop the data that could resurrect purged keys.
     ///
     /// # Errors
     /// [`StartError`].
@@ -246,8 +247,8 @@ impl Restoration {
             )
             .await?;
         for vnode in &held {
-            // The older directory has forgotten which purges this node agreed to. Adopt the peers' highest promised
-            // purge number, or those purges would raise a false alarm.
+            // The older directory has forgotten which purges this node agreed to. Those purges would then look as if
+            // they ran without its consent, and raise a false alarm. So adopt the peers' highest promised purge number.
             let promised =
                 told.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
             vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;

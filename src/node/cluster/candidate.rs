@@ -1,5 +1,5 @@
-//! A *candidate* is a node that is not in a layout yet. It announces itself to the nodes that it knows. Then it waits
-//! until an operator adds it, or requests that itself (correctness, section 7, rule 8 and "Transitions").
+//! A *candidate* is a node that is not in a layout yet. It announces itself to the nodes that it knows. Then it either
+//! waits for an operator to add it, or asks to be added (correctness, section 7, rule 8 and "Transitions").
 //!
 //! A node with an empty data directory is also a candidate if the cluster lists it with a different directory. It then
 //! asks to replace itself.
@@ -85,12 +85,13 @@ impl FirstState {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                 why = format!("none of {} answers", names.join(", "));
             }
-            // Wake up as soon as a cluster state arrives: once that state lists this node, writes wait for it.
+            // Wake up as soon as a cluster state arrives. Once a state lists this node, clients' writes wait for this
+            // node.
             drop(tokio::time::timeout(SHOW_EVERY, self.epochs.is_offered.notified()).await);
         }
     }
 
-    /// Instructions for the operator, if the node does not request to be added itself.
+    /// Instructions for the operator, for a node that waits to be added instead of asking for it.
     fn why_not_applied(&self, state: &ClusterState, addresses: &BTreeSet<PeerAddress>) -> String {
         let settings = &self.runtime.settings;
         if state.node(&settings.id).is_none() {
@@ -151,8 +152,8 @@ impl FirstState {
         Err(refused.unwrap_or(unheard))
     }
 
-    /// Chooses the cluster state to start with. If the stored state has removed this node, the transition may have been
-    /// aborted since, so peers may know a later state that lists it.
+    /// Chooses the cluster state to start with. If the stored state no longer lists this node, asks the peers for a
+    /// later state. The transition that removed this node may have been aborted since.
     ///
     /// # Errors
     /// [`StartError`] if that state can't be stored.

@@ -18,7 +18,7 @@ use starling_protocol::ring::{Member, Table};
 use starling_types::{NodeId, PartitionId};
 use starling_types::{ReplicationFactor, VnodeId};
 
-/// How fast a plan expects data to move where no limit is set, in bytes a second.
+/// The transfer rate that a plan's time estimate assumes if no rate limit is set, in bytes per second.
 const EXPECTED_RATE: u64 = 64 << 20;
 
 impl Topology {
@@ -290,7 +290,7 @@ fn main_table(tables: &[Table], factor: ReplicationFactor) -> Option<&Table> {
     tables.iter().find(|table| table.factor() == factor)
 }
 
-/// Which node, by name and disk, holds which vnode.
+/// Lists every replica in `tables`: its node's name, its node's data directory, and the vnode.
 fn holdings(
     tables: &[Table],
     nodes: &[ClusterNode],

@@ -33,7 +33,8 @@ use starling_types::{Bucket, NodeId};
 /// How long a request waits for the end of a drop.
 const REQUEST_WAITS: Duration = Duration::from_secs(5);
 
-/// The timeout of a request for confirmation, and how long the receiver may delay its response until it can confirm.
+/// The timeout of a request for confirmation. The receiver delays its response by up to [`ANSWER_WAITS`] if it can't
+/// confirm yet.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_WAITS: Duration = Duration::from_millis(500);
 
@@ -41,7 +42,8 @@ const ANSWER_WAITS: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// How long the other nodes leave it to the first voter to propose the next state, so that proposals seldom collide.
+/// How long the other nodes wait for the first live voter to propose the next state, before they propose it themselves.
+/// The delay keeps proposals from colliding often.
 const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
 /// An upper bound on the unapplied writes in the log of an exact bucket.
@@ -138,7 +140,8 @@ impl BucketDrops {
         }
     }
 
-    /// A drop waits for every node, and its bucket is closed meanwhile. So it does not begin while a node is away.
+    /// Fails unless every node responds. A drop waits for all nodes and keeps its bucket closed meanwhile, so it must
+    /// not begin while a node is unreachable.
     async fn refuse_unless_all_respond(&self, bucket: &Bucket) -> Result<(), TopologyError> {
         loop {
             let layout = self.parts.layout.serving()?;
@@ -172,7 +175,8 @@ impl BucketDrops {
         layout.peers.iter().map(|peer| peer.id.clone()).filter(|id| !has_confirmed(id)).collect()
     }
 
-    /// Tells a peer whether this node has confirmed the drop that runs in a state.
+    /// Tells a peer whether this node has confirmed the drop in cluster state `at`. Waits up to [`ANSWER_WAITS`] for
+    /// the confirmation.
     pub async fn answer(&self, at: &StateStamp) -> Reply {
         let layout = self.parts.layout.serving_at(at)?;
         let revision = |it: &Option<Confirmation>| Some(it.filter(|it| it.at == *at)?.revision);
@@ -185,7 +189,8 @@ impl BucketDrops {
         Ok(Answer::Dropped(revision(&self.confirmation.borrow())))
     }
 
-    /// Each node with its response; `None` if it gave none.
+    /// Asks each node for its confirmation. The outer `Option` is `None` if the node did not respond. The inner one has
+    /// the node's [`Confirmation::revision`] once the node has confirmed.
     async fn ask_all(&self, layout: &Layout) -> Vec<(NodeId, Option<Option<u64>>)> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let ask = async |peer: &Arc<Peer>| {
@@ -207,7 +212,8 @@ impl BucketDrops {
         layout.present.wait_for(runs).await;
     }
 
-    /// Removes the bucket's records, and confirms if nothing else is left. Otherwise returns what it waits for.
+    /// Removes the bucket's records. Confirms the drop once the bucket has no writes in flight and no hints. Until
+    /// then, returns `Stand::Waiting` with the reason.
     async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<Stand> {
         let CoreParts { runtime, replica, .. } = &self.parts;
         let has = |bug| runtime.instruments.has(bug);
@@ -225,7 +231,8 @@ impl BucketDrops {
             return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
         }
         let applied = self.exact.last_revision(layout, bucket).await?;
-        // The log may hold an unapplied entry that starts a new era, whose revisions begin at the clock's time in µs.
+        // Compute an upper bound on an exact bucket's revisions. An unapplied log entry may make them jump to the
+        // clock's time in µs (a new era), so the bound must cover the clock too.
         let revision = applied.map_or(0, |applied| {
             applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
         });

@@ -10,11 +10,11 @@
 //!               ──▶ a peer ──▶ this node's addresses  the same, as the peer reaches them
 //! ```
 //!
-//! The probe is a greeting with a reserved directory id (`NO_DIRECTORY`), so that no peer stores it. It also carries
-//! the id of the directory being searched for. A process with that directory describes itself, and reports whether it
-//! is still probing too. If both are probing, the later process exits as soon as it sees the earlier one, which waits
-//! for that. A peer forwards the response that it gets. An older release does not know the probe and describes itself;
-//! that response is ignored.
+//! The probe is a greeting whose sender has a reserved directory id (`NO_DIRECTORY`), so that no peer stores it. It
+//! also carries the id of the directory being searched for. A process with that directory describes itself, and reports
+//! whether it is still probing too. If both processes are probing, the later one exits as soon as it sees the earlier
+//! one. The earlier one waits for that exit. A peer that probes for the starting node forwards the response that it
+//! gets. A peer of an older release does not know the probe and describes itself; that response is ignored.
 //!
 //! A process that can't answer, because it is suspended or cut off from all nodes, is not found.
 
@@ -172,8 +172,8 @@ impl Greetings {
         None
     }
 
-    /// All addresses that this node knows: its own, where another process may answer, and its
-    /// peers'.
+    /// The addresses to probe: those of all peers, and this node's own, because another process may respond there.
+    /// Leaves out the address that this process listens on.
     async fn places_to_ask(&self) -> BTreeSet<PeerAddress> {
         let named = self.peers.named_places().await;
         let stored = self.runtime.opened.state.iter().flat_map(|state| state.all_nodes());
@@ -216,8 +216,8 @@ impl Greetings {
         if other == this {
             return Found::This;
         }
-        // Ignore a process that this directory's previous boot has already replaced. This node is only restarting to
-        // catch up.
+        // If this node is only restarting to recover a directory that is behind, ignore a process older than its
+        // previous boot. That boot has already replaced the process.
         let is_starting_again = matches!(self.past.behind(), Some(Behind::Found(_)));
         if is_starting_again
             && self.runtime.opened.previous.as_ref().is_some_and(|previous| other < previous.this)

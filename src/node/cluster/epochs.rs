@@ -13,16 +13,16 @@
 //!          ─▶ switch to the new layout ─▶ open the gate
 //! ```
 //!
-//! While nodes adopt a state one after the other, requests that involve nodes in different epochs wait. While the gate
-//! is closed, all writes through this node wait too. To keep that short, all nodes store a decided state before the
-//! first one adopts it (`register.rs`), and each node tracks in memory which vnodes it has to drop.
+//! Nodes adopt a state one after the other. Meanwhile, a request waits if it involves nodes in different epochs. While
+//! the gate is closed, all writes through this node wait too. Two things keep these waits short: all nodes store a
+//! decided state before any node adopts it (`register.rs`), and each node tracks in memory which vnodes it has to drop.
 //!
 //! Normally only the vnodes that the previous layout assigned to this node have records, and a former holder stays
 //! listed until it has dropped its data. Other vnodes may have records after a disk was rolled back or holders were
 //! declared dead. The hash trees and the counts of deleted keys reveal those. At startup, the node scans the disk.
 //!
-//! An update of a record checks its epoch while it holds the key's lock, which includes the gate. So no epoch can begin
-//! between the check and the commit.
+//! An update of a record checks its epoch while it holds the key's lock. The gate can't close while such a lock is
+//! held, so no epoch can begin between the check and the commit.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Forming epoch 1 with the other founding nodes: the exchange around
+//! Forms epoch 1 with the other founding nodes. This file makes the calls and the disk writes. The decisions are in
 //! [`protocol::cluster::formation`](starling_protocol::cluster::formation).
 
 use std::sync::{Arc, PoisonError};
@@ -63,7 +63,8 @@ impl FirstState {
         self.formation.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Formation::offer)
     }
 
-    /// Asks the other founders for as long as that brings progress. `None`: some have not confirmed yet.
+    /// Asks the other founders repeatedly, until the cluster has formed or asking makes no progress. `None` if some
+    /// founders have not confirmed yet.
     pub(super) async fn go_on_forming(
         self: &Arc<Self>,
     ) -> Result<Option<ClusterState>, StartError> {

@@ -1,7 +1,7 @@
 //! Discovers the founding nodes of a new cluster when `initial_nodes` is not set. The founders are either empty nodes,
 //! as many as `expected_nodes` says, or nodes started with `--new-cluster` on copied data directories.
 //!
-//! Before a single node forms its own cluster, it waits briefly in case an existing cluster contacts it as a member.
+//! A node that would form a cluster of one first waits briefly, in case an existing cluster contacts it as a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -32,7 +32,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of caller addresses to remember.
 const MOST_CALLERS: usize = 256;
 
-/// The nodes that were found, this one among them.
+/// The nodes that a survey has found, including this node.
 type Newcomers = BTreeMap<NodeId, Newcomer>;
 
 impl FirstState {

@@ -6,9 +6,9 @@
 //! responds with its own report and its *opinion*, which tells the node whether its directory is outdated. A peer's
 //! address is updated when the peer responds at a new address and proves its identity.
 //!
-//! A clean stop is trusted only if a majority of the other nodes confirms that the stopped start was the last one. At
-//! least one of them would know of any later start with the same actors. So a single peer that was away can't vouch for
-//! an older copy of the directory.
+//! A node trusts its directory's clean stop only if a majority of the other nodes confirms that the node has not run
+//! since. One peer is not enough: it may have been down during a later start, and would then vouch for an older copy of
+//! the directory. In a majority, at least one node would know of any later start with the same actors.
 //!
 //! Releases up to 0.2.0 send only the numbers and nonces of their starts ([`Request::Hello`]).
 
@@ -54,8 +54,8 @@ pub struct Greetings {
     pub past: Arc<OwnPast>,
     /// The first round of greetings is over.
     pub(super) has_begun: AtomicBool,
-    /// The peers that have stored this start. The value says which boot of the peer received the key for verifying this
-    /// node's address proofs.
+    /// The peers that have stored this start. The value is the peer's boot to which this node sent the key for
+    /// verifying its address proofs.
     greeted: Mutex<BTreeMap<NodeId, Option<PastBoot>>>,
     /// This node's knowledge of its peers, as stored on disk. Locked during a write, so that writes reach the disk in
     /// order.
@@ -101,7 +101,8 @@ impl Greetings {
         Ok(Answer::Hello(Box::new(answer)))
     }
 
-    /// Handles a greeting: registers the start, fsynced, and answers with what this node knows of the directory.
+    /// Handles a greeting: stores the sender's start with an fsync, and responds with what this node knows of the
+    /// sender's data directory.
     pub async fn answer_greeting(&self, envelope: &Envelope, greeting: &Greeting) -> Reply {
         self.refuse_if_ended()?;
         let key = self.past.key_for(envelope.incarnation);
@@ -119,8 +120,8 @@ impl Greetings {
             answer.opinion = starts.opinion_of(&peer);
             let is_for_this = envelope.to == Some(self.runtime.opened.identity.incarnation);
             if is_for_this {
-                // Keep the first key for verifying the peer's address proofs. An impostor that could replace it could
-                // forge a proof.
+                // Never replace the key that verifies the peer's address proofs. Otherwise an impostor could send its
+                // own key, and then forge a proof.
                 starts.change_note(&peer, |note| note.key = note.key.or(greeting.key));
             }
             answer.is_kept = self.keep_notes().await.is_ok();

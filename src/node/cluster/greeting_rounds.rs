@@ -61,7 +61,8 @@ impl Greeted {
 }
 
 impl Greetings {
-    /// Greets all other nodes. Waits, for 5 s at most, while a clean stop could still be confirmed.
+    /// Greets all other nodes. After a clean stop, keeps retrying the silent ones for up to 5 s, as long as their
+    /// responses could still confirm that stop.
     pub async fn greet_all(&self) -> Result<Greeted, StartError> {
         let layout = self.layout.get().expect("the layout is set before greetings begin");
         let others = layout.others().count();
@@ -139,7 +140,8 @@ impl Greetings {
         join_all(greetings).await
     }
 
-    /// Whether a node of this cluster is expected at an address. `join` may name a cluster that this node never joined.
+    /// Whether a node of this cluster is expected at an address. Addresses from the `join` setting don't count, because
+    /// they may belong to a cluster that this node never joined.
     fn is_meant_for_a_peer(&self, place: &PeerAddress, targets: &GreetingTargets) -> bool {
         let mut initial = self.runtime.settings.initial_nodes.iter();
         targets[place].is_some() || initial.any(|node| node.peer == *place)
@@ -175,8 +177,8 @@ impl Greetings {
                 || !self.is_acquainted(peer)
         });
         for peer in layout.others().filter(|peer| !peer.is_up()) {
-            // Reset the reconnect backoff. A node with an empty directory listens for only two seconds, which one
-            // backoff could use up.
+            // Reset the reconnect backoff. A peer that restarts with an empty directory listens for its cluster for
+            // only two seconds, and a single backoff could last that long.
             self.peers.transport.heard_from(&peer.address());
         }
         if layout.others().any(|peer| !peer.is_up() || !self.has_greeted(&peer.id)) {

@@ -92,7 +92,7 @@ impl Groups {
         }
     }
 
-    /// Reopens abandoned buckets until the node stops.
+    /// Starts a task that reopens the buckets that abandoned updates left closed. The task runs until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
     }

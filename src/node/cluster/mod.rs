@@ -71,7 +71,7 @@ pub struct FirstState {
     epochs: Arc<Epochs>,
     replica: Arc<Replica>,
     formation: Mutex<Option<Formation>>,
-    /// The nodes that have called while this one had no state.
+    /// The addresses of the nodes that contacted this node while it had no cluster state.
     callers: Mutex<BTreeSet<PeerAddress>>,
     /// The copied folders of a new cluster are not merged yet.
     pub is_merging: AtomicBool,

@@ -77,8 +77,8 @@ impl OwnPast {
         let mut lineage = before.clone();
         change(&mut lineage);
         if lineage != before {
-            // Lock out older releases first. This directory may be a snapshot from before the feature level rose, which
-            // they could still open.
+            // Lock out older releases first. This directory may be a snapshot from before the feature level rose, and
+            // older releases could still open such a snapshot.
             self.disk.directory().promise_level(STARTS_SINCE).await?;
             self.disk.directory().keep_lineage(&lineage).await?;
             *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) = lineage;
@@ -158,7 +158,7 @@ fn replaced(peer: &NodeId, node: &NodeId) -> String {
     )
 }
 
-/// Proves that the holder of a key has answered a challenge, and is reached at an address.
+/// Computes a node's response to `challenge`. It proves that the node knows `key`, and advertises `address`.
 pub fn address_proof(key: u128, challenge: u128, address: &PeerAddress) -> u128 {
     let numbers = [key, challenge].map(u128::to_le_bytes);
     keyed(

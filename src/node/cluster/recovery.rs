@@ -10,8 +10,8 @@
 //! name different nodes as lost, their recoveries race to the first survivor that is on both lists. That survivor
 //! stores the recovery that arrives earlier. The other recovery stops there.
 //!
-//! A starting node does not begin a recovery. The end of a recovery resumes serving, which could then happen before
-//! startup is complete.
+//! A node that is still starting does not begin a recovery. A node resumes serving when its recovery ends, so it could
+//! otherwise serve before its startup is complete.
 //!
 //! If a survivor is lost before it has confirmed, an operator names it as lost in another recovery. The new recovery
 //! builds on the pending state, has the next recovery number, and replaces the pending one on each survivor.
@@ -43,7 +43,7 @@ const REFUTED: &str = "a forced recovery is under way, but a majority of the nod
 /// How long a survivor has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the response to an operator waits for this node to serve again.
+/// How long an operator's request waits for this node to serve again.
 const SERVES_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often survivors that have not confirmed are asked again.
@@ -136,8 +136,8 @@ impl ForcedRecovery {
                 survivors: survivors.iter().cloned().collect(),
             },
         };
-        // First checks that all survivors answer: a node that stores a recovery serves nothing
-        // until it is done.
+        // First check that all survivors respond, because a node that stores a recovery stops serving until all
+        // survivors have stored it.
         let is_other = |node: &&ClusterNode| {
             survivors.contains(&node.id) && node.id != self.runtime.settings.id
         };
@@ -380,8 +380,9 @@ impl ForcedRecovery {
         None
     }
 
-    /// Checks whether the other survivors have moved on. If their state includes this node, the recovery is over, and
-    /// that state is returned. Otherwise this node learns that it was removed.
+    /// Checks whether another survivor has a later state. If it has a later epoch of this recovery, the recovery is
+    /// over, and that state is returned. If a later recovery has removed this node, adopts that state, which makes this
+    /// node stop serving.
     async fn look_for_a_later_state(self: &Arc<Self>, recovery: &Recovery) -> Option<ClusterState> {
         let (kept, own) = (&recovery.state, &self.runtime.opened.identity);
         let is_other =

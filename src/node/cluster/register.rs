@@ -1,5 +1,5 @@
-//! Decides the next state with the other voters: the calls, the disk and the waiting around
-//! [`protocol::cluster::register`](starling_protocol::cluster::register).
+//! Decides the next state with the other voters. This file makes the calls, writes to disk and waits. The consensus
+//! logic is in [`protocol::cluster::register`](starling_protocol::cluster::register).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,10 +24,11 @@ use starling_types::NodeId;
 /// The timeout of one request to the voters.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long nodes have to put a decided state on disk before all adopt it.
+/// The timeout for the nodes to store a decided state. After it, they are told to adopt the state anyway.
 const KEEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A proposal is abandoned after this many attempts in which no proposal at all was decided.
+/// A proposal is abandoned after this many attempts in a row without a decision. The count restarts when a competing
+/// proposal is decided.
 const ATTEMPTS: u32 = 6;
 
 /// How long an outbid proposer waits before it bids again, at least and at most.

@@ -63,7 +63,7 @@ impl Topology {
     /// Aborts the running transition.
     pub async fn abort(self: &Arc<Self>) -> Result<(), TopologyError> {
         let asked = self.layout.serving()?.state.transition_id();
-        // Only this transition, not one that begins meanwhile.
+        // Abort only the transition that runs now, not one that begins while the proposal is being decided.
         self.register.propose(|state| state.aborted_if(asked)).await?;
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Topology {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
         check_features(&layout.state, patch.as_ref(), indexes)?;
-        // Validate the properties before the key groups change.
+        // Validate the whole patch first, because `groups.change` below commits a part of it separately.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         has_changes_after(&layout.state.features, &bucket, patch.as_ref())?;
         // A reset also turns off `group_by`, `exact` and `documents`.
@@ -207,7 +207,7 @@ impl Topology {
         }
     }
 
-    /// Completes a request with the data directories and addresses of its joiners.
+    /// Turns a request into a `Change`, by looking up the data directory and address of each joining node.
     pub async fn resolve(
         self: &Arc<Self>,
         layout: &Layout,
@@ -267,7 +267,7 @@ impl Topology {
         })
     }
 
-    /// Finds a node that replaces itself, at its last known address.
+    /// Contacts a node that replaces itself with a new data directory. Uses the node's last known address.
     async fn come_back(
         self: &Arc<Self>,
         layout: &Layout,
@@ -382,8 +382,8 @@ fn has_changes_after(
 /// their defaults.
 ///
 /// # Errors
-/// [`ChangeError::Properties`] for properties that the bucket can't have. [`ChangeError::TransitionRunning`] where data
-/// would have to move during a transition, and for a bucket that moves.
+/// [`ChangeError::Properties`] for properties that the bucket can't have. [`ChangeError::TransitionRunning`] if a
+/// transition is running, and the bucket's resulting `n` differs from the one that it has after that transition.
 fn change_of(
     state: &ClusterState,
     bucket: &Bucket,

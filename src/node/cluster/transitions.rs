@@ -43,8 +43,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a candidate is remembered after it was last heard of.
 const CANDIDATE_AGE: Duration = Duration::from_secs(5);
 
-/// How many checks to wait before completing another proposer's accepted state. The actual wait is one to three times
-/// this number.
+/// How many checks a node waits before it completes an abandoned proposal that it has accepted. The actual wait is
+/// random, from one to three times this number.
 const PATIENCE: u64 = 3;
 
 /// The progress of the running transition, and the nodes that want to join.
@@ -275,8 +275,8 @@ impl Transitions {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Begins a transition that a candidate requests, unless it would wait for a node that is down. That node could not
-    /// be replaced while the transition runs.
+    /// Begins a transition that a candidate requests. Refuses if the transition would have to wait for a node that is
+    /// down, because an operator could not replace that node while the transition runs.
     pub async fn answer_apply(self: &Arc<Self>, change: Change) -> Reply {
         let layout = self.layout.serving().map_err(|_| Refusal::NotServing)?;
         let holds = |peer: &&Arc<Peer>| {
@@ -348,10 +348,12 @@ impl Transitions {
         }
     }
 
-    /// Rejects a transition that declares nodes dead while too few other replicas are complete. The cluster state does
-    /// not show which replicas are being repaired, perhaps from those very nodes.
+    /// Rejects a transition that declares nodes dead while too few other replicas are complete. Asks the nodes, because
+    /// the cluster state does not show which replicas are being repaired. The nodes declared dead may be the source of
+    /// those repairs.
     async fn refuse_loss(&self, layout: &Layout, change: &Change) -> Result<(), Unfit> {
-        // Allow a node to replace itself on a new disk: the repair needs that node.
+        // A node that only replaces itself on a new disk lists no dead nodes, and is always allowed: the repair needs
+        // that node.
         if change.dead.is_empty() || change.accept_loss {
             return Ok(());
         }
@@ -458,7 +460,8 @@ pub enum Unfit {
 /// Whether this node is the first live voter, and so should propose.
 pub(super) fn is_first_voter(layout: &Layout) -> bool {
     let me = layout.this();
-    // The same name on another disk is another node: the voter itself may be gone.
+    // Compare the data directories too. A node with the voter's name but another directory is not that voter, which may
+    // be gone.
     let peer_of = |voter: &ClusterNode| {
         layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
     };

@@ -178,8 +178,9 @@ impl Upgrades {
             {
                 sleep(SET_UP_EVERY).await;
             }
-            // A start on a busy machine can count as a pause. The node then refuses forwarded writes for a moment, and
-            // two conditional writes could both succeed.
+            // On a busy machine, a slow start can look like a pause of the process. The node then refuses forwarded
+            // writes for a moment. Two conditional writes could then be checked on different replicas, and both
+            // succeed. So wait until that moment is over.
             while self.runtime.was_paused() && !self.runtime.phase.borrow().is_over() {
                 sleep(SET_UP_EVERY).await;
             }
@@ -260,8 +261,8 @@ impl Upgrades {
         }
     }
 
-    /// The next level to aim for: the highest that all nodes support or, if the cluster already has that, this
-    /// release's level.
+    /// The next level to aim for: the highest level that all nodes support. If the cluster already has that level,
+    /// returns this release's level instead.
     fn next_level(&self, reported: &BTreeMap<NodeId, ReportedSupport>) -> FeatureLevel {
         let supported = reported.values().map(|reported| match reported {
             ReportedSupport::Supports(abilities) => abilities.level,
@@ -370,7 +371,7 @@ impl Upgrades {
         self.peers.transport.version(&peer.address()) < needed
     }
 
-    /// Has all nodes promise a level, then the voters decide it.
+    /// Asks all nodes to promise a level, and then proposes a cluster state with that level.
     async fn raise(
         self: &Arc<Self>,
         layout: &Arc<Layout>,

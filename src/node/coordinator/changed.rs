@@ -1,4 +1,4 @@
-//! The quorum reads of keys that have changed. Each can be made to include certain replicas.
+//! Reads changed keys at quorum. The caller can name replicas that a read must include.
 
 use std::borrow::Cow;
 

@@ -37,7 +37,7 @@ pub(super) trait Fetched: Mergeable + Default + Send {
         0
     }
 
-    /// Whether a value expires after the first of these times, and not after the second.
+    /// Whether a value expires after `then_ms`, and at or before `now_ms`.
     fn expires_between(&self, _then_ms: u64, _now_ms: u64) -> bool {
         false
     }
@@ -63,7 +63,8 @@ pub(super) struct ReadRecord {
 
 impl Mergeable for ReadRecord {
     fn merge_in(&mut self, other: &Self) {
-        // Ignore two values under one dot here: replicas count such conflicts when they store them.
+        // The merge reports a conflict if two different values have the same dot. Ignore that here: replicas count such
+        // conflicts when they store the record.
         let _ = self.record.merge(&other.record);
         self.purge = self.purge.min(other.purge);
     }

@@ -103,7 +103,8 @@ impl Coordinator {
             self.layout.grace_ms(bucket),
         );
         // An old write may be missing because it has not been pulled from another site yet, rather than because it was
-        // purged. So check the pulls' progress, with half the grace period as a margin for clock skew.
+        // purged. So assume a purge only if the pulls have passed the write's time by half the grace period. That
+        // margin allows for clock skew.
         let has_arrived =
             |layout: &Layout| self.links.has_pulled_until(layout, bucket, age_ms - grace_ms / 2);
         let is_old = age_ms >= grace_ms && self.layout.get().as_deref().is_some_and(has_arrived);
@@ -180,7 +181,7 @@ impl Coordinator {
     }
 }
 
-/// Counts the attempts of a session that is ahead of the replicas.
+/// Counts the attempts of a request whose session has seen versions that the replicas lack.
 #[derive(Debug, Default)]
 pub(super) struct SessionRetries(u8);
 

@@ -102,7 +102,8 @@ impl Coordinator {
             answers.push(answer);
         }
         if small_bytes > SMALL_BYTES {
-            // Small values reserve no memory individually, but together they may be large.
+            // A read reserves no memory for a small value. Together these values may be large, so reserve memory for
+            // their total.
             let share = Arc::new(self.runtime.memory.clients.take_anyway(small_bytes));
             for answer in answers.iter_mut().flatten() {
                 answer.share.get_or_insert_with(|| Arc::clone(&share));
@@ -177,7 +178,8 @@ impl Coordinator {
         self.answer(layout, planned, found, share)
     }
 
-    /// Reads without moving values between nodes. `None` if replicas need a repair, which takes whole records.
+    /// Reads a key without fetching the bodies of its values. `None` if a replica needs a repair, because a repair
+    /// needs the whole record.
     async fn get_without_bodies(
         &self,
         layout: &Layout,

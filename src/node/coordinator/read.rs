@@ -39,7 +39,7 @@ pub(super) struct Reading<'a, D: Fetched> {
     attempt: u32,
     /// When the attempt began, in ms since 1970.
     begun_ms: u64,
-    /// A replica has refused a repair, because it knows of a later purge.
+    /// A replica has refused a repair, because it knows of a purge that is newer than the record that was read.
     is_overtaken: bool,
     /// A replica has only a damaged copy.
     is_damaged: bool,
@@ -59,7 +59,7 @@ pub(super) struct Found<D> {
     pub time_ms: u64,
     /// A reachable replica is stale.
     pub needs_repair: bool,
-    /// The replicas for which a spare node was asked instead, in the order of the spare nodes.
+    /// The unreachable replicas for which a fallback was asked instead. Entry `i` belongs to `ReplicaSet::spares()[i]`.
     pub replaced: SmallVec<[ReplicaIndex; 2]>,
 }
 
@@ -90,7 +90,8 @@ struct ReadDriver<'r, 'a, D: Fetched> {
     calls: Calls<ReadCall>,
     /// When to ask one more replica because the others are slow.
     race_at: Instant,
-    /// The next extra request is a hedge, which needs hedging budget. Later ones replace a silent replica.
+    /// Whether the next extra request is a hedge, which needs hedging budget. Later extra requests replace a silent
+    /// replica, and need no budget.
     is_hedge: bool,
 }
 
@@ -248,7 +249,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                 GetCommand::Ask(replica, want) => self.ask(index, replica, Purpose::Ask(want)),
                 GetCommand::Repair(replica) => self.repair_now(index, replica),
                 GetCommand::Finish => self.finish(index),
-                // A purge happened between the responses and the repair.
+                // If a purge happened between the responses and the repair, read again instead of failing.
                 GetCommand::Fail
                     if self.readings[index].is_overtaken && self.begin_again(index) => {}
                 GetCommand::Fail => self.fail(index),

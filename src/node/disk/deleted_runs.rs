@@ -1,7 +1,8 @@
 //! A cache of runs of deleted records, so that lists skip them without reading them again.
 //!
-//! A run is the range between two border keys ([`starling_protocol::listing`]), if all of its records are deleted. The
-//! cache always matches the store (correctness, section 10, rule 6):
+//! *Border keys* are chosen by hash, so they are the same on all replicas ([`starling_protocol::listing`]). A *run* is
+//! the range between two border keys, if all of its records are deleted. The cache always matches the store
+//! (correctness, section 10, rule 6):
 //! - A run is evicted before a write to it is queued.
 //! - A run is cached only if no write to it was in progress at any time since its records were read.
 

@@ -33,7 +33,7 @@ const STATE_FORMAT: u8 = 2;
 /// The format of an [`Acceptor`]. Format 1 was [`EarlierAcceptor`].
 const REGISTER_FORMAT: u8 = 2;
 
-/// The acceptor of releases whose ballots did not tell attempts apart.
+/// The legacy format of an [`Acceptor`], from releases whose ballots had no `attempt` field.
 #[derive(Deserialize)]
 struct EarlierAcceptor {
     base: StateStamp,

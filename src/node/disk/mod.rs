@@ -28,7 +28,7 @@ use starling_storage::{
 /// How often the disk is checked. The floor must exceed the bytes written between two checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Below the free-space floor, deletions are still accepted until they have used 1/`RESERVE` of that space.
+/// Below the free-space floor, deletions are still accepted until they have used 1/`RESERVE` of the floor.
 ///
 /// A deletion replaces its key's record by a small one: some 200 bytes, or 6 KiB if 128 writes with an
 /// `Idempotency-Key` are remembered. It is written to the log, to a data file, and as a hint for each replica that is

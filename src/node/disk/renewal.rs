@@ -77,7 +77,7 @@ impl Directory<'_> {
                 batch.delete(Space::Meta, key);
             }
         }
-        // Actors and purge numbers.
+        // Delete the vnodes' metadata, which holds their actors and purge numbers.
         for (key, _) in self.all(Space::Vnodes).await? {
             batch.delete(Space::Vnodes, key);
         }

@@ -188,7 +188,8 @@ impl Sweep<'_> {
     fn end_run(&mut self, border: &Bytes, since: Moment) -> bool {
         self.keep_last_checkpoint();
         let begin = Some(border.clone());
-        // Date the next run from this page's read, because its first records may be on this page.
+        // The next run's first records may be on this page. So check that run for writes from the moment this page was
+        // read.
         let next = OpenRun { begin, since: Some(since), ..OpenRun::default() };
         let OpenRun { begin, since, first_read, sum, from_ms } =
             std::mem::replace(&mut self.run, next);

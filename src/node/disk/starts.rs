@@ -22,8 +22,8 @@ struct PeerBoot {
 /// The value of [`MetaKey::PeerNotes`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct PeerNotes {
-    /// When this value was written, in ms since 1970. It is rewritten whenever a peer writes, so it shows roughly when
-    /// a copy of the directory was taken.
+    /// When this value was written, in ms since 1970. It is rewritten whenever a peer's disk position advances, so it
+    /// shows roughly when a copy of the directory was taken.
     pub(super) written_ms: u64,
     notes: Vec<PeerNote>,
 }

@@ -39,7 +39,7 @@ pub(super) struct ApplyRound {
     pub keys: CopyKeys,
     pub progress: DiskProgress,
     pub proposers: Proposers,
-    /// How many disks store all log entries of this round. `None` if too few do to acknowledge the writes.
+    /// How many disks store all log entries of this round. `None` if that is too few to acknowledge the writes.
     pub acks: Option<Acks>,
 }
 

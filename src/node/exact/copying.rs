@@ -1,4 +1,4 @@
-//! Copies the state of a group to a member that the log can't bring up to date.
+//! Copies a group's state to a member that can't catch up from the log.
 //!
 //! The receiver reads a snapshot of the leader's store page by page, into a second copy. Its present state and log stay
 //! until the copy is complete, so it can still vote, and a crash only makes the copy start again.
@@ -20,7 +20,7 @@ use starling_storage::{Batch, Snapshot, Space, Syncing};
 /// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a page has to arrive, unless it is large.
+/// The minimum timeout for fetching a page. It is extended if `max_value_bytes` is large.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a page is asked for before the copy is given up.
@@ -61,8 +61,8 @@ impl CopySources {
 /// A complete copy of another member's state.
 pub(super) struct CopiedState {
     pub head: StateHead,
-    /// The data left from this node's earlier membership has committed writes that the copy lacks, so it must not be
-    /// replaced.
+    /// Set if the data from this node's earlier membership (its *remnant*) has committed writes that the copy lacks.
+    /// The copy must then not replace the remnant.
     pub contradicts_remnant: bool,
 }
 

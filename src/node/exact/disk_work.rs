@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{Exact, lock};
 use starling_storage::{Batch, BoxFuture, Syncing};
 
-/// A disk hangs if one small read or write takes this long.
+/// A disk counts as hanging if one small read or write takes this long.
 const STUCK_AFTER: Duration = Duration::from_millis(200);
 
 /// The assumed minimum throughput of a disk or a link.
@@ -37,7 +37,8 @@ impl DiskProgress {
 /// Work on the disk that is under way.
 pub(super) struct DiskWork<T> {
     progress: DiskProgress,
-    /// The peak of concurrently written bytes. A small write may be queued behind them.
+    /// The most bytes that this node's members were writing at once during this work. Even a small write may be queued
+    /// behind them, so they extend its time limit.
     queued_bytes: usize,
     work: BoxFuture<'static, T>,
 }

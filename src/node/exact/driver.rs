@@ -35,7 +35,7 @@ use starling_types::Bucket;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
-/// How long a packet has to arrive, unless it is large.
+/// The timeout for sending a packet. A packet with log entries may get longer.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node's application to join stays valid. The node repeats it once a second.
@@ -47,8 +47,8 @@ const STEER_EVERY: Duration = Duration::from_millis(100);
 /// The maximum number of events handled at once, and of log entries applied at once.
 const AT_ONCE: usize = 512;
 
-/// The log kept for a member that copies the state may grow to this size, or to the size of the state. Beyond that, a
-/// new copy is cheaper.
+/// The size limit of the log that is kept for a member that is copying the state. If the state is larger, its size is
+/// the limit. Beyond the limit, copying the state again is cheaper.
 const LOG_FOR_COPIES_BYTES: u64 = 1 << 30;
 
 /// Reads that wait for the leader to confirm its majority. Reads that arrive during a round share the next one.
@@ -75,7 +75,7 @@ pub(super) struct MemberDriver {
     proposers: Proposers,
     unacknowledged: Vec<Unacknowledged>,
     reads: ReadRounds,
-    /// The term in which this member last began an era, and the least revision that it gave that era.
+    /// The Raft term in which this member last began an era (a range of revisions), and that era's `least_revision`.
     era: Option<(u64, u64)>,
     applicants: Vec<(MemberId, Instant)>,
     steered: Instant,
@@ -256,8 +256,8 @@ impl MemberDriver {
         (acks.got >= acks.required).then_some(acks)
     }
 
-    /// Returns the counts if too few members are ready to store a write. Only checked if a majority of the voters is
-    /// less than the bucket's required number of copies.
+    /// Returns the numbers of ready and required members, if too few are ready to store a write. Returns `None` if
+    /// Raft's majority is at least the required number of copies, because a commit then guarantees enough copies.
     fn lacking_copies(&self, layout: &Layout) -> Option<Acks> {
         let (members, needed) = (&self.member.log().state().members, self.acks(layout, 0));
         if members.majority() >= needed.required {
@@ -270,7 +270,8 @@ impl MemberDriver {
         (got < needed.required).then_some(Acks { got, ..needed })
     }
 
-    /// Responds to the transactions that enough learners have stored meanwhile.
+    /// Acknowledges the applied transactions that were waiting for more copies, if enough members have stored them by
+    /// now.
     fn acknowledge(&mut self) {
         for waiting in std::mem::take(&mut self.unacknowledged) {
             match self.acks_of(waiting.index) {
@@ -283,8 +284,10 @@ impl MemberDriver {
         }
     }
 
-    /// The reason to reject a command, if any. A closed bucket is checked for here, just before the append. So no write
-    /// can enter the log after the transaction that confirms that the bucket is empty.
+    /// The reason to reject a command, if any.
+    ///
+    /// Checks whether the bucket is closed here, just before the append. Otherwise a write could enter the log after a
+    /// transaction has confirmed that the bucket is empty.
     fn refusal(&mut self, layout: Option<&Layout>, work: &Work) -> Option<ExactAnswer> {
         if self.member.leads().is_none() {
             return Some(ExactAnswer::Elsewhere(self.member.leader()));

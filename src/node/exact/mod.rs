@@ -12,6 +12,7 @@
 //! | `seats` | keeps this node's ids, and starts, founds, retires and deletes its members |
 //! | `upkeep` | once a second: asks to join groups, leaves groups, and reports their troubles |
 //! | `tidying` | removes expired values, old deletions and old receipts |
+//! | `indexing` | makes the leader declare and build the indexes |
 //! | `stored` | reads and changes a state on the disk |
 
 mod applying;

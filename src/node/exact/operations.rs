@@ -310,7 +310,7 @@ impl Exact {
         let term = |id: &MemberId| survey.report_of(id.disk())?.held.as_ref().map(|held| held.last);
         let leader = head.members.all().into_iter().filter(leads).max_by_key(term);
         // Report no leader unless a majority is running. An idle leader sends no heartbeats, so it does not notice that
-        // itself.
+        // it has lost its majority.
         let runs = |id: MemberId| {
             survey.report_of(id.disk()).is_some_and(|it| it.id == id && it.member_head().is_some())
         };
@@ -378,7 +378,8 @@ impl Exact {
     }
 }
 
-/// The `Idempotency-Key` of a single write is scoped to its key, as in other buckets.
+/// The `Intent` of a transaction that has only one write. Its `Idempotency-Key` is hashed with the written key, so that
+/// it applies to that key alone, as in other buckets.
 fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
     let [AtomicOperation::Write(write) | AtomicOperation::Touch(write)] = operations else {
         return None;

@@ -29,7 +29,7 @@ use starling_types::{Bucket, ERAS_SINCE, GroupId, RequestId};
 /// How long a member may be silent before the next one is asked.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);
 
-/// How long to wait before the next call once all members were asked in vain, as during an election.
+/// The pause between calls once three calls have not served the request, as happens during an election.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// This coordinator's routing state for one group.
@@ -39,7 +39,7 @@ pub(super) struct GroupRoute {
     next_number: u64,
     /// The numbers of the transactions that wait for their responses.
     open: BTreeSet<u64>,
-    /// Where the last request succeeded.
+    /// The node that served the last write or leader read. It is asked first next time.
     leader: Option<DiskTag>,
 }
 

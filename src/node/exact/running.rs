@@ -66,7 +66,7 @@ pub(super) struct MemberView {
     pub leader: Option<MemberId>,
     /// The members that have not caught up. A leader updates this once a second.
     pub lagging: BTreeSet<MemberId>,
-    /// Too few members have the bucket to store a write. A leader updates this once a second.
+    /// Too few members are up and caught up to store a write. A leader updates this once a second.
     pub lacks_copies: bool,
     /// The member is receiving a newer state, and accepts no entries meanwhile.
     pub is_copying: bool,
@@ -145,8 +145,8 @@ impl RunningMember {
         drop(self.inbox.send(event));
     }
 
-    /// Validates a read from a copy. `None` if the copy was replaced meanwhile, because it then reads as empty. Ends
-    /// the task if the copy is damaged.
+    /// Validates a read from a copy of the state. `None` if the read failed, or if the copy was replaced meanwhile: a
+    /// replaced copy is deleted, and would wrongly read as empty. Ends the task if the copy is damaged.
     pub fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
         (self.view.borrow().copy == Some(copy)).then_some(())?;
         if read.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {

@@ -22,7 +22,7 @@ use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
 use starling_types::{Bucket, ERAS_SINCE, GroupId};
 
-/// Stored in `Space::Meta`, where damage is always detected.
+/// This node's membership in a group. It is stored in `Space::Meta`, where damage is always detected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Seat {
     pub generation: u32,
@@ -61,7 +61,8 @@ impl Exact {
     /// Retires from each group whose data may lack entries that this node has confirmed. Call this before the node
     /// serves.
     ///
-    /// A store whose log was cut short has lost only its last batches. Its data is an older copy, not a damaged one.
+    /// `has_lost_data` means that the store's log was cut short. Such a store has lost only its last batches, so its
+    /// data counts as an older copy, not as a damaged one.
     pub async fn retire_after_loss(
         &self,
         is_behind: bool,

@@ -204,8 +204,8 @@ impl Exact {
             (QueriedKeys::One(_), [(_, state)]) if state.head.revision > 0 => {
                 Some(state.head.revision)
             }
-            // Use the revision on disk. The result may reflect a deletion that is newer than the in-memory view, and an
-            // absent key carries no revision.
+            // `read_to` must cover every deletion that the page shows. An absent key has no revision, and the in-memory
+            // view may lag behind the disk. So read the latest revision from disk.
             _ => Some(member.checked(number, Box::pin(copy.head()).await)??.revision),
         };
         if let Some(shown) = shown {

@@ -25,7 +25,8 @@ use starling_types::{GroupId, Key, Order};
 /// The format of the values of exact buckets.
 const FORMAT: u8 = 1;
 
-/// The format of a state's head from its first era on: the head, then its [`EraHead`].
+/// The format of a `StateHead` once the bucket's first era (range of revisions) has begun: the head, followed by its
+/// [`EraHead`].
 const ERA_FORMAT: u8 = 2;
 
 /// How many rows are read from the disk at once.
@@ -408,7 +409,8 @@ pub(super) fn state_batch(
     batch
 }
 
-/// The batch for a write of the log. Entries are deleted one by one: many deleted ranges would slow all reads down.
+/// Builds the batch for a write of the log. Deletes entries one by one, because many range deletions would slow down
+/// all reads.
 pub(super) fn log_batch(keys: CopyKeys, write: LogWrite) -> Batch {
     let mut batch = Batch::new();
     write
@@ -423,7 +425,8 @@ pub(super) fn log_batch(keys: CopyKeys, write: LogWrite) -> Batch {
     batch
 }
 
-/// An exact bucket in a store that no node runs on, such as a backup, with all of its log applied. Nothing is written.
+/// An exact bucket in an offline store, such as a backup. Its whole log is applied in memory, and nothing is written to
+/// the store.
 pub struct StoredBucket<'a> {
     copy: StateCopy<'a>,
     /// Orders copies of one bucket: the copy with the greater rank has every write that the other had committed.

@@ -97,7 +97,8 @@ impl Finding<'_> {
         }
     }
 
-    /// The page ends early if its values are large, if half of its time is over, or if a later key can't be read.
+    /// Reads the keys at `positions`, `at_once` of them in the first step. Stops early if their values are large, if
+    /// half of the remaining time is over, or if a key after the first can't be read.
     async fn read_keys(
         &self,
         mut matches: Matches,
@@ -168,8 +169,8 @@ impl Finding<'_> {
         outcome
     }
 
-    /// The matches up to the last position for which the rows are complete. A key is sorted by the value that was read,
-    /// not by the row that named it.
+    /// Builds the page from the matches up to `last`, because index rows beyond that position may be missing. A key is
+    /// sorted by the value that was read, not by the index row that named it.
     fn page(&self, matches: Matches, mut last: Option<Bytes>) -> FoundPage {
         let IndexRange { positions, order, .. } = self.range;
         let covered = last

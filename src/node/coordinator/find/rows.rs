@@ -74,8 +74,8 @@ impl Responses {
 }
 
 impl Finding<'_> {
-    /// Reads rows until the page can end at a key with the range's prefix. Ending elsewhere would leak another key and
-    /// its term through the cursor.
+    /// Reads rows until the page can end at a key that has the range's key prefix. The cursor contains the page's last
+    /// position. So ending at any other key would leak that key and its term to the client.
     pub(super) async fn read_own_rows(&self) -> Result<RowPage, FindError> {
         let mut range = self.range.clone();
         loop {

@@ -110,7 +110,8 @@ impl Coordinator {
         loop {
             let mut paging = self.begin_page(&list)?;
             if largest.is_none() {
-                // Reserve no memory for the page this time. Otherwise the largest value might never fit.
+                // This is the retry after a large value did not fit. Reserve no memory for the page, or that value
+                // might never fit.
                 paging.differing_at_once = 1;
             } else if list.with_values {
                 let bytes = VALUE_BYTES + READ_BYTES as usize;
@@ -222,7 +223,7 @@ impl Coordinator {
         let path = KeyPath { bucket: list.selection.bucket.clone(), key };
         if let Some(FoundRecord { record, lengths }) = found
             && let Ok(record) = Record::from_stored_bytes(record)
-            // A value that has expired since then, by any replica's clock, needs a new read.
+            // Read the key again if a value has expired since `begun_ms`, by any replica's clock.
             && !record.expires_between(begun_ms, self.runtime.shared_ms())
         {
             let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths);

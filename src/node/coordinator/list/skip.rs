@@ -1,4 +1,4 @@
-//! Skipping deleted keys, however many there are (`protocol/listing/deleted.rs`).
+//! Lets a list skip long runs of deleted keys (`protocol/listing/deleted.rs`).
 
 use std::sync::Arc;
 

@@ -32,7 +32,8 @@ pub(super) struct WriteBundle {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
     pub terms: CallTerms,
-    /// How long the machine had been suspended when the deadline was set.
+    /// The machine's total time in suspension when the deadline was set. Any later suspension counts against the
+    /// deadline.
     pub suspended: Duration,
     /// Another node has forwarded the writes. That node retries any write that is not begun here.
     pub is_forwarded: bool,
@@ -80,7 +81,7 @@ pub(super) struct MinterSearch {
     pub reports: Option<Reports>,
     /// The last error that was specific to one replica.
     pub refusal: Option<Box<OperationError>>,
-    /// The minter was sent the cluster state.
+    /// The minter lacked the current cluster state, and was sent it. The write is retried there only once.
     pub was_taught: bool,
     /// The minter's clock when it rejected the write as too late, in ms since 1970.
     pub clock_ms: Option<u64>,
@@ -117,7 +118,8 @@ pub(super) enum Setback {
     MustWait,
     /// The write restarts in this epoch, perhaps with another minter.
     Again,
-    /// The write was rejected in a round, perhaps because of an earlier write that may still fail. It restarts.
+    /// The write was rejected in a round, and restarts. The cause may be an earlier write of the round, which may
+    /// itself still fail, so the rejection is not final.
     LeftRound,
     /// The bucket accepts no writes in this epoch.
     Closed,

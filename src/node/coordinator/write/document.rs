@@ -1,7 +1,8 @@
 //! Writes in document buckets (correctness, section 15).
 //!
-//! They pass the same steps as other writes, with three differences. The minter gets the whole records that it lacks. The new
-//! version is computed from the stored ones, and replaces only those. And the edits of a round become one version.
+//! They pass the same steps as other writes, with three differences. First, the minter fetches the whole records that
+//! it lacks. Second, the new version is computed from the stored versions, and replaces only those. Third, the edits of
+//! a round become one version.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -33,7 +34,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct DocumentOutcome {
     pub counters: Counters,
     pub is_replay: bool,
-    /// The client may use the version's context and ETag. False if other writes have come between its attempts.
+    /// Whether the client may use the version's context and ETag. For a retry, true only if it is a PUT or a DELETE,
+    /// and the document is still exactly as that request left it.
     pub is_current: bool,
 }
 
@@ -92,7 +94,7 @@ fn lacks(here: &Record, read: &Summary) -> bool {
 }
 
 impl WriteEdit<'_> {
-    /// Applies the writes to the joined document, and notes the outcome of each.
+    /// Merges the stored versions into one document, applies the writes to it, and records the outcome of each write.
     pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
         let (coordinator, here) = (&self.bundle.coordinator, &*now.record);
         let (runtime, mut seen) = (&coordinator.runtime, here.context().clone());

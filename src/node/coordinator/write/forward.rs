@@ -127,7 +127,7 @@ impl WriteBundle {
         if !self.writes_meet() {
             return Request::Write(Box::new(write));
         }
-        // Use the minter's clock if it is known to be ahead.
+        // If the minter has rejected this write as too late, its clock is ahead. Compute the deadline from that clock.
         let now_ms = writing.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
         let left = self.terms.deadline.saturating_duration_since(Instant::now());
         let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
@@ -317,7 +317,7 @@ fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
     }
 }
 
-/// The error for a write whose minter did not respond. This node has asked no other replica.
+/// The error for a write whose minter did not respond, and may have minted it. So no further replica is tried.
 fn maybe_begun(writing: &Writing) -> WriteOutcome {
     let (set, mut reports) = (&writing.set, writing.reports());
     reports.set(writing.search.minter.expect("a minter is chosen first"), ReplicaOutcome::Timeout);

@@ -38,7 +38,7 @@ pub(super) struct NewVersion {
     pub stored: Carried,
     /// The replaced versions, found locally or by the read before the write.
     pub replaced: Vec<Dot>,
-    /// The replicas for which the write's own batch keeps a hint.
+    /// The replicas that were down at the mint. Their hints are stored in the same batch as the write.
     pub hinted: Vec<NodeId>,
     /// The memory reserved for the record, if it is large.
     pub share: Option<Share>,
@@ -73,7 +73,7 @@ pub(super) enum MintError {
     Refused(Refusal),
     /// There is not enough memory for the write's copies of the record.
     NoRoom,
-    /// The record here was counted in the read before the write, but it may lack acknowledged data.
+    /// The local record counted toward the quorum of the read before the write, but it may lack acknowledged data.
     NotWhole,
     /// Other replicas have versions of a document that have to be merged here first.
     Lacking,
@@ -122,7 +122,8 @@ impl WriteBundle {
         (minted, committing)
     }
 
-    /// Updates the records. A single update waits for missing memory or data, without holding the key's lock.
+    /// Updates the records. If there is only one update, and it lacks memory or other replicas' versions, waits for
+    /// them and retries. The key's lock is not held during the wait.
     async fn change_records(
         &mut self,
         together: usize,

@@ -231,8 +231,8 @@ impl WriteBundle {
         }
     }
 
-    /// Fails a write, or retries it after a pause if its session is ahead. It has released its turn, so it blocks no
-    /// other write.
+    /// Fails a write, or retries it after a pause if its session is ahead of the replicas. The write has released its
+    /// turn, so the pause blocks no other write.
     fn fail_or_retry(&self, mut writing: Writing, error: OperationError) {
         let is_ahead = matches!(error, OperationError::SessionAhead(_)) && writing.is_minted_here();
         let Some(pause) =

@@ -25,7 +25,7 @@ use starling_types::Lifespan;
 /// How often to check whether a replica that was asked for a turn is still live.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long a request to end a turn may take. The turn ends by itself a little later.
+/// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum time reserved for an error to travel back to the forwarding node.

@@ -1,7 +1,7 @@
 //! Makes sure that a minter responds before a write is sent to it (correctness, section 2, "Writes meet").
 //!
-//! A write that was sent to a hanging replica must go to no other one, because the first may still mint it. A probe is
-//! only a read, so the next replica can take over if the probe gets no response.
+//! Once a write is sent to a hanging replica, it can't be sent to another one, because the first may still mint it. A
+//! probe is only a read, so the next replica can take over if the probe gets no response.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The queue of each key: writes that arrive while one is under way wait here, and form the next round.
 //!
-//! The queue only gathers writes. Turns and the key's lock order them, so a round that has waited too long may run
-//! concurrently with the previous one.
+//! The queue only gathers writes; turns and the key's lock are what order them. So it is safe for a round that has
+//! waited too long to run concurrently with the previous one.
 
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

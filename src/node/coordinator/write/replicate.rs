@@ -127,7 +127,7 @@ impl WriteBundle {
         }
     }
 
-    /// Stores hints for replicas that missed a write, unless a fallback has it.
+    /// Stores hints for `targets`: the replicas that missed a write, and for which no fallback keeps it.
     async fn keep_hints(
         &self,
         path: &KeyPath,
@@ -273,9 +273,9 @@ impl<'a> Sends<'a> {
     /// no longer has a copy to reread.
     fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
         let set = &self.bundle.writes[call.write].set;
-        // In two cases the write can't have been purged, so the same record is resent. If the target is local, the
-        // purge began after the mint and did not include the write. If the key has moved, no purge runs while former
-        // holders still have the partition's data.
+        // In two cases the write can't have been purged, so the same record is resent. First, the target is local: the
+        // purge then began after the mint, and did not include the write. Second, the key has moved to another vnode
+        // and former holders still have the partition's data: no purge runs in that time.
         let has_moved = set.vnode != self.versions[call.write].vnode;
         if set.is_here(call.replica)
             || (has_moved && self.bundle.layout.state.has_former(set.vnode.partition))

@@ -27,7 +27,7 @@ use starling_protocol::document::Counters;
 use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
 use starling_protocol::quorum::{Places, Quorum, RepairMode};
 
-/// How long to wait for replicas that hold a write and did not answer.
+/// The pause before reading again, if none of the responding replicas has the first attempt.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Refuses a write that was done before, or whose `Idempotency-Key` was used for another write.
@@ -45,8 +45,8 @@ pub(super) fn refuse_known<E: Entry>(
 }
 
 impl WriteBundle {
-    /// Responds to the bundle's only write, which is a retry. After a failure it is unknown whether the write will
-    /// survive.
+    /// Responds to the bundle's only write, which is a retry. Every failure is reported as possibly applied, because
+    /// the first attempt is stored somewhere and may or may not survive.
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
         // Drop the retry's value to free memory for the read. The first attempt has already stored it.
         self.writes[0].write.mutation.content = Content::Tombstone;

@@ -38,8 +38,8 @@ const MOST_LEFT_ROUNDS: u8 = 2;
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A follower's deadline may differ from the leader's by 1/`DEADLINES_WITHIN` of the leader's remaining time. The limit
-/// is tight because a round uses the earliest deadline of its writes.
+/// A write joins a round only if its deadline is close to the leader's: within 1/`DEADLINES_WITHIN` of the leader's
+/// remaining time. The limit is tight because a round uses the earliest deadline of its writes.
 const DEADLINES_WITHIN: u32 = 100;
 
 /// The writes that have joined a leader.
@@ -196,7 +196,7 @@ impl WriteBundle {
         follower.own_record = leader.own_record;
     }
 
-    /// Keeps the round's turn with its last minted write, whose record is the one that is sent.
+    /// Moves the round's turn to the last minted write, because only that write's record is sent to the replicas.
     pub(super) fn pass_turn(&mut self) {
         let turn = std::mem::take(&mut self.writes[0].turn);
         let last = self.writes.iter().rposition(|writing| writing.setback.is_none());
