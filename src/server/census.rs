@@ -1,4 +1,5 @@
-//! Counts the keys and bytes that this node stores of each bucket, and its dated tombstones, for the metrics.
+//! Computes metrics from this node's records: the keys and bytes of each bucket, and the number of deleted or expired
+//! keys that have a purge date ([`Metrics::dated_tombstones`]).
 //!
 //! Counting at each write would slow writes down. Instead a scrape starts a slow pass over all records, and later
 //! scrapes show its result. A node that nobody scrapes counts nothing.

@@ -138,8 +138,8 @@ fn keep_private(dir: &Path) {
     }
 }
 
-/// Reopens a store that was closed for a restart of its node. Retries while the disk fails, or while a read of the
-/// closed store still keeps the directory locked.
+/// Reopens a store that was closed for a restart of its node. Retries while the disk fails, or while the directory is
+/// still locked by an unfinished read on the closed store.
 pub(super) async fn open_again(
     settings: &Settings,
     damaged: Option<u64>,

@@ -66,8 +66,8 @@ mod tests {
         const BYTES: usize = 2 << 20;
         let before = taken_bytes().expect("/proc is readable");
         let values: Vec<Vec<u8>> = (0..VALUES).map(|_| black_box(vec![1; BYTES])).collect();
-        // Free every second value: the allocator would merge adjacent ones into large extents, which it returns at
-        // once.
+        // Free only alternate values. The allocator would merge adjacent free values into large extents, and return
+        // those to the system at once.
         let (_held, freed): (Vec<_>, Vec<_>) =
             values.into_iter().enumerate().partition(|(index, _)| index % 2 == 0);
         drop(freed);

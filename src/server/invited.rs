@@ -138,7 +138,7 @@ fn mark_of(id: &impl std::fmt::Display) -> String {
     format!("{MARK}{id}")
 }
 
-/// Tries the invitation's nodes in turn. All give the same response, except nodes that can't issue certificates.
+/// Sends the request to the invitation's nodes in turn. Any node that can issue certificates may redeem the invitation.
 async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Result<Certified> {
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(trust::anybody())
@@ -167,7 +167,8 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
             }
             let Ok(problem) = serde_json::from_slice::<Problem<'_>>(&body) else { continue };
             match &*problem.code {
-                // Keep the earlier refusal, which says what is wrong with the invitation.
+                // Keep an earlier node's refusal as the error message, because it says what is wrong with the
+                // invitation.
                 "no-authority" if is_refused => {}
                 "no-authority" => {
                     why = "no node that answers has tls.authority_key; start the one that has it \

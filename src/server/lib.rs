@@ -151,8 +151,8 @@ async fn run_listening(
         let broken = match (ended, store.is_damaged()) {
             (Ok(NodeEnd::Stopped), _) => return Ok(()),
             (Ok(NodeEnd::StoreBroken(broken)), _) => Some(broken),
-            // Startup failed on a damaged data file, hit while reading the indexes or by RocksDB itself. Reopening the
-            // store replaces that file.
+            // Startup failed because a data file is damaged. Either the node hit the file while reading its indexes, or
+            // RocksDB found it. Reopening the store replaces the file.
             (Err(_), Some(broken)) => Some(broken),
             (Err(error), None) if error.downcast_ref().is_some_and(StartError::starts_again) => {
                 None
@@ -220,8 +220,8 @@ impl Rests {
     }
 }
 
-/// The number of threads in each of the two runtimes, for requests and for background work: half the processors, and at
-/// least one. The store's own threads need the other processors.
+/// The number of threads per runtime: half the processors, and at least one. There are two runtimes, one for requests
+/// and one for background work. The store's own threads need the other processors.
 pub fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
 }
@@ -380,8 +380,9 @@ impl Running {
         })
     }
 
-    /// Serves until `stop` resolves or the store breaks. After the store breaks, serving continues for the backoff time
-    /// `rest`, unless a damaged data file is blocking writes.
+    /// Serves until `stop` resolves or the store breaks. With a broken store, the node keeps serving for the delay
+    /// `rest`, and returns only if the store is still broken then. If a damaged data file blocks writes, it returns
+    /// without that delay.
     async fn serve(
         mut self,
         listeners: Listeners,

@@ -1,5 +1,5 @@
-//! The port for peers. It is served before the node exists, so that other nodes can tell a node that opens its data
-//! from one that is dead.
+//! The port for peers. It is served before the node exists, so that other nodes don't mistake a node that is still
+//! opening its store for a dead one.
 
 use std::sync::Arc;
 use std::time::Duration;

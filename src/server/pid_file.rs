@@ -22,8 +22,8 @@ impl<'a> PidFile<'a> {
         Ok(Self { path, before })
     }
 
-    /// Restores the previous contents after a failed startup, because they may name a process that still runs this
-    /// node. Does nothing if another process has written its own id meanwhile.
+    /// Restores the file's previous contents after a failed startup. The previous id may belong to a process that still
+    /// runs this node. Does nothing if another process has written its own id meanwhile.
     pub fn put_back(self) {
         if !std::fs::read(self.path).is_ok_and(|now| now == own_line().as_bytes()) {
             return;

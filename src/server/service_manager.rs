@@ -11,8 +11,8 @@ use starling_node::Node;
 use starling_node::operation::Service as _;
 use starling_node::view::Readiness;
 
-/// A node that still waits for other nodes after this time counts as started. Otherwise `systemctl start` on the first node
-/// of a cluster would block until somebody has started the others.
+/// After this time, a node is reported as started even if it is still waiting for other nodes. Otherwise
+/// `systemctl start` on the first node of a cluster would block until somebody has started the others.
 const LONGEST_WAIT_FOR_PEERS: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -40,7 +40,7 @@ const MOST_CLIENTS: usize = 2 * MOST_SITES;
 /// The size limit for error responses, and for the response to `GET /v1/cluster`.
 const MOST_STATUS_BYTES: usize = 16 << 20;
 
-/// Limits the text of a failure, because it is sent to all nodes once a second.
+/// The maximum length of a failure message. It is limited because the message is sent to all nodes once a second.
 const MOST_FAILURE_CHARS: usize = 500;
 
 const NO_NODE: &str = "check that the URL names the HTTP port of a Starling node";

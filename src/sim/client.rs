@@ -103,7 +103,8 @@ fn lifespan(value: ValueId) -> Lifespan {
     }
 }
 
-/// Gives some writes an `Idempotency-Key`. Such a write delays its key's purge by a day, so most keys get none.
+/// Gives some writes an `Idempotency-Key`. Its receipt delays the purge of the written key by a day, so most keys never
+/// get such a write.
 fn name(key: usize, value: ValueId) -> Option<Intent> {
     let is_named = key.is_multiple_of(3) && !value.is_multiple_of(4);
     is_named.then_some(Intent { key: value as u128, request: value as u64 })
@@ -196,7 +197,7 @@ impl Client {
         (answer, begun_ms): (&GetAnswer, u64),
     ) -> ClientOutcome {
         let key = step.key;
-        // Use the earlier of the two clock readings, because the clock may have jumped back during the read.
+        // The clock may have jumped back during the read. So take the lower of its readings before and after the read.
         let clock_ms = begun_ms.min(self.world.machines[step.node].clock.wall_ms());
         let shown = shown_versions(&answer.shown);
         let mut known = Known {

@@ -1,7 +1,7 @@
 //! Clients that edit documents during random faults and ring transitions.
 //!
-//! Edit number 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So each read shows which edits were applied,
-//! and how often.
+//! The edits of each key are numbered. For example, edit 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So
+//! each read shows which edits were applied, and how often.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -107,7 +107,7 @@ impl Editors {
         self.shared.stories().values().map(|story| story.writes.len()).sum()
     }
 
-    /// Like [`Self::finish`], once these sites have converged.
+    /// Like [`Self::finish`], but the final reads must show the writes of all `sites`. Those sites must have converged.
     pub async fn finish_with(&self, sites: &[usize]) -> Vec<Violation> {
         *self.shared.covered() = sites.to_vec();
         self.finish().await
@@ -197,7 +197,7 @@ impl Shared {
         Some((json?, got.context))
     }
 
-    /// Writes a document back as it was read, with its context. That must change no counter.
+    /// Reads a document, and writes it back unchanged with the read's context. This write must not change any counter.
     async fn put_back(&self, node: usize, key: usize, number: u64) {
         let Some((body, token)) = self.read(node, key, Level::One).await else { return };
         let (path, content) =

@@ -32,7 +32,7 @@ pub struct KeyEvidence {
     pub mints: Vec<Mint>,
     /// Every version that reached any disk.
     pub versions: BTreeMap<Dot, SeenVersion>,
-    /// The final records of replicas, by node, for nodes that can serve.
+    /// Each replica's record at the end of the run, with its node's number. Omits nodes that are not serving.
     pub finals: Vec<(usize, Record)>,
     /// The dots of purged versions.
     pub purged: Context,
@@ -58,7 +58,7 @@ impl Promises {
         }
     }
 
-    /// Whether a write that this many replicas acknowledged survives the faults.
+    /// Whether an acknowledged write must survive the run's faults. `reach` says how many replicas the write required.
     pub fn keep(&self, reach: Reach) -> bool {
         let outlives_a_disk = reach.required >= 2 && !reach.is_thin;
         self.is_durable && (!self.may_lose_a_disk || outlives_a_disk)

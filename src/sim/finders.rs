@@ -1,7 +1,8 @@
 //! Clients that write JSON values and query their index, during random faults and ring transitions. Meanwhile the index
 //! is dropped and declared again.
 //!
-//! Each key has one writer. Its write number 7 stores `{"w": 7, "t": [...]}`, with one or two terms.
+//! Each key has one writer, which numbers its writes. For example, write 7 stores `{"w": 7, "t": [...]}`. The array `t`
+//! is indexed, and holds one or two terms.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -160,7 +161,7 @@ impl Shared {
         .await;
     }
 
-    /// Keys with even numbers are never deleted.
+    /// Writes a key with random terms, or deletes it. Keys with even numbers are never deleted.
     async fn write(&self, node: usize, key: usize, random: &mut StdRng) {
         let count =
             if key % 2 == 1 { random.random_range(0..3) } else { random.random_range(1..3) };

@@ -32,7 +32,8 @@ pub struct Known {
 /// The context that a client sent with a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The write had no context, so it replaces the versions that the coordinator reads first.
+    /// The write had no context. The coordinator reads the key first, and the write replaces the versions that it
+    /// finds.
     OwnRead,
     /// The context `none`.
     Nothing,

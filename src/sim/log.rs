@@ -31,8 +31,8 @@ impl TraceLog {
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceLog {
-    /// Makes `tracing` check each event. Its cache of enabled callsites is shared by all threads, so a thread that logs
-    /// nothing would otherwise silence the others.
+    /// Makes `tracing` call `enabled` for each event, instead of caching the result per callsite. All threads share
+    /// that cache, so a thread that logs nothing could otherwise silence the other threads.
     fn register_callsite(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::sometimes()
     }

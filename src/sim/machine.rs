@@ -72,8 +72,8 @@ pub struct Running {
     /// The open store.
     pub disk: Arc<SimDisk>,
     pub metrics: Arc<Metrics>,
-    /// Set when another process, started from a disk snapshot, has taken over this node. This process's disk writes are
-    /// then no longer observed.
+    /// Set when another process has started from a snapshot of the disk, and has taken over this node. This process's
+    /// disk writes are then no longer observed.
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -150,7 +150,7 @@ struct MachineState {
 /// The alarm of a node that finds that it has lost history.
 const LOST_HISTORY: &str = "lost-history";
 
-/// Called with every batch that is queued on a machine's disk, and the machine's number.
+/// Called for every batch that is queued on a machine's disk. The first argument is the machine's number.
 pub type MachineWitness = Arc<dyn Fn(usize, &Batch) + Send + Sync>;
 
 /// Called when a node claims to have stored a hint for a replica that missed a write.
@@ -206,7 +206,8 @@ impl Machine {
         }
     }
 
-    /// Makes the machine start release 0.1.0 before the time `ms`, and the current release afterwards.
+    /// Sets the time of the machine's upgrade. A process that starts before `ms` runs release 0.1.0, and a later one
+    /// runs the current release.
     pub fn upgraded_at(self, ms: u64) -> Self {
         Self { upgraded_at: Duration::from_millis(ms), ..self }
     }
@@ -291,8 +292,8 @@ impl Machine {
         });
         let state_key = MetaKey::ClusterState.to_bytes();
         for (_, value) in identity.iter_mut().filter(|(key, _)| *key == state_key) {
-            // Keep the node's first cluster state instead of its latest, so that the planted bug makes it forget the
-            // later ones.
+            // The planted bug `WipedNodeVotes` restores this identity. Save the node's first cluster state instead of
+            // its latest, so that the node forgets all later states.
             if let Some(first) = self.first_state.get() {
                 value.clone_from(first);
             }

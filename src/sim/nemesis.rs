@@ -16,7 +16,8 @@ use starling_peer::PeerAddress;
 use starling_storage::{MemoryStore, Space};
 use starling_types::STARTS_SINCE;
 
-/// How soon a resumed process must stop serving, if a process on a copy of its disk has taken over its node.
+/// The time limit for a resumed process to stop serving after it was replaced. Its replacement runs the same node on a
+/// copy of the disk.
 const REPLACED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Injects all selected faults, and returns when the last one has ended.
@@ -276,7 +277,8 @@ impl Making<'_> {
         let Some(copy) = original.copied(aside.clone()).filter(|_| serves) else { return };
         let settings = Settings { advertise_peer: aside, ..world.settings(node) };
         let started = copy.start(settings, &world.common).await;
-        // `Refusing` also means that the original was running: it enters that phase if the copy was wrongly accepted.
+        // The copy must be rejected only if the original is still running. `Refusing` counts as running, because the
+        // original enters that phase if the copy was wrongly accepted.
         let was_there = matches!(phase(), Some(Phase::Serving | Phase::Refusing(_)));
         if !matches!(started, Err(StartError::Duplicate(_))) && was_there {
             let text = format!("a copy of {} was not rejected: {started:?}", original.name);
@@ -346,8 +348,8 @@ impl Making<'_> {
                 between.filter(|(from, to)| (*from < first) != (*to < first)).collect()
             }
             Fault::RingOfMajorities => {
-                // The nodes form a circle. A node needs `nodes / 2` peers for a majority, so it reaches half that many
-                // neighbours on each side.
+                // The nodes form a circle. For a majority, a node must reach `nodes / 2` peers. So it keeps its links
+                // to half that many neighbours on each side, rounded up.
                 let reach = (nodes / 2).div_ceil(2);
                 let is_apart = |(from, to): &(usize, usize)| {
                     let distance = from.abs_diff(*to);

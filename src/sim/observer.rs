@@ -196,8 +196,8 @@ impl ObserverState {
     fn hint(&mut self, node: usize, key: &Bytes, value: &Bytes) {
         let (target, _, path) = parse_hint_key(key).expect("nodes write keys of the schema");
         if let Some(record) = record_of_hint(value) {
-            // Record the hint's versions too. They may appear in no stored record, if this node's next write replaces
-            // them.
+            // Record the hint's versions too. If this node's next write replaces them, they may never appear in a
+            // stored record.
             self.versions_of(&path, &whole(&record));
         }
         if let Some(target) = target {

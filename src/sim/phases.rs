@@ -303,8 +303,8 @@ async fn quiet(world: &Arc<World>) -> Vec<Violation> {
 
 /// Waits until replicas are equal and deletions are purged. On timeout, the error describes the remaining work.
 ///
-/// If the epoch changed during a failed wait, recovers the nodes and waits again. A transition that was requested
-/// during the faults may have begun only now.
+/// A transition that was requested during the faults may begin late. So if the wait times out and the epoch has changed
+/// meanwhile, this recovers the nodes and waits again.
 async fn settled(world: &Arc<World>) -> Result<(), String> {
     const TRIES: u32 = 3;
     let mut tried = 0;
@@ -319,7 +319,7 @@ async fn settled(world: &Arc<World>) -> Result<(), String> {
     }
 }
 
-/// Like [`settled`], but does not restart when the epoch changes.
+/// Waits once until replicas are equal and deletions are purged. [`settled`] adds the retries.
 async fn at_rest(world: &Arc<World>) -> Result<(), String> {
     equal_in_time(world).await?;
     if timeout(PURGED_WITHIN, purged(world)).await.is_err() {
@@ -343,8 +343,8 @@ async fn come_together(world: &Arc<World>) {
     let mut is_accepted = false;
     while !what_is_open(world).await.is_empty() {
         sleep(Duration::from_millis(500)).await;
-        // Operators now accept the loss of records that have no intact copy. They do this only once, so they wait until
-        // the scrub has found all damage.
+        // Act as an operator who accepts the loss of records that have no intact copy. This happens only once, so first
+        // wait until the scrub has found all damage.
         let is_all_found = serving(world).all(|(number, _)| damaged(world, number).is_none());
         let is_due = is_all_found && begun.elapsed() > LOSS_ACCEPTED_AFTER;
         if is_due && !std::mem::replace(&mut is_accepted, true) {

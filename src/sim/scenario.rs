@@ -75,9 +75,10 @@ pub struct Scenario {
     /// Whether clients follow changes.
     pub following: Following,
     pub workload: Workload,
-    /// Makes listings use tiny batch sizes, so that even a few keys exercise the skipping of deleted keys.
+    /// Makes lists read very few records at once, so that even a few keys exercise the code that skips deleted keys.
+    /// Also makes exact buckets keep short logs, and copy their state in small pages.
     pub has_short_lists: bool,
-    /// Set if restoring a disk from a snapshot is the only fault, so that the peers are sure to detect the restore.
+    /// Whether peers are sure to detect a disk that was restored from a snapshot. They are if nothing else fails.
     pub are_snapshots_noticed: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Clients that use sessions or `max_staleness` during random faults and ring transitions.
 //!
 //! P19: a session sees its own writes and never goes back, and no read exceeds its `max_staleness`. Each key has one
-//! writer, which writes increasing numbers. So the check looks at a read's greatest number, and at any numbers that
-//! should have been replaced.
+//! writer, which writes increasing numbers. So a read must show a number at least as high as the one that its session
+//! or bound requires. A session's read must also show no number that the session knows to be replaced.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -26,7 +26,8 @@ use starling_types::{KeyPath, Level, RequestId};
 
 pub const NAME: &str = "P19 sessions and bounds";
 
-/// A client starts a new session after this many failures in a row, because its write may have been lost with a disk.
+/// A client starts a new session after this many failures in a row. The old session may be stuck, demanding a write
+/// that was lost with a disk.
 const MOST_FAILURES: u8 = 8;
 
 pub struct SessionClients {

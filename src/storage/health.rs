@@ -44,8 +44,8 @@ impl Health {
 }
 
 /// The free space in bytes below which a disk counts as full. `floor` is the configured minimum; 0 disables the check.
-/// The result exceeds `floor` if compacting recent writes ([`Store::compaction_bytes`]) would otherwise leave less than
-/// half of `floor` free.
+/// The threshold rises above `floor` if necessary, so that half of `floor` is still free after recent writes are
+/// compacted ([`Store::compaction_bytes`]).
 ///
 /// [`Store::compaction_bytes`]: super::Store::compaction_bytes
 pub fn least_free_bytes(floor: u64, compaction_bytes: u64) -> u64 {

@@ -57,13 +57,14 @@ pub enum Space {
     Meta,
     /// The records of all vnodes.
     Records,
-    /// One small value per vnode: actor, floor, purge number.
+    /// One small value per vnode: its actor, its purge number, and its *floor* (the actor's highest counter in any
+    /// purged record).
     Vnodes,
     /// Writes kept for other nodes.
     Hints,
     /// The digest of each record: the vnodes' hash trees are built from them.
     Trees,
-    /// Which records are tombstones or husks, or expire, and since when.
+    /// The purge queue: the keys whose records are tombstones, husks or expiring values, with their dates.
     Deletes,
     /// Keys whose record was damaged and has not been replaced yet.
     Quarantine,
@@ -200,7 +201,8 @@ pub struct StoreStatistics {
 /// Keys and values, in key order.
 pub type Entries = Vec<(Bytes, Bytes)>;
 
-/// A point-in-time view of a store. Until it is dropped, the space of data that was replaced since can't be freed.
+/// A point-in-time view of a store. While it exists, the store can't free the disk space of data that was replaced
+/// after the snapshot was taken.
 pub trait Snapshot: Send + Sync + 'static {
     /// The first page of a range, in key order.
     ///
@@ -216,7 +218,7 @@ pub trait Snapshot: Send + Sync + 'static {
     /// The first page of a range in this order.
     ///
     /// # Errors
-    /// [`ReadError`]. A snapshot that does not implement this reads only in key order.
+    /// [`ReadError`]. The default implementation fails for [`Order::Descending`].
     fn walk(
         &self,
         space: Space,
@@ -274,8 +276,8 @@ pub trait Store: Send + Sync + 'static {
         self.walk(space, vec![range], Order::Ascending, limit)
     }
 
-    /// The first page of several ranges, which are read in turn as if they were one. To continue, resume the range that
-    /// contains the page's `next`, followed by the remaining ranges.
+    /// The first page of several ranges, which are read in turn as if they were one. To read the next page, pass the
+    /// range that contains the page's `next`, resumed at that key, and then all later ranges.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -347,8 +349,8 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// Prefetches these keys into memory in one trip to the disk, if the store supports that. Returns neither values
-    /// nor errors: later reads do.
+    /// Prefetches these keys into memory in one trip to the disk, if the store supports that. It returns nothing: later
+    /// reads get the values and any errors.
     fn warm(&self, _space: Space, _keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -383,7 +385,8 @@ pub trait Store: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// The highest level for which [`Store::require`] has locked out older releases, even if that call was interrupted.
+    /// The highest feature level that [`Store::require`] has marked the directory with. An interrupted call counts if
+    /// it has already locked out older releases.
     fn required(&self) -> FeatureLevel {
         FeatureLevel::default()
     }

@@ -11,9 +11,9 @@ pub fn below_this_thread() -> i32 {
     (now + NICE).min(LEAST)
 }
 
-/// Sets the niceness of the calling thread and of the threads that it will start. The value is absolute, because
-/// relative changes would add up through inheritance. Does nothing outside Linux, where the priority applies to the
-/// whole process.
+/// Sets the niceness of the calling thread and of the threads that it will start. The value is absolute: threads
+/// inherit their niceness, so relative changes would add up. Does nothing outside Linux, where the priority applies to
+/// the whole process.
 pub fn take(priority: i32, what: &str) {
     if cfg!(target_os = "linux")
         && let Err(error) = rustix::process::setpriority_process(None, priority)

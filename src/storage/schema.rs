@@ -1,4 +1,4 @@
-//! Every persisted key in one place, and which format its value has.
+//! Defines the layout of every persisted key, and the format of its value.
 //!
 //! | space | key | value |
 //! |---|---|---|
@@ -6,15 +6,15 @@
 //! | `Records` | n (1 byte), partition (4, big-endian), bucket, 0, key | a record, verbatim: its own format, versioned and checksummed |
 //! | `Vnodes` | n (1 byte), partition (4, big-endian) | [`frame`](super::frame) |
 //! | `Trees` | n, partition, leaf (4, big-endian), bucket, 0, key | the record's digest and a checksum of key and digest (8 each) |
-//! | `Deletes` | as in `Records`; for a record that may be purged from a date on: 0, n, partition, the date in ms since 1970 (8, big-endian), bucket, 0, key | [`frame`](super::frame) |
+//! | `Deletes` | as in `Records`, or a [`dated_key`] if the record has a purge date | [`frame`](super::frame) |
 //! | `Quarantine` | as in `Records` | [`frame`](super::frame) |
 //! | `Changes` | see [`FeedRows`] | |
 //! | `Index` | see [`IndexRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
 //! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
-//! A vnode's records are contiguous, and sorted by bucket, then key. So a single range streams, compares or drops a
-//! vnode, or lists one of its buckets. No layout here ever changes; a new one gets a new [`FORMAT`].
+//! A vnode's records are contiguous, and sorted by bucket, then key. So one key range is enough to stream, compare or
+//! drop a vnode, or to list one of its buckets. No layout here ever changes; a new one gets a new [`FORMAT`].
 
 mod changes;
 mod dates;
@@ -87,7 +87,7 @@ pub enum MetaKey {
     Recovered,
     /// How much of a vnode's records this node has received.
     TakeIn(VnodeId),
-    /// The point since which no older release has opened the directory.
+    /// The start of the period in which no older release has opened the directory.
     Upgraded,
     /// Holds no value: written to test whether the store takes writes.
     Probe,
@@ -95,7 +95,8 @@ pub enum MetaKey {
     Lineage,
     /// The boots, disk positions and addresses of all peers. Replaces [`MetaKey::PeerBoot`] at feature level 2.
     PeerNotes,
-    /// The name of the new cluster that the directory was opened for, and the data that it contributes.
+    /// Present if the directory was reused to form a new cluster: that cluster's name, and the data that the directory
+    /// contributes.
     Renewal,
     /// This node's member id in the Raft group of an exact bucket, and which stored copy of the group's state the
     /// member uses.

@@ -1,8 +1,8 @@
-//! From OpenMetrics, which the metrics crate writes, to Prometheus' text format 0.0.4.
+//! Converts the metrics crate's output from OpenMetrics to Prometheus' text format 0.0.4.
 //!
-//! They differ in one point that matters: OpenMetrics names a counter in `HELP` and `TYPE` without
-//! the `_total` that its samples carry. A parser of the older format would take those samples for
-//! another metric without a type.
+//! Only one difference between the formats matters: OpenMetrics names a counter in `HELP` and `TYPE` without the
+//! `_total` that its samples carry. A parser of the older format would take those samples for another metric without a
+//! type.
 
 /// Converts metrics to the older format.
 pub(super) fn to_prometheus_text(openmetrics: &str) -> String {

@@ -1,5 +1,5 @@
-//! Labels of the metrics. None of them allocates when it is looked up: names are static or live
-//! inline, and a node's id is shared.
+//! Labels of the metrics. Looking up a series allocates nothing: each label value is static, stored inline, or a shared
+//! node id.
 
 use std::fmt::{Error, Write};
 

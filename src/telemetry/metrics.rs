@@ -3,7 +3,7 @@
 //! Names begin with `starling_` and end with the unit. A [`Metrics`] is a cheap handle: clones share everything.
 //! Recording takes a shared lock and a hash of the labels, and allocates nothing once a series exists. The values of
 //! labels must come from fixed sets (names of operations, codes of errors, ids of nodes), never from a client's input:
-//! each new one is a series that stays.
+//! each new value creates a permanent series.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -83,7 +83,7 @@ struct MetricFamilies {
     repair_bytes: Family<PeerLabel, Counter>,
     quarantined_keys: Gauge,
     purged_keys: Counter,
-    /// The sum of the next two numbers, which different tasks count.
+    /// The sum of `undated_tombstones` and `dated_tombstones`, which are counted by different tasks.
     tombstones: Gauge,
     undated_tombstones: AtomicI64,
     dated_tombstones: AtomicI64,
@@ -302,7 +302,7 @@ impl Metrics {
         self.shared.hints.get_or_create(&OutcomeLabel { outcome: "dropped" }).inc();
     }
 
-    /// Anti-entropy has exchanged this many records with a peer, and moved this many bytes for that.
+    /// Counts the records that anti-entropy has exchanged with a peer, and the bytes that the exchange moved.
     pub fn repaired(&self, peer: &NodeId, records: u64, bytes: u64) {
         let labels = PeerLabel { peer: NodeName(peer.clone()) };
         self.shared.repaired_records.get_or_create(&labels).inc_by(records);
@@ -319,13 +319,15 @@ impl Metrics {
         self.shared.purged_keys.inc_by(keys);
     }
 
-    /// How many keys here are husks, and how many are tombstones, except the [dated ones](Self::dated_tombstones).
+    /// Sets this node's numbers of tombstones and husks. `tombstones` excludes the keys that [`Self::dated_tombstones`]
+    /// counts.
     pub fn deleted_keys(&self, tombstones: i64, husks: i64) {
         self.set_part_of_tombstones(&self.shared.undated_tombstones, tombstones);
         self.shared.husks.set(husks);
     }
 
-    /// How many keys here have no value, and are purged by a date: an expiry, or the end of an idempotency receipt.
+    /// Sets the number of this node's keys that have no value, but have a purge date. That date is the expiry of a
+    /// value or of an idempotency receipt.
     pub fn dated_tombstones(&self, keys: i64) {
         self.set_part_of_tombstones(&self.shared.dated_tombstones, keys);
     }

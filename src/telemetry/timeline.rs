@@ -1,4 +1,4 @@
-//! Where the time of one request goes: calls to peers, and commits on this node.
+//! Records where one request spends its time: in calls to peers, and in local steps such as commits.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,15 +8,15 @@ use tokio::time::Instant;
 
 use starling_types::NodeId;
 
-/// The timings of one request's steps (peer calls and commits). Steps with the same name and peer share one `StepTime`,
-/// so the timeline stays small.
+/// The timings of one request's steps. Steps with the same name and peer share one `StepTime`, so the timeline stays
+/// small.
 #[derive(Debug, Default)]
 pub struct Timeline(Mutex<SmallVec<[StepTime; 6]>>);
 
 /// The time that a request spent on one kind of step with one node.
 #[derive(Clone, Debug)]
 pub struct StepTime {
-    /// The name of the message, or `commit`.
+    /// The name of a peer message, or of a local step such as `commit`.
     pub name: &'static str,
     /// `None`: this node.
     pub peer: Option<NodeId>,

@@ -95,8 +95,9 @@ fn broken_link(
     (at, refused())
 }
 
-/// Returns the issuer's name if `chain` has a single certificate whose issuer is neither in `authority` nor in the
-/// system's trust store. If that issuer is an intermediate CA, clients reject the certificate. Blocks.
+/// Detects a possibly missing intermediate certificate. Returns the issuer's name if `chain` has only one certificate,
+/// and its issuer is neither in `authority` nor in the system's trust store. If that issuer is an intermediate CA,
+/// clients reject the certificate. Blocks.
 pub(super) fn unknown_issuer(
     chain: &[CertificateDer<'_>],
     authority: &[CertificateDer<'_>],

@@ -147,8 +147,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(unreadable)
 }
 
-/// Replaces a file atomically: concurrent readers see the old contents. The new file has `mode` from its creation.
-/// Blocks.
+/// Replaces a file atomically: concurrent readers see the old contents. The new file is created with `mode`, so it
+/// never has wider permissions. Blocks.
 ///
 /// # Errors
 /// [`TlsError::Unwritable`].

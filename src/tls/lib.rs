@@ -61,8 +61,8 @@ pub use subject::{Kind, Subject};
 )]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
-    // Leave out P-384, which would take most of a handshake's time in `ring`. rustls chooses it whenever the other side
-    // supports it, and that makes most clients repeat their hello.
+    // Leave out P-384. In `ring`, it would take most of a handshake's time. rustls also chooses P-384 whenever the
+    // other side supports it, which forces most clients to send a second hello.
     provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
     // Prefer AES-128: it is secure too, and faster than AES-256. Servers follow the client's order.
     provider

@@ -126,7 +126,7 @@ impl Stream {
         }
     }
 
-    /// Waits until data may be readable. Most polls find no data, and the socket reports that faster than rustls does.
+    /// Waits until data may be readable. Most polls find no data, and asking the socket is faster than asking rustls.
     fn poll_arrived(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let (socket, is_read) = match self {
             Self::Plain(_) => return Poll::Ready(Ok(())),

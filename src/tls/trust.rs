@@ -49,7 +49,7 @@ pub fn client(
     Ok(config(trusted, shown.transpose()?))
 }
 
-/// Trusts only the certificate authorities in a field of a request.
+/// Trusts only the certificate authorities in `pem`. `field` names the request field that `pem` came from, for errors.
 ///
 /// # Errors
 /// The field holds no certificate, or a damaged one.

@@ -36,7 +36,8 @@ pub fn parse_ms(text: &str) -> Option<u64> {
     total_ns.div_ceil(MILLISECOND_NS).try_into().ok()
 }
 
-/// Multiplies without floats, in which `1.1s` would be more than 1,100 ms.
+/// Multiplies a decimal number by its unit, using integers. With floats, `1.1s` would come to slightly more than 1,100
+/// ms.
 fn nanoseconds(number: &str, unit_ns: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;

@@ -79,7 +79,8 @@ random_id! {
 }
 
 random_id! {
-    /// Identifies one backup. All nodes use this id for the backup's holds and checkpoints.
+    /// Identifies one backup. Each node uses this id for its checkpoint, and for the *hold* that the backup takes on it
+    /// while the checkpoints are made.
     BackupId, u128, 32
 }
 

@@ -55,7 +55,8 @@ impl FromStr for Limit {
     }
 }
 
-/// A value for each limit that is set. The cluster state stores this, so a further kind needs a new field there.
+/// A value for each limit that is set. The array is stored in the cluster state, so its length is fixed. A new kind of
+/// limit needs its own field in the cluster state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits([Option<NonZeroU64>; 4]);
 

@@ -37,13 +37,15 @@ pub const EXACT_SINCE: FeatureLevel = FeatureLevel(2);
 /// From this level on, nodes count the keys of buckets for one another.
 pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// From this level on, exact buckets have eras, count their copies, and store operators' decisions.
+/// From this level on, each leader of an exact bucket begins an *era*, with its own salt for ETags. Exact buckets also
+/// count the copies that have stored a write, and store operators' decisions.
 pub const ERAS_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// From this level on, cursors and positions identify the history that they come from.
+/// From this level on, a list cursor identifies its cluster, and a change feed position identifies the history of each
+/// disk. So nodes can detect cursors and positions that a restore has made invalid.
 pub const WITNESSES_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// From this level on, a version records whether it may have replaced a version from another attempt of the same write.
+/// From this level on, a version records whether it may have replaced an earlier attempt of the same write.
 pub const ATTEMPTS_SINCE: FeatureLevel = FeatureLevel(3);
 
 /// From this level on, buckets can be dropped and declared, and the cluster records its last backup.

@@ -188,7 +188,8 @@ impl fmt::Display for ReplicationFactor {
     }
 }
 
-/// One node's replica of one partition of one table. Each vnode has its own actor, floor, hash tree and purge number.
+/// One node's replica of one partition of one table. Each vnode has its own actor, hash tree, purge number and *floor*
+/// (the actor's highest counter in any purged record).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VnodeId {
     /// The replication factor. Each factor in use has its own table, which assigns partitions to nodes.

@@ -87,8 +87,8 @@ impl MergedCheckpoints {
             let behind = KeyRange::prefix(prefix.clone()).end;
             rest = rest.resume_at(behind.expect("the prefix ends with a zero"));
             // Use only records stored under the bucket's current replication factor: they include all acknowledged
-            // writes. Records under another factor are still being moved, or are leftovers that would bring purged keys
-            // back.
+            // writes. Records under another factor are either still being moved, or are leftovers. Reading a leftover
+            // could bring a purged key back.
             if n_of(&path.bucket).is_some_and(|n| space == Space::Hints || n == vnode.table.get()) {
                 let partitions = self.buckets.entry(path.bucket).or_default();
                 partitions.entry(vnode.partition).or_default().push(Copies { node, space, prefix });

@@ -1,8 +1,8 @@
 //! The clients of an exact bucket, and the history of their calls.
 //!
 //! Each write stores a unique number. A transaction without an `Idempotency-Key` also writes a unique marker key, so
-//! the final list shows whether and when it took effect. A transaction with an `Idempotency-Key` is retried until its
-//! outcome is known.
+//! listing the bucket at the end shows whether and when the transaction took effect. A transaction with an
+//! `Idempotency-Key` is retried until its outcome is known.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -52,7 +52,7 @@ pub struct ExactClients {
     calls: Mutex<Vec<ExactCall>>,
     /// The revision and ETag of each key's value, as most recently seen by any client.
     known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
-    /// Each revision that any client has seen: its key, and when it was first seen.
+    /// Maps each revision that any client has seen to its key, and to the time when it was first seen.
     pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
 
@@ -278,8 +278,8 @@ impl ExactClients {
         self.record(operations.clone(), self.send(node, &operations, None)).await
     }
 
-    /// Retries a transaction with an `Idempotency-Key` until its outcome is known. Sometimes sends it once more
-    /// afterwards.
+    /// Retries a transaction with an `Idempotency-Key` until its outcome is known. Sometimes repeats it once more, to
+    /// check that the response is the same.
     async fn transact_once(&self, operations: Vec<PlannedOperation>, random: &mut StdRng) -> bool {
         let intent = Some(Intent { key: self.count().into(), request: 0 });
         let response = async {

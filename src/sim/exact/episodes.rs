@@ -133,7 +133,8 @@ impl Episodes<'_> {
         }
         let other = self.one_of(&Self::except(self.stage.members(), leader));
         self.probe(other, ms(1_000), &what).await?;
-        // A resumed leader does not know of its successor, so it must not serve a read from its own state.
+        // Isolate the old leader, and send it a read. It does not know that it has a successor, and must not serve the
+        // read from its own outdated state.
         world.common.network.isolate(&address(leader));
         let reading = tokio::spawn(Arc::clone(self.clients).read_probe(leader));
         sleep(ms(self.random.random_range(1..500))).await;
@@ -288,7 +289,7 @@ impl Episodes<'_> {
         Ok(())
     }
 
-    /// The leader loses its disk at a moment when no other member knows that a membership change is committed.
+    /// The leader commits a membership change, and loses its disk before any other member learns of the commit.
     async fn lose_the_leader_in_a_change(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);

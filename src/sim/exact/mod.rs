@@ -4,7 +4,7 @@
 //! |---|---|
 //! | E1 one history | one order of all commands explains every response (`checkers/exact.rs`) |
 //! | E2 failover | with one node down, hanging, cut off, or with a hanging disk, a write through another succeeds within a second |
-//! | E3 settling | after each episode the members are those of the ring, and the group was not founded again without need |
+//! | E3 settling | after each episode the group's members match the ring, and it was founded again only if necessary |
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
 //! | E5 plots | each plot injects faults at a chosen moment, and checks the documented guarantee (`plots/`) |
 

@@ -22,8 +22,8 @@ use super::world::World;
 use starling_node::operation::{BucketPatch, Service};
 use starling_types::Bucket;
 
-/// How long readers may take to catch up at the end. It is long because a node with a fast clock reports expiries
-/// early.
+/// How long readers may take to catch up at the end. It is long because a node with a fast clock puts expiries into its
+/// change list early. A reader can't pass such an entry until its own read shows the value as expired.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);
 
 /// How a reader behaves.

@@ -44,8 +44,8 @@ struct ToldPage {
 #[derive(Clone, Debug)]
 pub struct Bookmark {
     since: Since,
-    /// The number of the last page that had `reset`. Once the reader has caught up, it discards the keys from earlier
-    /// pages and clears this field.
+    /// The number of the last page that had `reset`. Once the reader has caught up, it discards all keys that it last
+    /// received before that page, and clears this field.
     reset_at: Option<u64>,
 }
 

@@ -23,7 +23,7 @@ use starling_types::{Bucket, Level};
 /// The result of a plot.
 pub type Played = Result<(), String>;
 
-/// The keys that plots use. There are several, so that they cover different orders of replicas.
+/// The keys that plots use. There are several, because the order of the replicas differs from key to key.
 pub const KEYS: Range<usize> = 0..12;
 
 /// The nodes that hold all keys at first.
@@ -38,7 +38,7 @@ const AT_LAST: Duration = Duration::from_secs(60);
 /// The kind of a write.
 #[derive(Clone, Copy)]
 pub enum Written {
-    /// A value that replaces the versions on the first node written to.
+    /// A value that replaces all versions on the node that mints it.
     Value,
     /// A value that replaces nothing.
     Sibling,

@@ -78,8 +78,8 @@ pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
     targets.collect()
 }
 
-/// The rows of a machine's purge queue (`Space::Deletes`) for keys that are deleted or expire soon. Skips rows dated
-/// far in the future, which may come from a clock that was a year ahead.
+/// The rows of a machine's purge queue (`Space::Deletes`) for keys that are deleted or expire soon. Skips rows whose
+/// purge date is far in the future: a clock that was a year ahead may have set that date.
 pub(crate) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
     const SOON_MS: u64 = 3_600_000;
     let machine = &world.machines[number];

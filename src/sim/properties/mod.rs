@@ -1,7 +1,7 @@
-//! The properties of the design's table (correctness, section 9), each in a file of its own.
+//! Checks the properties in the table of correctness, section 9. Each check has its own file.
 //!
-//! These checks use the recorded history. Convergence, quiescence, hash trees, drained hints and bounds (P7, P9 to P11)
-//! are checked in `phases.rs` while the world still runs. So is P15.
+//! These checks use the recorded history. Other checks need a running world, so `phases.rs` runs them: convergence,
+//! quiescence, hash trees, drained hints and bounds (P7, P9 to P11), and the change feed (P15).
 
 mod linearizable_registers;
 mod one_process_a_directory;

@@ -1,7 +1,8 @@
 //! Only one process may serve as a given node:
 //!
 //! - If a second process starts on a copy of the data directory, the second process exits.
-//! - If the first process is unreachable at that time, the first one stops serving when it returns instead.
+//! - If the first process is unreachable at that time, the second one takes over. The first process then stops serving
+//!   when it returns.
 //! - No other process exits as a duplicate.
 
 use crate::evidence::Violation;

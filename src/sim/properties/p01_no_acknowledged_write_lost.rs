@@ -1,5 +1,5 @@
-//! P1: after the end of all faults each acknowledged value is in the record on every replica, or
-//! was covered by the context of a later write. P5 checks that the later write had seen it.
+//! P1: after all faults have ended, each acknowledged value is on every replica, unless the context of a later write
+//! covered it. P5 checks that the later write had really seen the value.
 
 use crate::evidence::{KeyEvidence, Promises, Violation};
 

@@ -1,6 +1,6 @@
 //! P2: with R+W > n, a read shows every write that completed before the read began, unless a later write has replaced
-//! it. The same holds for the internal read that precedes a write without a context, which uses that write's
-//! consistency level.
+//! it. A write without a context begins with an internal read, at the write's consistency level. P2 holds for that read
+//! too.
 
 use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
 use crate::history::{Claim, ClientOutcome};
@@ -26,7 +26,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     blind_writes(key, &writes, violations);
 }
 
-/// Checks that the read before a blind write missed nothing.
+/// Checks the internal read of each *blind* write: a write without a context.
 fn blind_writes(key: &KeyEvidence, writes: &[Acknowledged<'_>], violations: &mut Vec<Violation>) {
     for mint in key.mints.iter().filter(|mint| key.claim(mint) == Some(&Claim::OwnRead)) {
         let blind = key.attempts.iter().find(|(number, _)| *number == mint.attempt);

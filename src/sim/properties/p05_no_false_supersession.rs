@@ -81,8 +81,8 @@ fn in_the_end(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violati
     }
 }
 
-/// Checks each version that a read's context covers but the read does not show. The context must also cover a write
-/// that replaced it.
+/// Checks that no read hides a version without reason. If a read's context covers a version that the read does not
+/// show, the context must also cover a write that replaced that version.
 fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) {
     if key.plan.kind == KeyKind::Lww {
         return;

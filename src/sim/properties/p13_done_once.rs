@@ -47,8 +47,8 @@ fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
     let is_named = |dot: &Dot| key.versions.get(dot).is_some_and(|version| version.is_done_once);
     let is_shown = |dot: Dot| read.shown.iter().any(|(shown, _)| *shown == dot);
     let is_seen = |dot: &Dot| read.context.contains(*dot);
-    // Find the writes with several attempts. Replacement is checked only if there is just one: with two, a late attempt
-    // of either write may rightly have replaced the other write.
+    // Find the writes of which the read's context covers several attempts. Replaced attempts are checked only if there
+    // is exactly one such write. With two, a late attempt of either write may rightly have replaced the other write.
     let repeated = key
         .versions
         .keys()

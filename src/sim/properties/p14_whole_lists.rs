@@ -1,5 +1,5 @@
-//! P14: if a majority acknowledged a value before a quorum list began, the list includes its key, unless the key may
-//! have been deleted since. The list shows no version that such a write replaced.
+//! P14: a list at quorum reflects every write that a majority acknowledged before the list began. It includes the
+//! write's key, unless the key may have been deleted since. It shows no version that the write replaced.
 
 use std::collections::BTreeMap;
 

@@ -46,7 +46,8 @@ pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
     Some(Violation::new(NAME, format!("{wrong}: {query:?}")))
 }
 
-/// Checks the sort order. Results don't include their terms, so each is assigned the first term that keeps the order.
+/// Checks the sort order. A result does not say which of its value's terms matched, so the check assumes the lowest
+/// term that keeps the results in order.
 fn check_order(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<String> {
     let mut results: Vec<_> = query.results.iter().collect();
     if query.is_reversed {

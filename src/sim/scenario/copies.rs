@@ -17,7 +17,7 @@ const PERCENT: u32 = 4;
 /// Copies start within this period, which begins once all nodes serve.
 const BETWEEN_MS: std::ops::Range<u64> = 8_000..50_000;
 
-/// Adds the copies if the seed is selected, and returns whether it is.
+/// Adds the copies, if the seed is selected. Returns whether it added them.
 pub(super) fn turn_some(scenario: &mut Scenario) -> bool {
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
     let turns = random.random_ratio(PERCENT, 100);

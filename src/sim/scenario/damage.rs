@@ -1,6 +1,6 @@
-//! Damages a disk that holds a write which another replica has missed (see [`lopsided`]). A read that trusted the
-//! damaged replica would miss the write. The writer is briefly cut off from the damaged replica, so that the damage is
-//! not repaired before any read.
+//! One replica misses a write (see [`lopsided`]), and then the disk of a replica that has the write is damaged. A read
+//! that trusted the damaged replica would miss the write. The node that took the write is briefly cut off from the
+//! damaged replica, so that reads can meet the damage before it is repaired.
 
 use rand::rngs::StdRng;
 

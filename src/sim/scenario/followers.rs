@@ -36,7 +36,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed >= READERS_FROM && is_promised {
         scenario.following = Following::AtRandom;
         scenario.upgraded_at_ms.fill(0);
-        // The readers' checks compare contexts, so tokens must not omit any dots.
+        // The readers' checks compare contexts, so context tokens must not omit any dots.
         scenario.has_least_tokens = false;
     }
 }

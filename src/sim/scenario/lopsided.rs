@@ -43,7 +43,7 @@ pub(super) fn turn(
     (nodes, spares): (usize, usize),
     then: impl FnOnce(&mut Scenario, &mut StdRng, &Roles),
 ) {
-    // Skip the first node, which drives transitions and must reach all nodes.
+    // The writer is never the first node, because that node drives transitions and must reach all others.
     let writer = random.random_range(1..nodes);
     // Cut off only a minority, so that writes still reach a quorum.
     let others = (0..nodes - 2).map(|i| 1 + (writer + i) % (nodes - 1));

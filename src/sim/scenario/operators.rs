@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use super::SAFETY_PHASE;
 
-/// The bucket whose n operators change. Some scenarios resize a second bucket too.
+/// Operators change this bucket's number of replicas. Some scenarios resize a second bucket too.
 pub(super) const RESIZED_BUCKET: &str = "free";
 
 /// An operator's request. Nodes are counted from 0.

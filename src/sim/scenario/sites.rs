@@ -82,8 +82,8 @@ impl SitesScenario {
     }
 }
 
-/// A site of three nodes without faults, which purges after a second. Each site needs its own seed, because equal seeds
-/// generate equal actors.
+/// A site with three nodes and no faults. It purges deletions after a second. Each site needs its own seed, because
+/// equal seeds generate equal actors.
 pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     Scenario {
         seed: random.random(),
@@ -110,8 +110,8 @@ pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     }
 }
 
-/// A site with random faults, of which the fraction `share` is kept. Faults that lose data unnoticed are left out, as
-/// they are in the change feed's scenarios.
+/// A site with random faults. `share` is the fraction of the drawn faults to keep. As in the change feed's scenarios,
+/// no fault may make a node lose data without noticing.
 fn faulty_site(random: &mut StdRng, keys: Vec<KeyPlan>, share: f64) -> Scenario {
     let nodes = random.random_range(FEWEST_NODES..=4);
     let victim = random.random_range(0..nodes);

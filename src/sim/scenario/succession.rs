@@ -1,5 +1,6 @@
-//! Scenarios in which back-to-back transitions change a bucket's n, and so move it to another replica table. Either one
-//! bucket goes back and forth (3, 5, 3, 1), or two buckets take turns moving to the same table.
+//! Scenarios that change a bucket's `n` several times in quick succession. Each `n` has its own replica table, so each
+//! transition moves the bucket to another table. Either one bucket goes back and forth (3, 5, 3, 1), or two buckets
+//! take turns moving to the same table.
 //!
 //! Each transition then runs into the leftovers of the previous one:
 //!
@@ -63,7 +64,7 @@ fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     scenario.operators.sort_by_key(|planned| planned.at_ms);
 }
 
-/// Keeps only a few faults that lose no data, so that transitions finish and leave time for purges.
+/// Drops most faults, and all that lose data, so that transitions finish and leave time for purges.
 fn calm_down(scenario: &mut Scenario, random: &mut StdRng) {
     scenario.faults.retain(|planned| {
         let is_lasting = matches!(planned.fault, Fault::Weather(_) | Fault::ClockJump { .. });

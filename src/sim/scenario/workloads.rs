@@ -28,7 +28,8 @@ pub enum Workload {
     Sessions,
 }
 
-/// Sets the workload, if the seed is in one of these ranges. Keeps all faults that a `quorum` write must survive.
+/// Sets the workload, if the seed is in one of these ranges. Also removes the faults that a `quorum` write need not
+/// survive.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed < EDITORS_FROM {
         return;
@@ -43,8 +44,8 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
         SESSIONS_FROM.. => {
-            // Make `gc_grace` outlast the run. After that period, a session stops demanding a write that no replica
-            // has, which the check would report as a violation.
+            // Make `gc_grace` outlast the run. If no replica has a session's write after `gc_grace`, the session's
+            // reads succeed without it. The check would report that as a violation.
             scenario.gc_grace = Duration::from_secs(3_600);
             Workload::Sessions
         }

@@ -138,7 +138,7 @@ impl Deployment {
             state.is_some_and(|state| state.features.sites().named(&site_name(about)).is_err())
         };
         let request = |node: Arc<Node>| {
-            // An earlier attempt may have removed the site without a response.
+            // An earlier attempt may have removed the site, although no response arrived.
             let (is_done, order) = (matches!(order, SiteOrder::Remove) && is_gone(), order.clone());
             async move {
                 match node.change_site(site_name(about), order).await {

@@ -30,7 +30,7 @@ struct FaultyRun<'a> {
     sites: &'a Deployment,
     scenario: &'a SitesScenario,
     visits: Visits<'a>,
-    /// Indexed by site, because sites join in the order of their numbers.
+    /// Indexed by site. Pushing keeps the indexes right, because sites join in the order of their numbers.
     editors: RefCell<Vec<Editors>>,
 }
 

@@ -155,8 +155,8 @@ async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[X]).await
 }
 
-/// Holds B's requests for changes before they reach A. B's pull keeps the state `following` until the requests have
-/// timed out at all of A's URLs.
+/// Holds B's requests for changes before they reach A. B still reports its pull as `following`, until a request has
+/// timed out at each of A's URLs.
 async fn stop_polls(stage: &SiteStage<'_>) -> Checked<Gate> {
     let changes = stage.block(B, A, Hold(Request(Changes)));
     stage.until("no request for changes is open", || changes.caught() > 0).await?;

@@ -23,7 +23,8 @@ use starling_protocol::causality::{Content, Record, Shown, Value};
 use starling_storage::Space;
 use starling_types::{KeyPath, Level};
 
-/// The property that fails if a plot can't set up its situation. That does not count as finding a planted bug.
+/// The property that fails if a plot can't set up its situation. Such a failure does not count as finding a planted
+/// bug.
 const STAGED: &str = "the plot is played";
 
 const AT_LAST: Duration = Duration::from_secs(40);

@@ -66,7 +66,8 @@ impl<'a> Visits<'a> {
 
     fn check_lag(&self, site: usize) -> Checked {
         let (world, writes) = (&self.sites.worlds[site], self.writes.borrow());
-        // Skip runs with clock jumps: a restarted node measures its downtime by the wall clock.
+        // Skip runs with clock jumps. A restarted node measures its downtime by the wall clock, so a jump can make the
+        // reported lag wrong.
         let jumps =
             world.scenario.faults.iter().any(|it| matches!(it.fault, Fault::ClockJump { .. }));
         if jumps || writes.is_empty() {

@@ -18,7 +18,8 @@ pub struct Noted {
     pub from_ms: u64,
 }
 
-/// The index key of a record with a purge date.
+/// The index key of a record with a purge date. It consists of a zero byte, n, the partition, the date in ms since 1970
+/// (8 bytes, big-endian), the bucket, a zero byte, and the client's key.
 ///
 /// # Panics
 /// If the argument is too short to be a [`record_key`](super::record_key).
@@ -64,7 +65,7 @@ pub fn dated_of(vnode: VnodeId) -> KeyRange {
     KeyRange::prefix(dated_prefix(vnode))
 }
 
-/// The entries of a vnode's records whose date is this one, or an earlier one.
+/// The entries of a vnode's records whose purge date is `until_ms` or earlier.
 pub fn dated_until(vnode: VnodeId, until_ms: u64) -> KeyRange {
     let prefix = dated_prefix(vnode);
     let behind = until_ms.saturating_add(1).to_be_bytes();

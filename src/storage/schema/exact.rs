@@ -14,19 +14,23 @@ const PREFIX_BYTES: usize = 12;
 
 /// Builds the keys of one copy of a group's state and log. A node has a second copy while it receives a newer state.
 ///
-/// Each key begins with the group (8 bytes) and the number of a copy of its state (4). Numbers
-/// are big-endian, and each value is a [`frame`](crate::frame).
+/// Each key begins with the group's id (8 bytes) and the copy's number (4 bytes). Numbers are big-endian, and each
+/// value is a [`frame`](crate::frame).
 ///
 /// | space | rest of the key | value |
 /// |---|---|---|
-/// | `Exact` | `h` | the head of the state |
-/// | `Exact` | `k` or `v`, key | the key's last write; the same with its value |
-/// | `Exact` | `c`, revision (8) | the key that it changed |
+/// | `Exact` | `h` | the bucket-wide state, such as the last applied entry and the revision |
+/// | `Exact` | `k`, key | the metadata of the key's last write |
+/// | `Exact` | `v`, key | that metadata and the value |
+/// | `Exact` | `c`, revision (8) | the key that this revision changed |
 /// | `Exact` | `d`, kind (1), date (8), name | something to remove later |
-/// | `Exact` | `s`, session (8); `r`, session, number (8); `n`, hash (16) | a session; its receipts; the receipt of an `Idempotency-Key` |
+/// | `Exact` | `s`, session (8) | a session |
+/// | `Exact` | `r`, session (8), number (8) | the receipt of one of the session's requests |
+/// | `Exact` | `n`, hash (16) | the receipt of an `Idempotency-Key` |
 /// | `Exact` | `b`, hash (16) | the length of the values in that receipt |
 /// | `Exact` | `i` | the declarations of the indexes, and their progress |
-/// | `Exact` | `i`, index (8), `k`, key; `i`, index, `p`, position | the positions of the key; the key at the position |
+/// | `Exact` | `i`, index (8), `k`, key | the key's positions in the index |
+/// | `Exact` | `i`, index (8), `p`, position | the key at this position |
 /// | `Log` | `h` | term, vote, and where the log begins |
 /// | `Log` | `l`, index (8) | an entry |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ const ID_BYTES: usize = size_of::<IndexId>();
 ///
 /// | rest of the key | value |
 /// |---|---|
-/// | 0 | the record at which the build resumes; none once it has ended |
+/// | 0 | the record at which building the index resumes, or `None` once the index is built |
 /// | position, n (1) | the latest expiry of a value with this term |
 ///
 /// The row key includes the replication factor `n`. While a bucket's `n` changes, a node can store a record under both
@@ -23,7 +23,8 @@ const ID_BYTES: usize = size_of::<IndexId>();
 pub struct IndexRows(pub IndexId);
 
 impl IndexRows {
-    /// The key of the mark that requests a sweep for stale rows. It belongs to no index.
+    /// The key of a marker that belongs to no index. If the marker is present at startup, the node sweeps the indexes
+    /// to remove stale rows.
     pub const SWEEP_MARK: Bytes = Bytes::from_static(&[0]);
 
     /// The index that a key belongs to.

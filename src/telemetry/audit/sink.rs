@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 /// How many bytes of lines may wait for the disk. Further lines are lost.
 const MOST_WAITING_BYTES: usize = 16 << 20;
 
-/// How long the thread gathers lines after each write. Waking it for every line would cost more than the line.
+/// How long the thread gathers lines after each write. Waking the thread for every line would cost more than writing
+/// the line.
 const GATHER: Duration = Duration::from_millis(10);
 
 /// The handle of the writer thread. After it is dropped, the thread writes the remaining lines and exits.

@@ -17,8 +17,8 @@ use super::outbox::MOST_WAITING;
 /// How many characters of a collector's message are logged.
 const LONGEST_MESSAGE: usize = 500;
 
-/// The minimum interval between logged collector messages. Deduplication alone fails when messages differ only in a
-/// number.
+/// The minimum interval between logged collector messages. Skipping repeated messages is not enough, because messages
+/// may differ only in a number.
 const BETWEEN_MESSAGES: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]

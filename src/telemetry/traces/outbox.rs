@@ -149,8 +149,8 @@ impl Outbox {
     }
 }
 
-/// The attributes that describe this node to the collector. The service name is the first that is set of
-/// `traces.service_name`, `OTEL_SERVICE_NAME`, and `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
+/// The attributes that describe this node to the collector. The service name comes from the first of these that is set:
+/// `traces.service_name`, `OTEL_SERVICE_NAME`, or `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
 fn resource(settings: &TraceSettings, node: &NodeId) -> Resource {
     let variable = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
     let name = settings.service_name.clone().or(variable);

@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 /// How many names are counted at once.
 pub(super) const MOST_NAMES: usize = 512;
 
-/// When the table is full, this many names with the most bytes are kept, even if they have few requests.
+/// Eviction spares the names with the most bytes, even if they have few requests. This is how many it spares.
 const KEPT_FOR_BYTES: usize = 100;
 
 /// How much a bucket, a key or a token was used.

@@ -35,11 +35,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// A key with at least this many siblings is reported in `Top::siblings`.
 const MANY_SIBLINGS: usize = 10;
 
-/// How long a key with many siblings is still reported after its last request. The siblings alert waits longer than
-/// this before it fires.
+/// How long a key with many siblings is still reported after its last request. The alert `StarlingManySiblings` waits
+/// longer than this, so a single request can't trigger it.
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
-/// Each ranking in `Top` has this many names with the most requests, and this many with the most bytes.
+/// The size of each ranking in `Top`: it lists this many names by requests, plus this many by bytes.
 const MOST_LISTED: usize = 100;
 
 /// The kind of a client's operation.

@@ -27,7 +27,8 @@ struct Written {
     is_over: bool,
     /// The values of all writes that ended before the drop finished, whatever their outcome.
     old: BTreeSet<String>,
-    /// The keys that were acknowledged at quorum after the drop. Each is written once, with its name as the value.
+    /// The keys written after the drop whose writes were acknowledged at quorum. Each is written once, with its name as
+    /// the value.
     new: Vec<String>,
 }
 
@@ -98,8 +99,8 @@ impl Stage {
     }
 }
 
-/// After the drop, no disk may hold a value from before it, not even a disk restored from a snapshot. Values written
-/// after the drop must survive, and a context from before the drop must not replace them.
+/// Checks that no disk holds a value from before the drop, not even a disk restored from a snapshot. Values written
+/// after the drop must survive. A write with a context from before the drop must not replace them.
 pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let mut random = StdRng::seed_from_u64(stage.world.scenario.seed);
     stage.begin(None).await?;

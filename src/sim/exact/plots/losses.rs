@@ -16,7 +16,8 @@ fn ids(nodes: &[usize]) -> BTreeSet<NodeId> {
 }
 
 impl Stage {
-    /// Removes nodes. Returns after the ring has changed, but before the set of voters has.
+    /// Removes nodes from the ring. Returns as soon as the transition has ended, while they are still voters of the
+    /// group.
     async fn remove_until_finish(&self, nodes: &[usize]) -> Played {
         self.apply("removes voters", ChangeRequest { leave: ids(nodes), ..<_>::default() }).await?;
         until("the transition is finished", || self.state().transition.is_none()).await

@@ -45,7 +45,7 @@ impl Stage {
 }
 
 /// In an ordinary bucket, two isolated replicas each store an attempt of the same write. A client sees and deletes one
-/// attempt. The other attempt arrives later, and must stay invisible.
+/// attempt. The other attempt reaches the remaining replicas later, and must not bring the value back.
 pub async fn an_attempt_comes_late(stage: &Stage, is_first_late: bool) -> Played {
     stage.begin(None).await?;
     let stage = stage.ordinary();

@@ -51,8 +51,8 @@ impl Stage {
             .ok_or_else(|| broken(format!("{} can't be followed", self.bucket)))
     }
 
-    /// Tries to overwrite a key on the condition that it still has the ETag from the earlier response `wrote`. Returns
-    /// whether the condition held.
+    /// Sends a conditional write, which requires that the key still has the ETag in the earlier response `wrote`.
+    /// Returns whether the condition held.
     async fn matches(&self, key: &str, wrote: &WriteAnswer) -> Result<bool, Violation> {
         let mut write = self.write_of(key, "replaced");
         write.mutation.conditions = vec![Condition::SetIsOneOf(wrote.set.into_iter().collect())];
