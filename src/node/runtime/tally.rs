@@ -102,7 +102,7 @@ impl Tally {
     pub fn count(&self, operation: &str, outcome: &str, took: Duration) {
         let is_write = match operation {
             "get" | "head" | "list" | "find" => false,
-            "put" | "edit" | "delete" | "batch" => true,
+            "put" | "edit" | "patch" | "delete" | "batch" => true,
             _ => return,
         };
         // Rate limiting is caused by the tenant, not by the node's health.
@@ -190,13 +190,15 @@ mod tests {
             ("get", "ok"),
             ("head", "not-found"),
             ("put", "timeout"),
+            ("patch", "ok"),
+            ("edit", "ok"),
             ("batch", "ok"),
             ("get", "overloaded"),
             ("cluster", "internal"),
         ] {
             tally.count(operation, outcome, QUICK);
         }
-        let expected = Requests { reads: 3, writes: 2, refused: 1, failed: 1 };
+        let expected = Requests { reads: 3, writes: 4, refused: 1, failed: 1 };
         assert_eq!(tally.totals(), expected);
         assert!(!tally.lately().is_overloaded, "one is not many");
     }
