@@ -50,7 +50,7 @@ impl Text {
         if self.encoding == UTF_8 {
             return Ok(input);
         }
-        let decoder = self.encoding.new_decoder_without_bom_handling();
+        let decoder = Some(self.encoding.new_decoder_without_bom_handling());
         let decoded =
             Decoded { input, decoder, text: Vec::new(), given: 0, lines: Lines::default() };
         Ok(Box::new(BufReader::with_capacity(DECODED_BYTES, decoded)))
@@ -95,7 +95,8 @@ impl Lines {
 /// Decodes a text while it is read.
 struct Decoded {
     input: Input,
-    decoder: Decoder,
+    /// `None` after the end of the file, because a finished decoder panics if it is used again.
+    decoder: Option<Decoder>,
     text: Vec<u8>,
     /// How much of `text` was read.
     given: usize,
@@ -106,24 +107,28 @@ impl Decoded {
     /// Decodes the next chunk into `self.text`. At the end of the file, `self.text` is left empty.
     fn decode(&mut self) -> io::Result<()> {
         self.given = 0;
-        loop {
+        self.text.clear();
+        while self.text.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
             let bytes = self.input.fill_buf()?;
             let is_last = bytes.is_empty();
             self.text.resize(DECODED_BYTES, 0);
             let (result, read, written) =
-                self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
+                decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, is_last);
             self.input.consume(read);
             self.text.truncate(written);
             self.lines.pass(&self.text);
             if let DecoderResult::Malformed(..) = result {
-                let (line, name) = (self.lines.next(), self.decoder.encoding().name());
+                let (line, name) = (self.lines.next(), decoder.encoding().name());
                 let why = format!("line {line}: some bytes are not valid {name}");
                 return Err(io::Error::new(ErrorKind::InvalidData, why));
             }
-            if written > 0 || is_last {
-                return Ok(());
+            if is_last {
+                self.decoder = None;
             }
         }
+        Ok(())
     }
 }
 
@@ -171,6 +176,17 @@ mod tests {
             (text.replace('\u{eb}', "\u{91}").chars().map(|c| c as u8).collect(), Some("mac")),
         ] {
             assert!(read(&bytes, named).as_ref() == Ok(&text), "{named:?}, {:?}", &bytes[..20]);
+        }
+    }
+
+    /// The parsers do this if the last line has no line break.
+    #[test]
+    fn the_end_of_a_decoded_text_can_be_read_again() {
+        let source = Source::copy_of(Box::new(io::Cursor::new(b"id\nZo\xeb"))).expect("copied");
+        let text = Text::of(source, Some(encoding_rs::WINDOWS_1252)).expect("a text");
+        let mut input = text.read().expect("opened");
+        for expected in ["id\nZo\u{eb}", "", ""] {
+            assert_eq!(io::read_to_string(&mut input).expect("read"), expected);
         }
     }
 
