@@ -535,3 +535,27 @@ fn fresh_does_not_empty_a_foreign_folder() {
     assert!(stderr(&output).contains("no dev cluster"), "{}", stderr(&output));
     assert!(precious.exists());
 }
+
+#[test]
+fn a_new_certificate_replaces_neither_the_authority_nor_the_key_of_another() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let dir = folder.path().to_str().expect("UTF-8");
+    let cert = |arguments: &[&str]| run(&[&["cert"], arguments, &["--dir", dir]].concat());
+    let files = || {
+        ["authority", "authority-key", "web-key"]
+            .map(|name| std::fs::read(folder.path().join(format!("{name}.pem"))).expect("a file"))
+    };
+    assert_code(&cert(&["init"]), 0);
+    assert_code(&cert(&["node", "web"]), 0);
+    let before = files();
+    for kind in ["node", "client"] {
+        for name in ["authority", "authority-key", "web-key"] {
+            let refused = cert(&[kind, name, "--force"]);
+            assert_code(&refused, 2);
+            assert!(stderr(&refused).contains("choose another name"), "{}", stderr(&refused));
+        }
+    }
+    assert_eq!(files(), before);
+    assert_code(&cert(&["client", "api-key"]), 0);
+    assert_code(&cert(&["client", "api-key", "--force"]), 0);
+}

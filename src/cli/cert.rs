@@ -211,6 +211,7 @@ impl Folder {
 
     /// Creates a certificate with a new key, and reports it to the user.
     fn make(&self, wanted: &Wanted<'_>) -> anyhow::Result<(PathBuf, PathBuf)> {
+        self.refuse_files_of_others(wanted.name)?;
         let authority = self.authority()?;
         let key = PrivateKey::generate()?;
         let issued = authority.issue(wanted, &key.public())?;
@@ -223,6 +224,18 @@ impl Folder {
             );
         }
         Ok(files)
+    }
+
+    /// Refuses a name whose files would replace the certificate authority, or the key of another certificate. `--force`
+    /// does not allow that, because a replaced key is lost.
+    fn refuse_files_of_others(&self, name: &str) -> Result<(), WrongUsage> {
+        let owner = match name.strip_suffix("-key") {
+            Some(owner) if self.file(owner).exists() => format!("the certificate {owner}"),
+            _ if name == AUTHORITY => "the certificate authority".to_owned(),
+            _ => return Ok(()),
+        };
+        let file = self.file(name);
+        Err(WrongUsage(format!("{} belongs to {owner}; choose another name", file.display())))
     }
 
     /// Writes both files, or neither if one is there already.
