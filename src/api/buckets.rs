@@ -293,6 +293,18 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub used_bytes: Option<u64>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "DroppingView")]
+    pub dropping: Option<Value>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub last_drop: Option<u64>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "GroupView")]
+    pub group: Option<Value>,
 }
 
 /// A merge patch of a bucket's properties (RFC 7396). Omitted properties are unchanged, and `null` restores the
@@ -396,6 +408,9 @@ impl From<BucketChange> for BucketPatch {
             limits,
             sites,
             used_bytes: _,
+            dropping: _,
+            last_drop: _,
+            group: _,
         } = change;
         Self {
             n: Some(n),

@@ -47,22 +47,12 @@ fn responses_of_later_releases_can_be_read() {
 #[test]
 fn a_bucket_update_round_trips_and_omits_unset_fields() {
     let change = BucketChange {
-        declared: None,
         n: Some(2),
         r: Some(Level::One),
         w: Level::parse_count("2").ok(),
         resolve: Some(Resolve::Lww),
-        sloppy: None,
-        changes: None,
         ttl: "90m".parse().ok(),
-        group_by: None,
-        exact: None,
-        documents: None,
-        indexes: None,
-        index_states: None,
-        limits: None,
-        used_bytes: None,
-        sites: None,
+        ..BucketChange::default()
     };
     let written = serde_json::to_value(&change).expect("it encodes");
     let expected = json!({"n": 2, "r": "one", "w": 2, "resolve": "lww", "ttl": "90m"});

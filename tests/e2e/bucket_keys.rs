@@ -1,7 +1,12 @@
 //! Keys and buckets of every kind, stored and read through different nodes.
 
+use std::time::Duration;
+
+use serde_json::json;
+
 use crate::cluster::Cluster;
 use crate::http::Request;
+use crate::process::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_bytes_are_a_key_and_none_is_normalised() {
@@ -96,4 +101,26 @@ async fn targets_and_headers_beyond_all_bounds_are_refused() {
     let meta = Request::put("/v1/kv/b/k", "v").header("Starling-Meta-Large", "x".repeat(4_097));
     cluster.ask(0, meta).await.expect_problem(431, "headers-too-large");
     cluster.assert_untouched("b", "k").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_properties_of_any_bucket_can_be_sent_back_unchanged() {
+    let cluster = Cluster::start(1).await;
+    let properties =
+        async |target: &str| cluster.ask(0, Request::get(target)).await.expect(200).json();
+    let set = async |target: &str, properties| {
+        cluster.ask(0, Request::json("PUT", target, &properties)).await.expect(200).json()
+    };
+    let (exact, dropped) = ("/v1/buckets/exact", "/v1/buckets/dropped");
+    set(exact, json!({"exact": true, "ttl": "1h"})).await;
+    cluster.ask(0, Request::new("POST", format!("{dropped}/drop"))).await;
+    for (target, read_only) in [(dropped, "last_drop"), (exact, "group")] {
+        eventually(read_only, Duration::from_secs(60), || async {
+            !properties(target).await[read_only].is_null()
+        })
+        .await;
+        let before = properties(target).await;
+        let after = set(target, before.clone()).await;
+        assert_eq!((&after["exact"], &after["ttl"]), (&before["exact"], &before["ttl"]));
+    }
 }
