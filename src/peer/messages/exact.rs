@@ -281,11 +281,12 @@ impl ExactAsk {
         let is_edit = |it: &KeyOperation| matches!(it.action, KeyAction::Edit { .. });
         match self {
             Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
-            Self::Relay(_)
-            | Self::Read(ExactQuery {
-                keys: QueriedKeys::Each(_) | QueriedKeys::Indexed(_), ..
-            })
-            | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
+            Self::Read(query) | Self::ReadStale(query)
+                if matches!(query.keys, QueriedKeys::Each(_) | QueriedKeys::Indexed(_)) =>
+            {
+                14
+            }
+            Self::Relay(_) | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
             _ => 13,
         }
     }

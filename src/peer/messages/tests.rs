@@ -4,8 +4,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Aside, Envelope, Gossip, Mark, PastBoot, Refusal, Reply, Request, Unsayable, UpgradeAsk,
-    Versioned, decode, decode_with, encode, encode_with,
+    Aside, Envelope, ExactAsk, ExactQuery, Gossip, Mark, PastBoot, QueriedKeys, Refusal, Reply,
+    Request, Unsayable, UpgradeAsk, Versioned, decode, decode_with, encode, encode_with,
 };
 use starling_protocol::tagged::Tagged;
 use starling_types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
@@ -113,6 +113,14 @@ fn the_first_version_neither_encodes_nor_decodes_later_messages() {
     bytes.pop();
     bytes[0] = 11;
     assert!(matches!(decode::<Envelope>(&bytes, SPOKEN), Err(Refusal::Malformed)));
+}
+
+#[test]
+fn a_read_of_several_keys_of_an_exact_bucket_needs_version_14_at_any_level() {
+    let query = ExactQuery { keys: QueriedKeys::Each(Vec::new()), limit: 1, with_bodies: true };
+    for ask in [ExactAsk::Read(query.clone()), ExactAsk::ReadStale(query)] {
+        assert_eq!(ask.since(), 14, "{ask:?}");
+    }
 }
 
 #[test]
