@@ -241,17 +241,17 @@ fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Argumen
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);
     }
     if !outcome.is_good() {
-        println!(
-            "\nto see it again:\n  {}{}{}",
-            command(seed, only),
-            if arguments.exact { " --exact" } else { "" },
-            if arguments.sites { " --sites" } else { "" }
-        );
+        println!("\nto see it again:\n  {}", command(seed, only, arguments));
     }
 }
 
-fn command(seed: u64, only: &Selection) -> String {
+fn command(seed: u64, only: &Selection, arguments: &Arguments) -> String {
     let mut command = format!("cargo sim --seed {seed} --trace");
+    command.push_str(if arguments.exact { " --exact" } else { "" });
+    command.push_str(if arguments.sites { " --sites" } else { "" });
+    if let Some(bug) = arguments.bug {
+        command.push_str(&format!(" --bug {bug:?}"));
+    }
     if let Some(actions) = &only.actions {
         let actions: Vec<String> = actions.iter().map(usize::to_string).collect();
         command.push_str(&format!(" --only-actions '{}'", actions.join(",")));
@@ -262,7 +262,7 @@ fn command(seed: u64, only: &Selection) -> String {
     }
     if let Some(steps) = &only.steps {
         let steps: Vec<String> = steps.iter().map(|(c, s)| format!("{c}.{s}")).collect();
-        command.push_str(&format!(" --only-steps {}", steps.join(",")));
+        command.push_str(&format!(" --only-steps '{}'", steps.join(",")));
     }
     command
 }
@@ -347,4 +347,19 @@ fn read_seeds(file: &Path) -> Result<Vec<u64>, String> {
         line.parse().map_err(|_| format!("{}: {line:?} is not a seed", file.display()))
     });
     parsed.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_replays_a_failure_has_its_bug_and_quotes_empty_lists() {
+        let arguments = Arguments::parse_from(["sim", "--bug", "EarlyAcknowledgement"]);
+        let only = Selection { steps: Some(Vec::new()), ..Selection::default() };
+        assert_eq!(
+            command(7, &only, &arguments),
+            "cargo sim --seed 7 --trace --bug EarlyAcknowledgement --only-steps ''"
+        );
+    }
 }
