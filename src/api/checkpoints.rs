@@ -8,7 +8,8 @@ use starling_types::{Bucket, NodeId};
 /// The maximum number of file bytes in one response.
 pub const PIECE_BYTES: u64 = 4 << 20;
 
-/// A hold that is still in effect. A backup takes a hold on each node while it makes its checkpoints.
+/// A hold that is still in effect. During a hold, a node purges no keys and deletes no data that has moved. A backup
+/// takes a hold on each node while it makes its checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Hold")]
 pub struct HoldView {

@@ -60,7 +60,7 @@ pub struct ClusterView {
     /// The last complete backup; null if the cluster knows of none.
     #[serde(default)]
     pub last_backup: Option<LastBackupView>,
-    /// The responding node's time, by which values expire, in RFC 3339 format.
+    /// The responding node's time, in RFC 3339 format. This clock decides when values expire.
     #[serde(default)]
     pub time: Option<String>,
 }

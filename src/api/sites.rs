@@ -55,7 +55,8 @@ pub struct SiteView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Pull")]
 pub struct PullView {
-    /// The state of the pull. If several states apply, the first in the list of states is shown.
+    /// The state of the pull. If several states apply, the first of these is shown: `waiting`, `failing`, `differs`,
+    /// `copying`, `following`.
     pub state: PullState,
     /// The replication lag: this site has all writes that the other site had acknowledged at `quorum` this long ago.
     /// `null` until the first copy ends.

@@ -30,7 +30,7 @@ pub struct TokenRequest {
     /// Limits for all tokens of this name. Omitted limits are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<LimitsPatch>,
-    /// Restricts the rights to keys with this prefix. Such a token is always isolated.
+    /// Restricts the rights to keys with this prefix. A prefix also sets `isolated`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// Hides the names and figures of other buckets from it.

@@ -27,8 +27,8 @@ use starling_types::Bucket;
 /// changed.
 const SILENCE: Duration = Duration::from_secs(25);
 
-/// Prints `+ key` for each written key and `- key` for each deleted one, until Ctrl-C. A key may come twice, and states
-/// between two changes may be left out. The bucket needs `starling bucket set BUCKET --changes true`.
+/// Prints `+ key` for each written key and `- key` for each deleted one, until Ctrl-C. A key may be printed twice, and
+/// several quick writes of a key may be printed as one. The bucket needs `starling bucket set BUCKET --changes true`.
 #[derive(Args, Debug)]
 pub(super) struct FollowArgs {
     /// The bucket

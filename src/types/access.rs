@@ -42,7 +42,7 @@ impl AuthMode {
 pub enum Right {
     /// GET and HEAD of keys, listing keys, and looking up their replicas.
     Read,
-    /// PUT and DELETE of keys.
+    /// PUT, POST, PATCH and DELETE of keys.
     Write,
     /// Everything, in all buckets.
     Admin,

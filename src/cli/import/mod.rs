@@ -54,8 +54,8 @@ pub(super) struct ImportArgs {
     bucket: Bucket,
     /// The file; `-` or nothing: stdin
     file: Option<PathBuf>,
-    /// The column of a table, or the field of JSON objects, that has the keys. Each row or object becomes a JSON value. If it
-    /// is given several times, the keys are joined with slashes. `--key ''` selects a first column without a name
+    /// The column of a table, or the field of JSON objects, that has the keys. Each row or object becomes a JSON value.
+    /// Repeat the flag to join several columns into one key, with slashes. `--key ''` selects a first column without a name
     #[arg(long, value_name = "NAME")]
     key: Vec<String>,
     /// The sheet of a workbook. Needed only if several sheets have the column
