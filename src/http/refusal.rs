@@ -25,8 +25,8 @@ impl Signature<'_> {
         answer::protect(headers);
         headers.insert(headers::EPOCH.clone(), HeaderValue::from(self.epoch.get()));
         headers.insert(headers::REQUEST_ID.clone(), answer::text(self.request_id.as_str()));
-        // Add `Starling-Replayed` unless the request certainly has no `Idempotency-Key`. With incomplete headers, it
-        // may have one.
+        // Add `Starling-Replayed: false` if the request has an `Idempotency-Key`, or if its headers are incomplete and
+        // so might include one.
         if unread::header(came, &IDEMPOTENCY_KEY) != Ok(None) {
             headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("false"));
         }

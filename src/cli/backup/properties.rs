@@ -49,7 +49,8 @@ pub(super) struct PropertyChange {
 enum PropertyStep {
     /// Sets these saved properties.
     Set(Value),
-    /// Returns the bucket to the defaults. In a cluster with `declared_only`, it is declared.
+    /// Resets the bucket to the default properties. With `declares`, also sets `declared: true`, because a
+    /// `declared_only` cluster rejects writes to other buckets.
     Reset {
         declares: bool,
     },
@@ -129,8 +130,8 @@ impl ClusterBuckets {
         }
     }
 
-    /// Returns a change that keeps the bucket's properties. It only declares the bucket, if the cluster would otherwise
-    /// reject writes.
+    /// Returns a change that leaves the bucket's properties as they are, with one exception: an undeclared bucket in
+    /// a `declared_only` cluster is declared, so that it accepts writes.
     pub(super) fn keep(&self, bucket: &Bucket) -> PropertyChange {
         if !self.is_declared_only || self.own.contains_key(bucket) {
             return PropertyChange::default();

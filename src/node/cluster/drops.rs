@@ -231,8 +231,9 @@ impl BucketDrops {
             return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
         }
         let applied = self.exact.last_revision(layout, bucket).await?;
-        // Compute an upper bound on an exact bucket's revisions. An unapplied log entry may make them jump to the
-        // clock's time in µs (a new era), so the bound must cover the clock too.
+        // Compute an upper bound on the revisions that an exact bucket has issued. A log entry that is not applied yet
+        // may raise the revision counter to the current time in µs. So take the greater of the applied revision and
+        // the clock, and add a margin for unapplied writes.
         let revision = applied.map_or(0, |applied| {
             applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
         });

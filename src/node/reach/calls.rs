@@ -62,9 +62,10 @@ struct Message<T> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Packing {
     Batch,
-    /// List requests for vnodes of one table (one replication factor). While a bucket changes its n, a node may hold a
-    /// partition in two tables. They need separate messages: the first table's vnode could fill every response, and the
-    /// second would never be listed.
+    /// List requests share a message only if their vnodes have the same replication factor.
+    ///
+    /// While a bucket's n changes, a node may hold two vnodes of one partition. A response has a size limit, so in a
+    /// shared message the first vnode could use it up every time. The second would never be listed.
     List(ReplicationFactor),
 }
 

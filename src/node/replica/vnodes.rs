@@ -1,5 +1,9 @@
-//! The persistent metadata of vnodes: the actor that mints, its floor, the purge numbers, and whether the vnode's data
-//! is complete (correctness, section 2 "When the actor is retired", section 3).
+//! The persistent metadata of each vnode (correctness, section 2 "When the actor is retired", section 3):
+//! - the actor that mints its dots;
+//! - the floor: that actor's highest counter in any purged record;
+//! - its purge number, which fences off records that were read before a purge, and the highest number that it has
+//!   promised;
+//! - whether it may lack acknowledged data.
 //!
 //! An actor is persisted and fsynced before its first dot. It is valid only in the *era* in which it was created: an
 //! unclean stop begins a new era, which retires all actors at once.
@@ -30,7 +34,8 @@ struct Meta {
     floor: u64,
     /// Acknowledged data may be missing.
     is_incomplete: bool,
-    /// The vnode's purge number: records that were read under a lower one are refused.
+    /// A fence that is raised before purged keys are deleted. A record sent between nodes carries the sender's number
+    /// from when it was read. A record with a lower number may be older than the purge, so it is refused.
     purge: PurgeNumber,
     /// The highest purge number to which this node has promised to advance.
     promised: PurgeNumber,
@@ -162,8 +167,9 @@ impl Vnodes {
         meta.actor.map(|(actor, _)| Minter { actor, floor: meta.floor })
     }
 
-    /// Retires the actor, so that the next mint creates a new one. Returns whether there was one. This changes only
-    /// memory: the caller has to rule out a clean shutdown, or persist the new state.
+    /// Retires the actor in memory, so that the next mint creates a new one. Returns whether there was one. The actor
+    /// is still on disk, so a restart could reuse it. The caller must persist the retirement, or make the next stop
+    /// count as unclean.
     pub(super) fn retire(&self, vnode: VnodeId) -> bool {
         self.with(|metas| {
             let meta = metas.entry(vnode).or_default();
@@ -265,8 +271,7 @@ impl Vnodes {
         self.meta(vnode).purge
     }
 
-    /// The highest purge number under which an earlier run may have sent hinted records of this
-    /// vnode.
+    /// The vnode's purge number when this process started. Hints sent before the restart carried at most this number.
     pub fn purge_before(&self, vnode: VnodeId) -> PurgeNumber {
         self.purges_before.get(&vnode).copied().unwrap_or_default()
     }

@@ -130,8 +130,8 @@ async fn a_lost_partition_is_brought_back() {
     is_quiet(&world).await;
 }
 
-/// A failed drop may still have reached the disk. If the node holds the vnode again before the drop is retried, it must
-/// not trust the vnode's in-memory state.
+/// Deleting a vnode may report a failure and still take effect on disk. If the vnode is assigned to this node
+/// again before the deletion is retried, the node must not trust its in-memory state of the vnode.
 #[tokio::test(start_paused = true)]
 async fn after_a_drop_of_unknown_outcome_in_memory_state_is_not_trusted() {
     let world = without_hints().await;
@@ -191,7 +191,8 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     assert_eq!(node.replica.trees.known_root(vnode), Some(0));
 }
 
-/// The rebuild has read the vnode's digests before they were dropped.
+/// The vnode is dropped after the rebuild of its hash tree has read the digests. The rebuilt tree is out of date,
+/// so its root must stay unknown.
 #[tokio::test(start_paused = true)]
 async fn a_tree_that_is_dropped_during_its_rebuild_is_in_doubt() {
     let world = without_hints().await;

@@ -204,8 +204,8 @@ impl Transfer {
         holders.sort_by_key(|peer| !Arc::ptr_eq(peer, layout.this()));
         let mut failure = None;
         for peer in holders.iter().filter(|peer| peer.is_up()) {
-            // On the first try, copy everything instead of comparing digests. This node has only clients' recent
-            // writes, so little is fetched needlessly.
+            // On the first try, copy everything without comparing digests. The vnode holds only recent client writes at
+            // this point, so a comparison would save little.
             let taken = match is_first_try && failure.is_none() {
                 true => self.take_pages(layout, job.vnode, table, peer).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,

@@ -49,7 +49,8 @@ pub enum Answer {
     Pushed(Vec<Option<Carried>>),
     /// To [`Request::Purge`](super::Request::Purge).
     Purge(PurgeAnswer),
-    /// To [`Request::AcceptLoss`](super::Request::AcceptLoss): how many keys were released.
+    /// To [`Request::AcceptLoss`](super::Request::AcceptLoss): the number of damaged keys that were released from
+    /// quarantine.
     Released(u64),
     /// To [`Request::State`](super::Request::State) and [`Request::Join`](super::Request::Join).
     State(Box<ClusterState>),
@@ -158,12 +159,14 @@ pub struct KeysAnswer {
 /// The result of a [`PurgeOrder`](super::PurgeOrder).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeAnswer {
-    /// For each key in turn, whether it was confirmed or done.
+    /// One result per key, in order. For `Confirm`, `Check` and `Holds`: whether the key passed the check. For
+    /// `Strip` and `Delete`: whether the step was applied to the key.
     Keys(Vec<bool>),
     /// `Ok` if the node has promised to adopt the requested purge number. Otherwise the highest purge number that it
     /// has promised.
     Promised(Result<(), PurgeNumber>),
-    /// Whether the step was done or confirmed.
+    /// To `Enter` and `Request::Adopt`: always true. To `NoHints`: whether the node confirms that none of its hints
+    /// for the partition can still be accepted.
     Done(bool),
 }
 

@@ -137,9 +137,9 @@ pub(super) fn distinct<E: Entry>(
     let heads: Vec<Keyed> =
         state.heads().map(|head| (head, state.receipts().intent_of(head.dot))).collect();
     let rank = |at: usize| (heads[at].0.stamp, heads[at].0.dot);
-    // Picks the version that represents a retried write, preferring an attempt that has not expired. This must happen
-    // before contents are compared: an expired attempt looks like a tombstone, so the write would be collapsed with a
-    // real tombstone or with another write's expired attempt.
+    // A retried write may have several versions. Pick one to represent it, before contents are compared. Prefer one
+    // that has not expired: an expired version looks like a tombstone, and would be collapsed with unrelated
+    // tombstones.
     let best = |of: &[usize]| {
         let best = of.iter().copied().max_by_key(|at| (!heads[*at].0.deleted, rank(*at)));
         best.expect("each write has a version")

@@ -89,7 +89,9 @@ impl<'de> Visitor<'de> for Fields {
     }
 }
 
-/// Whether the main table exists, and every table has the ring's partition count and names only nodes of its layout.
+/// Checks the tables that assign partitions to nodes. There must be one for the cluster's replication factor.
+/// Each table must have the cluster's partition count, and refer only to known nodes. A transition's tables are
+/// checked against the transition's nodes.
 fn places_keys(state: &ClusterState) -> bool {
     let fits = |table: &Table, nodes: &[ClusterNode]| {
         let is_known = |id| find(nodes, id).is_some();

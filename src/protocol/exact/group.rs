@@ -94,7 +94,8 @@ pub struct ExactGroup {
 pub struct GroupOrders {
     /// New writes get greater revisions than this.
     pub least_revision: u64,
-    /// The operator's choice among rival copies: the generation to be founded, and the disk whose copy it starts from.
+    /// Set when an operator chooses the copy of the bucket from which the group restarts: the number of the new
+    /// generation, and the disk that has the copy.
     pub chosen: Option<(u32, DiskTag)>,
 }
 

@@ -24,7 +24,8 @@ pub trait Mergeable {
     fn is_pushed(&self) -> bool {
         true
     }
-    /// Whether this is a complete response to [`Want::Full`]. False for a listing's page that has only digests.
+    /// Whether this state has the records themselves. Key listings use this state machine too, and a replica's page
+    /// of a listing may have only digests.
     fn is_full(&self) -> bool {
         true
     }
