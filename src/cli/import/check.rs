@@ -27,6 +27,8 @@ pub(crate) struct Limits {
     is_exact: bool,
     /// Each value has to be a document.
     has_documents: bool,
+    /// The bucket uses `lww`, so a key shows only one of its versions.
+    pub is_lww: bool,
     /// Some node's clock is wrong. That node may be the replica that computes a write's expiry date. The import could
     /// then replace a live value with one that has already expired.
     has_wrong_clock: bool,
@@ -40,6 +42,7 @@ impl Limits {
             needs_dates: false,
             is_exact: false,
             has_documents: false,
+            is_lww: false,
             has_wrong_clock: false,
         }
     }
@@ -50,7 +53,7 @@ impl Limits {
         let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
         let (is_exact, has_documents) =
             (properties["exact"] == true, properties["documents"] == true);
-        Ok(Self { is_exact, has_documents, ..self })
+        Ok(Self { is_exact, has_documents, is_lww: properties["resolve"] == "lww", ..self })
     }
 
     pub(super) fn needing_dates(self, needs_dates: bool) -> Self {

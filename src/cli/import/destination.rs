@@ -9,6 +9,7 @@ use super::batches::Batches;
 use super::place::Place;
 use super::present::Replacing;
 use super::reading::FoundEntry;
+use super::write::Write;
 use super::writer::Writer;
 use crate::client::Client;
 use crate::node_clock::NodeClock;
@@ -22,6 +23,8 @@ pub(crate) struct Destination {
     /// How many batches are sent at once.
     pub jobs: u16,
     pub replacing: Replacing,
+    /// The bucket uses `lww`.
+    pub is_lww: bool,
     pub clock: NodeClock,
 }
 
@@ -67,6 +70,9 @@ impl Destination {
             async move {
                 let mut batch = batch.map_err(before_batch)?;
                 let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
+                if this.is_lww {
+                    batch.writes.values_mut().for_each(Write::keep_newest_value);
+                }
                 let writing = async {
                     writer.wait_for_turn(&batch).await?;
                     let place = (&this.client, &this.bucket, this.level);

@@ -124,6 +124,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         level,
         jobs,
         replacing,
+        is_lww: limits.is_lww,
         clock,
     };
     let written = destination.write_all(found, done, |batch| {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Serialize;
 use starling_client::Request;
@@ -12,7 +14,8 @@ use super::reading::FoundEntry;
 use crate::client::{self, Client, LONGEST};
 use crate::dump::Entry;
 use crate::exit::NotUnique;
-use starling_api::batch::{FoundValue, KeyName};
+use starling_api::batch::KeyName;
+use starling_api::siblings::Sibling;
 use starling_types::{Bucket, Key, Ttl};
 
 /// The `ttl` of values that never expire.
@@ -66,7 +69,7 @@ struct Operation<'a> {
 }
 
 impl Write {
-    /// Converts the file's `number`th entry into one write per version, in order. Skips expired versions.
+    /// Converts the file's `number`th entry into one write per version, oldest first. Skips expired versions.
     pub(super) fn all_of(
         found: FoundEntry,
         number: u64,
@@ -75,7 +78,8 @@ impl Write {
         let FoundEntry { entry, place, .. } = found;
         let key = entry.name()?;
         let modified = super::newer::modified(&entry).ok();
-        let versions = if entry.versions.is_empty() { vec![entry] } else { entry.versions };
+        let mut versions = if entry.versions.is_empty() { vec![entry] } else { entry.versions };
+        versions.sort_by_cached_key(|version| super::newer::modified(version).ok());
         let had_value = versions.iter().any(Entry::has_value);
         let mut writes = VecDeque::new();
         for version in versions {
@@ -106,8 +110,18 @@ impl Write {
         Ok(writes)
     }
 
+    /// Keeps only the newest value among the writes of one key. In a bucket that uses `lww`, the last write would win,
+    /// even if it is a deletion.
+    pub(super) fn keep_newest_value(writes: &mut VecDeque<Self>) {
+        if let Some(newest) = writes.iter().rposition(|write| write.version.has_value()) {
+            writes.truncate(newest + 1);
+            writes.drain(..newest);
+            writes[0].version_number = 0;
+        }
+    }
+
     /// Whether the bucket has what this write would store.
-    pub(super) fn is_stored_as(&self, found: &FoundValue<'_>) -> bool {
+    pub(super) fn is_stored_as(&self, found: &Sibling) -> bool {
         let version = &self.version;
         let date =
             |text: &Option<String>| text.as_deref().map(super::newer::parse).transpose().ok();
@@ -116,12 +130,16 @@ impl Write {
             (Some(Some(one)), Some(Some(other))) => (one - other).abs() < time::Duration::MINUTE,
             (one, other) => one == Some(None) && other == Some(None),
         };
-        let meta = found.meta.iter().map(|(name, text)| (&**name, &**text));
+        if found.deleted {
+            return !version.has_value();
+        }
+        let content_type = version.type_of_value().unwrap_or("application/octet-stream");
+        let value = version.text().map(|text| STANDARD.encode(text));
         is_same_end
-            && version.value.as_ref() == Some(&found.value)
-            && version.type_of_value().unwrap_or("application/octet-stream") == found.content_type
-            && version.content_encoding.as_deref() == found.content_encoding.as_deref()
-            && meta.eq(version.meta.iter().map(|(name, text)| (&**name, &**text)))
+            && value.as_ref().or(version.value.as_ref()) == found.value.as_ref()
+            && Some(content_type) == found.content_type.as_deref()
+            && version.content_encoding == found.content_encoding
+            && version.meta == found.meta
     }
 
     pub(super) fn not_unique(&self) -> NotUnique {

@@ -8,6 +8,7 @@ mod folder;
 mod keeping;
 mod restoring;
 mod s3;
+mod siblings;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -254,10 +254,11 @@ impl Restoring<'_> {
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (client, BucketJob { source, destination, .. }) = (&self.client, job);
+        let limits = self.limits.of_bucket(client, destination).await?;
         let reading = BucketReading {
             contents: Arc::clone(&self.contents),
             bucket: source.clone(),
-            limits: self.limits.of_bucket(client, destination).await?,
+            limits,
             bar: bar.clone(),
         };
         let (sender, found) = mpsc::channel(AHEAD);
@@ -268,6 +269,7 @@ impl Restoring<'_> {
             level: Some(self.args.consistency),
             jobs: self.args.jobs,
             clock: self.clock,
+            is_lww: limits.is_lww,
             replacing: match self.args.only_missing {
                 true => Replacing::Nothing,
                 false => Replacing::Differing { among_first: workspace.progress_of(source) },
