@@ -70,6 +70,10 @@ pub struct BucketView<Policy = Resolve> {
     /// How many replicas its keys have.
     #[schemars(range(min = 1, max = 16))]
     pub n: u8,
+    /// The value of `n` after the running transition. Present only while that transition changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u8", range(min = 1, max = 16))]
+    pub next_n: Option<u8>,
     /// The default consistency level of reads.
     pub r: LevelView,
     /// The default consistency level of writes.
@@ -305,6 +309,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
     pub group: Option<Value>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u8")]
+    pub next_n: Option<u8>,
 }
 
 /// A merge patch of a bucket's properties (RFC 7396). Omitted properties are unchanged, and `null` restores the
@@ -411,6 +419,7 @@ impl From<BucketChange> for BucketPatch {
             dropping: _,
             last_drop: _,
             group: _,
+            next_n: _,
         } = change;
         Self {
             n: Some(n),

@@ -202,6 +202,7 @@ impl Node {
             features.is_dropping(bucket).then(|| self.cluster.drops.waiting_for(layout));
         let number = features.drops().finished() + 1;
         BucketView {
+            next_n: Some(layout.state.next_factor_of(bucket).get()).filter(|next| *next != n),
             used_bytes: features
                 .limits(bucket)
                 .get(Limit::StoredBytes)

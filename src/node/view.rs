@@ -53,6 +53,7 @@ pub(super) fn view_of(
     let changes = features.feed(bucket).is_some();
     BucketView {
         n,
+        next_n: None,
         r: r.into(),
         w: w.into(),
         resolve,

@@ -422,6 +422,7 @@ impl Service for Script {
             index_states: <_>::default(),
             dropping: None,
             last_drop: None,
+            next_n: None,
             limits: <_>::default(),
             used_bytes: None,
         })

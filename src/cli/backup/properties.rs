@@ -76,6 +76,11 @@ impl ClusterBuckets {
         })
     }
 
+    /// A bucket's `n`. `None` if the token may not read it.
+    pub(super) fn n_of(&self, bucket: &Bucket) -> Option<u64> {
+        self.own.get(bucket).or(self.defaults.as_ref())?["n"].as_u64()
+    }
+
     /// The change that gives `bucket` the properties that `source` has in a backup.
     pub(super) fn change_to(
         &self,
@@ -220,6 +225,17 @@ async fn change(
         ensure!(present["n"] == wanted["n"], "the transition to its n was aborted");
     }
     Ok(())
+}
+
+/// Waits until no transition changes the bucket's `n`, and returns that `n`.
+pub(super) async fn settled_n(client: &Client, bucket: &Bucket) -> anyhow::Result<Option<u64>> {
+    loop {
+        let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+        if present["next_n"].is_null() {
+            return Ok(present["n"].as_u64());
+        }
+        wait_for_transition(client, bucket).await?;
+    }
 }
 
 /// Sends an update of properties. If a transition blocks it, retries after the transition.

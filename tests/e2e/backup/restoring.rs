@@ -225,6 +225,30 @@ async fn a_small_default_n_is_not_restored_and_a_stuck_transition_fails_only_its
     assert!(why.contains("needs a complete one"), "{why}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_waits_for_a_running_change_of_n_and_then_undoes_it() {
+    let mut cluster = Cluster::start(3).await;
+    let shell = Shell::new(cluster.folder()).at(&cluster, 0);
+    let target = cluster.folder().join("b").display().to_string();
+    shell.ends(0, "bucket set orders --ttl 1h").await;
+    fill(&cluster, "orders", 10, "all").await;
+    shell.ends(0, &format!("backup create {target}")).await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    shell.ends(0, "bucket set orders --n 1").await;
+    let restore = format!("backup restore {target}");
+    assert!(shell.ends(1, &restore).await.1.contains("node-3, which is down"));
+    let shown = shell.json("bucket get orders").await;
+    assert_eq!([&shown["n"], &shown["next_n"]], [3, 1]);
+
+    cluster.launch(2);
+    cluster.wait_ready().await;
+    shell.ends(0, &restore).await;
+    cluster.wait_settled(0).await;
+    let shown = shell.json("bucket get orders").await;
+    assert_eq!((&shown["n"], &shown["next_n"]), (&json!(3), &Value::Null));
+}
+
 #[tokio::test]
 async fn a_stale_node_does_not_make_a_drop_look_finished() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

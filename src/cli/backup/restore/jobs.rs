@@ -15,6 +15,8 @@ pub(super) struct BucketJob {
     /// The destination has, or may have, keys in the range that is restored.
     pub holds_keys: bool,
     pub replaces_values: bool,
+    /// False if the bucket keeps its present properties.
+    pub restores_properties: bool,
     pub properties: PropertyChange,
     /// Whether restoring keys would make it impossible to restore the properties later. True if this restore leaves the
     /// properties alone, while the destination is empty and differs from the backup in `exact`, `documents` or
@@ -22,6 +24,8 @@ pub(super) struct BucketJob {
     pub would_block_properties: bool,
     /// How many drops had ended when the job was planned.
     pub finished_drops: u64,
+    /// The destination's `n` when the job was planned.
+    pub n: Option<u64>,
 }
 
 impl BucketJob {
@@ -70,9 +74,11 @@ impl Restoring<'_> {
             source: source.clone(),
             holds_keys: !yes && self.holds_keys(&destination, part.prefix.as_deref()).await?,
             replaces_values: !only_missing,
+            restores_properties: !keeps,
             properties: if keeps { cluster.keep(&destination) } else { whole },
             would_block_properties,
             finished_drops: cluster.finished_drops,
+            n: cluster.n_of(&destination),
             destination,
         })
     }

@@ -190,8 +190,11 @@ impl Restoring<'_> {
         workspace: &mut Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
+        let has_other_n = planned.restores_properties
+            && properties::settled_n(&self.client, &planned.destination).await? != planned.n;
         let drop_before = last_drop(&self.client, &planned.destination).await?;
-        let job = match drop_before > planned.finished_drops {
+        // Plan again if a transition or a drop has changed the bucket's properties since the first plan.
+        let job = match has_other_n || drop_before > planned.finished_drops {
             true => &self.job(&self.cluster_buckets().await?, &planned.source).await?,
             false => planned,
         };
