@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
-use starling_types::{BackupId, Bucket, NodeId};
+use starling_types::{BackupId, Bucket, ERAS_SINCE, NodeId};
 
 /// The format of these files.
 const FORMAT: u32 = 1;
 
-/// The format version of a plan with document buckets. It is higher so that release 0.3.0 rejects the backup. That
-/// release would restore the documents' internal states instead of their JSON.
-const FORMAT_WITH_DOCUMENTS: u32 = 2;
+/// The format version of a plan that release 0.3.0 must reject. That release would restore documents' internal states
+/// instead of their JSON, and leave out indexes and limits. It would call an exact bucket with eras damaged.
+const LATER_FORMAT: u32 = 2;
 
 /// The content of one of these files.
 pub(super) trait Sealed: Serialize {
@@ -28,8 +28,12 @@ impl Sealed for Manifest {}
 
 impl Sealed for BackupPlan {
     fn format(&self) -> u32 {
-        let has_documents = self.buckets.values().any(|properties| properties["documents"] == true);
-        if has_documents { FORMAT_WITH_DOCUMENTS } else { FORMAT }
+        let has_eras = self.feature_level >= ERAS_SINCE.get();
+        let is_later = |properties: &Value| {
+            ["documents", "indexes", "limits"].iter().any(|name| !properties[name].is_null())
+                || (has_eras && properties["exact"] == true)
+        };
+        if self.buckets.values().any(is_later) { LATER_FORMAT } else { FORMAT }
     }
 }
 
@@ -49,6 +53,9 @@ pub(super) struct BackupPlan {
     pub begun_ms: u64,
     pub cluster_id: String,
     pub partitions: u32,
+    /// 0 in backups of release 0.3.0.
+    #[serde(default)]
+    pub feature_level: u8,
     /// The properties of buckets, as the JSON that the API returns. They are untyped, so that properties added by later
     /// releases are kept too.
     pub buckets: BTreeMap<Bucket, Value>,
@@ -185,7 +192,7 @@ pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Documen
         return Ok(Document::Damaged);
     };
     let content: Value = serde_json::from_slice(content)?;
-    let is_known = content["format"] == FORMAT || content["format"] == FORMAT_WITH_DOCUMENTS;
+    let is_known = content["format"] == FORMAT || content["format"] == LATER_FORMAT;
     anyhow::ensure!(is_known, "a newer release has written it; use that one");
     Ok(Document::Sound(serde_json::from_value(content)?))
 }

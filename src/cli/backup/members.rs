@@ -125,6 +125,7 @@ fn parsed<T: DeserializeOwned>(answer: &Answer) -> anyhow::Result<T> {
 pub(super) struct BackupMembers {
     pub cluster_id: String,
     partitions: u32,
+    feature_level: u8,
     /// In the order of their ids.
     pub present: Vec<BackupMember>,
     /// The nodes that take no part, and why.
@@ -154,7 +155,8 @@ impl BackupMembers {
                 Err(error) => drop(absent.insert(node.id.clone(), in_one_line(&error))),
             }
         }
-        Ok(Self { cluster_id: cluster.cluster_id, partitions: cluster.partitions, present, absent })
+        let ClusterView { cluster_id, partitions, feature_level, .. } = cluster;
+        Ok(Self { cluster_id, partitions, feature_level, present, absent })
     }
 
     /// Starts a hold on every node, and then makes the checkpoints. They are valid only if no hold has ended meanwhile.
@@ -189,6 +191,7 @@ impl BackupMembers {
             begun_ms,
             cluster_id: self.cluster_id.clone(),
             partitions: self.partitions,
+            feature_level: self.feature_level,
             buckets,
             defaults,
             nodes,

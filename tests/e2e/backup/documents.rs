@@ -49,3 +49,23 @@ async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
     assert_eq!(shell.json("bucket clear docs --yes").await["deleted"], 2);
     assert_eq!(shell.json("bucket list --all").await["buckets"]["docs"]["keys"], 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_the_later_format_only_if_the_previous_release_would_misread_it() {
+    let cluster = Cluster::start(1).await;
+    let (shell, target) =
+        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    for (command, format) in [
+        ("bucket set b --ttl 1h", 1),
+        ("bucket set b --exact true", 2),
+        ("bucket set b --limit stored_bytes=1GiB", 2),
+        ("index create b by-name /name", 2),
+    ] {
+        shell.ends(0, command).await;
+        let name = shell.json(&format!("backup create {}", target.display())).await["name"].take();
+        let plan = target.join("backups").join(name.as_str().expect("a name")).join("plan.json");
+        let plan = std::fs::read_to_string(plan).expect("it is there");
+        assert!(plan.contains(&format!(r#""format":{format}"#)), "{command}: {plan}");
+        shell.ends(0, "bucket drop b --yes").await;
+    }
+}
