@@ -67,7 +67,11 @@ fn read_edit(bytes: &[u8]) -> ParsedShape {
     let edit = DocumentEdit::parse(bytes).map_err(kind)?;
     let (value, counters) =
         edit_value(None, &edit, usize::MAX).map_err(kind)?.ok_or(shape("outside"))?;
-    assert_eq!(check_document(&value.body), Ok(()), "the result can be stored and edited again");
+    assert_eq!(
+        check_document(&value.body, usize::MAX),
+        Ok(()),
+        "the result can be stored and edited again"
+    );
     if !edit.has_bounds() {
         let state =
             DocumentState::decode(&state_after(bytes).expect("both bucket kinds accept the edit"));

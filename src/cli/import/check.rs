@@ -95,7 +95,8 @@ impl Limits {
                     is_plain,
                     "it has metadata or an encoding, which a document can't have; remove them"
                 );
-                check_document(&body)?;
+                let most = self.node.and_then(|node| node.max_value_bytes.try_into().ok());
+                check_document(&body, most.unwrap_or(usize::MAX))?;
             }
             bytes += length;
             if let Some(LimitsView { max_value_bytes: most, .. }) = self.node {

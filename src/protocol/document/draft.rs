@@ -125,6 +125,25 @@ pub fn context_holds(record: &Record, context: &Context, now_ms: u64) -> bool {
     }
 }
 
+/// Checks that a PUT of this JSON to a new key would succeed on a node whose `max_value_bytes` is `most_bytes`.
+///
+/// # Errors
+/// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
+pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentError> {
+    // These numbers take as many bytes in the stored state as the real ones.
+    let (actor, now_ms) = (ActorId::new(u64::MAX), 1 << 41);
+    let writer = DocumentWriter { actor, new_slot: u64::MAX, now_ms, ttl: None };
+    let mut draft = DocumentDraft::open(&Record::absent(), writer)?;
+    let change = DocumentChange::Put(parse_document(source)?);
+    draft.apply(&DocumentWrite {
+        change,
+        lifespan: Lifespan::default(),
+        intent: None,
+        sender: None,
+    })?;
+    draft.finish(most_bytes).map(drop)
+}
+
 impl DocumentDraft {
     /// Joins the versions of a record. The new version must replace all of these versions, and no others.
     ///

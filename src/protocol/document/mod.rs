@@ -31,9 +31,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use draft::{DocumentDraft, DocumentWrite, DocumentWriter, Replay, context_holds};
+pub use draft::{
+    DocumentDraft, DocumentWrite, DocumentWriter, Replay, check_document, context_holds,
+};
 pub use edit::DocumentEdit;
-pub use plain::{check_document, edit_value};
+pub use plain::edit_value;
 pub use receipts::Sender;
 pub use state::DocumentState;
 

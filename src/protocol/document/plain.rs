@@ -79,14 +79,6 @@ pub fn edit_value(
     Ok(Some((Value { body: text.into(), ..value }, counters)))
 }
 
-/// Checks that this JSON is valid as a new document.
-///
-/// # Errors
-/// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
-pub fn check_document(source: &[u8]) -> Result<(), DocumentError> {
-    Ok(DocumentSize::of(&parse_document(source)?).check(DocumentSize::default())?)
-}
-
 pub(super) fn parse_document(source: &[u8]) -> Result<Fields, DocumentError> {
     json::parse_object(source, &DOCUMENT)
 }

@@ -69,3 +69,26 @@ async fn a_backup_has_the_later_format_only_if_the_previous_release_would_misrea
         shell.ends(0, "bucket drop b --yes").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_document_that_is_too_large_only_in_its_stored_form_is_found_before_it_is_sent() {
+    let old = Cluster::start(1).await;
+    let (shell, folder) = (Shell::new(old.folder()).at(&old, 0), old.folder());
+    let [target, file] = ["b", "lines"].map(|name| folder.join(name).display().to_string());
+    shell.ends(0, "bucket set docs --documents true").await;
+    let wide: serde_json::Map<_, _> = (0..5_000).map(|i| (format!("f{i}"), json!(1))).collect();
+    for (key, document) in [("small", json!({"n": 1})), ("wide", wide.into())] {
+        old.ask(0, with_json("PUT", &format!("/v1/kv/docs/{key}"), &document)).await.expect(204);
+    }
+    shell.ends(0, &format!("backup create {target}")).await;
+    shell.ends(0, &format!("export docs {file}")).await;
+
+    let new = Cluster::with(1, "max_value_bytes = \"64KiB\"\n").await;
+    let shell = shell.at(&new, 0);
+    let (_, told) = shell.ends(1, &format!("backup restore {target}")).await;
+    assert!(told.contains("docs/wide is left out: the stored document would exceed"), "{told}");
+    assert_eq!(Vec::from_iter(contents(&shell, "docs").await.into_keys()), ["small"]);
+    shell.ends(0, "bucket set copy --documents true").await;
+    shell.ends(1, &format!("import copy {file}")).await;
+    assert!(contents(&shell, "copy").await.is_empty());
+}

@@ -126,7 +126,10 @@ fn limits_hold_exactly() {
         edited("", &format!(r#"{{"{operation}": {{"{}": {value}}}}}"#, "/a".repeat(names)))
     };
     for (operation, names, arrays) in [("set", 32, 0), ("set", 1, 31), ("add", 30, 2)] {
-        assert_eq!(check_document(deep(operation, names, arrays).unwrap().as_bytes()), Ok(()));
+        assert_eq!(
+            check_document(deep(operation, names, arrays).unwrap().as_bytes(), usize::MAX),
+            Ok(())
+        );
         assert_eq!(deep(operation, names + 1, arrays), beyond(DocumentLimit::Levels));
     }
     assert_eq!(deep("set", 1, 500_000), beyond(DocumentLimit::Levels));
@@ -147,8 +150,8 @@ fn objects_are_counted_outside_arrays_and_in_each_element() {
     };
     let (full, beyond) = (tree(MOST_OBJECTS), tree(MOST_OBJECTS + 1));
     let too_many = DocumentError::TooLarge(DocumentLimit::Objects);
-    assert_eq!(check_document(full.as_bytes()), Ok(()));
-    assert_eq!(check_document(beyond.as_bytes()), Err(too_many.clone()));
+    assert_eq!(check_document(full.as_bytes(), usize::MAX), Ok(()));
+    assert_eq!(check_document(beyond.as_bytes(), usize::MAX), Err(too_many.clone()));
     let arrays =
         edited(&full, &format!(r#"{{"add": {{"/a": [{full}, "{{"], "/b": [{full}]}}}}"#)).unwrap();
     assert!(edited(&arrays, &format!(r#"{{"set": {{"/a": [{full}, {full}]}}}}"#)).is_ok());
