@@ -403,17 +403,9 @@ fn change_of(
         return Ok((change(present.cloned()), ttl));
     }
     let own = patch.map(|patch| patched(present.cloned().unwrap_or_default(), patch, state));
-    let own = own.transpose()?;
-    let is_exact =
-        patch.and_then(BucketPatch::is_exact).unwrap_or(state.features.exact(bucket).is_some());
-    if is_exact
-        && own.as_ref().is_some_and(|own| *own != BucketProperties { n: own.n, ..<_>::default() })
-    {
-        return Err(ChangeError::Properties(
-            "an exact bucket has no r, w, resolve or sloppy: it always uses a majority and never has siblings. Leave \
-             them out, or set them to null"
-                .into(),
-        ));
+    let mut own = own.transpose()?;
+    if patch.and_then(BucketPatch::is_exact).unwrap_or(state.features.exact(bucket).is_some()) {
+        own = own.as_ref().map(of_exact_bucket).transpose()?;
     }
     let needs_versions = |own: &BucketProperties| {
         own.resolve == Some(Resolve::Lww) || own.sloppy == Some(true) || own.w == Some(Level::Any)
@@ -478,6 +470,20 @@ fn check_min_revision(
         true => Ok(()),
         false => Err(TopologyError::LevelTooLow("a bucket can have a min_revision".into())),
     }
+}
+
+/// The properties that an exact bucket stores, which are only its `n`. The others may have the fixed values that a GET
+/// of the bucket shows, so that a client can send them back.
+fn of_exact_bucket(own: &BucketProperties) -> Result<BucketProperties, ChangeError> {
+    let has_majorities = [own.r, own.w].into_iter().flatten().all(|level| level == Level::Quorum);
+    if !has_majorities || own.resolve == Some(Resolve::Lww) || own.sloppy == Some(true) {
+        return Err(ChangeError::Properties(
+            "an exact bucket has no r, w, resolve or sloppy: it always uses a majority and never has siblings. Leave \
+             them out, or set them to null"
+                .into(),
+        ));
+    }
+    Ok(BucketProperties { n: own.n, ..BucketProperties::default() })
 }
 
 /// Whether a patch leaves `n`, `r`, `w`, `resolve` and `sloppy` alone. These can't change while the bucket's data
