@@ -104,7 +104,7 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
     let sites = site::list::join(site::list::fetch(&client, bucket).await?);
     if !sites.is_empty() {
         tell!(
-            "starling: warning: {bucket} is shared with {sites}; clearing it deletes its keys at all sites"
+            "starling: warning: {bucket} is shared with {sites}; clearing it deletes its keys at all sites that still share it"
         );
     }
     if !args.yes {

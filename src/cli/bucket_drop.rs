@@ -50,7 +50,8 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
                 describe(bucket, dropping)
             ),
             None if !before.sites.is_empty() => format!(
-                "{bucket} is shared with {}, and can't be dropped; `starling bucket clear` deletes its keys at all sites",
+                "{bucket} is shared with {}, and can't be dropped. To drop it here, first end the sharing with \
+                 `starling bucket set {bucket} --sites none`. `starling bucket clear` deletes its keys at all sites",
                 site::list::join(&before.sites)
             ),
             None => {

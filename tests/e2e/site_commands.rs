@@ -206,6 +206,8 @@ async fn secured_sites_share_a_bucket_until_the_operator_confirms_the_end() {
 
     nyc.fails("bucket clear carts", 2, "at all sites").await;
     nyc.fails("bucket set carts --sites none", 2, "sharing of carts with fra for good").await;
+    nyc.fails("bucket set carts --sites none", 2, "`starling site wait` at each site").await;
+    nyc.fails("bucket drop carts", 2, "first end the sharing").await;
     nyc.fails("site remove fra", 2, "sharing of carts for good").await;
     assert_eq!(nyc.sites_of("carts").await, json!(["fra"]));
     nyc.ok("bucket set carts --sites none --yes").await;

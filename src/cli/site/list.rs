@@ -56,7 +56,8 @@ pub(crate) async fn refuse_dropping(
         dropped.is_empty(),
         WrongUsage(format!(
             "nothing was changed: --sites replaces the whole list. Say --yes to end the sharing of {bucket} with {dropped} \
-             for good"
+             for good. Writes that are not pulled by then never arrive. So first stop the bucket's clients, and run \
+             `starling site wait` at each site"
         ))
     );
     Ok(())

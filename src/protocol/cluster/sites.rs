@@ -235,7 +235,8 @@ pub fn refuse_other_kind(
     let is_other = wanted.is_exact || wanted.has_documents != state.features.has_documents(bucket);
     if is_other && state.features.sites().is_shared(bucket) {
         return Err(SiteError::Conflict(format!(
-            "bucket {bucket} is shared with other sites, so exact and documents can't change; use another bucket"
+            "bucket {bucket} is shared with other sites, so exact and documents can't change; end the sharing first, or use \
+             another bucket"
         )));
     }
     Ok(())

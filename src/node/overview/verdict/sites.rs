@@ -31,7 +31,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
                 "Bucket {bucket} gets no changes from site {site}: {}.", remedy(facts)
             ),
             format!(
-                "Fix the error, and the pull catches up by itself. Remove {site} only if it is lost for good: it can't return."
+                "Fix the error, and the pull catches up by itself. Remove {site} only if it is lost for good: it can't share its buckets again."
             ),
         ),
         PullTrouble::Differs => (
