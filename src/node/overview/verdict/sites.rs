@@ -1,6 +1,6 @@
 //! Pulls from other sites that are stuck or behind.
 
-use super::words::span;
+use super::words::{list, span};
 use super::{CopiesLeft, Facts, Finding, PullFacts};
 use crate::view::Severity;
 use starling_protocol::pull::PullTrouble;
@@ -14,9 +14,12 @@ const STATUS: &str = "starling site status";
 
 pub fn stuck(facts: &Facts) -> Option<Finding> {
     let troubled = facts.pulls.iter().filter_map(|pull| Some((pull, pull.note.trouble.as_ref()?)));
-    let (PullFacts { site, bucket, .. }, (trouble, age_ms)) = troubled
-        .filter(|(_, (_, age_ms))| *age_ms >= WARN_AFTER_MS)
-        .max_by_key(|(_, (_, age_ms))| *age_ms)?;
+    let stuck = troubled.filter(|(_, (_, age_ms))| *age_ms >= WARN_AFTER_MS);
+    let (PullFacts { site, bucket, .. }, (trouble, age_ms)) =
+        stuck.clone().max_by_key(|(_, (_, age_ms))| *age_ms)?;
+    let others =
+        stuck.map(|(pull, _)| pull).filter(|pull| pull.site == *site && pull.bucket != *bucket);
+    let others: Vec<_> = others.map(|pull| &pull.bucket).collect();
     let (act, advice) = match trouble {
         PullTrouble::Waiting => (
             format!(
@@ -39,10 +42,13 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
             "Add a new site to the bucket's sites everywhere. If one site has dropped a name, all others have to drop it too.".into(),
         ),
     };
-    let why = format!(
+    let mut why = format!(
         "This has lasted {}. Meanwhile no site purges the bucket's deleted keys.",
         span(age_ms / 1_000)
     );
+    if !others.is_empty() {
+        why += &format!(" Pulls from {site} are also stuck for {}.", list(&others, "and"));
+    }
     Some(
         Finding::new(Severity::Warn, "site-stuck", MAY_DIFFER, act)
             .because(why)

@@ -461,3 +461,17 @@ fn a_failing_pull_is_not_blamed_on_the_other_site_while_this_one_takes_no_writes
         }
     }
 }
+
+#[test]
+fn all_buckets_with_stuck_pulls_from_a_site_are_named() {
+    let pull = |(bucket, age_ms)| {
+        let mut note = PullNote::default();
+        note.trouble = Some((PullTrouble::Failing("why".into()), age_ms));
+        let site = SiteName::new("nyc").expect("valid");
+        PullFacts { site, bucket: Bucket::new(bucket).expect("valid"), note }
+    };
+    let pulls = [("a", 61_000), ("b", 62_000), ("c", 60_000), ("recent", 1_000)].map(pull).into();
+    let told = format!("{:?}", verdict(&Facts { pulls, ..well(3) }));
+    assert!(told.contains("Bucket b gets no changes"), "{told}");
+    assert!(told.contains("Pulls from nyc are also stuck for a and c."), "{told}");
+}
