@@ -214,7 +214,7 @@ async fn change(
     let answer = send_between_transitions(client, bucket, request).await?;
     ensure!(
         answer.header("starling-error") != Some("bucket-not-empty"),
-        "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under another \
+        "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused \
          name with --as. Or, unless sites share it, stop its clients, run `starling bucket drop {bucket} --yes`, and restore again"
     );
     let wanted = json_of(&answer)

@@ -185,6 +185,7 @@ async fn a_repeated_restore_does_not_switch_to_a_backup_of_the_damage() {
     assert_eq!(shell.ends(0, "bucket drop stock --yes").await.1, "");
     assert!(shell.ends(0, "bucket drop stokc --yes").await.1.contains("had no values"));
     let (_, why) = shell.ends(1, &format!("{restore} --only-missing")).await;
+    assert!(why.contains("another kind of bucket"), "{why}");
     assert!(why.contains("lacks the backup's exact") && contents(&shell, "stock").await.is_empty());
 
     cluster.ask(0, Request::put("/v1/kv/stock/stray", "v")).await.expect(204);

@@ -220,7 +220,7 @@ impl Restoring<'_> {
         ensure!(
             !job.would_block_properties,
             "it is empty, and lacks the backup's exact, documents or group_by, which can't be set once it has keys. \
-             Restore it without --only-missing and --prefix, or add --keep-properties"
+             Restore it without --only-missing and --prefix. --keep-properties would put its keys into another kind of bucket"
         );
         site::wait::before_bulk_writes(client, destination, self.args.only_missing).await?;
         job.properties.apply(client, destination).await?;
