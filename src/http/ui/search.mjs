@@ -12,6 +12,7 @@ import { count } from "./words.mjs";
 /** A list of an ordinary bucket reads all its partitions, so one click searches only this many buckets. */
 const MAX_BUCKETS = 25;
 const KEYS_PER_BUCKET = 5;
+const MAX_SUGGESTIONS = 3;
 /** Nodes search only by prefix. The page looks inside this many keys of a bucket. */
 const SCANNED_KEYS = 1000;
 
@@ -21,8 +22,25 @@ export function searchOnSubmit() {
     const text = /** @type {HTMLInputElement} */ (at("path")).value;
     const path = parsePath(text);
     const isPath = path && text.includes("/") && bucketNames().includes(path.bucket);
-    go(isPath ? linkOf(path) : `#?${new URLSearchParams({ find: text })}`);
+    go(isPath ? linkOf(path) : searchLink(text));
   });
+}
+
+/** @param {string} text */
+function searchLink(text) {
+  return `#?${new URLSearchParams({ find: text })}`;
+}
+
+/**
+ * Links that search for one word of the text each. A key often has only the number of "order #17".
+ * @param {string} text
+ */
+function shorterSearches(text) {
+  const words = new Set(text.match(/[\p{L}\p{N}]+/gu));
+  words.delete(text);
+  return [...words]
+    .slice(-MAX_SUGGESTIONS)
+    .flatMap((word) => [make("a", { href: searchLink(word) }, `Search for “${word}”`), ". "]);
 }
 
 /** @param {import("./route.mjs").Path} path */
@@ -55,10 +73,11 @@ export function searchView(text, signal) {
     const isEmpty = !results.hasChildNodes();
     fill(
       summary,
+      isEmpty && make("strong", {}, "Nothing was found. "),
       `Searched ${count(end, "bucket")} by name, by the beginning of all keys, and by any part of up to ${count(SCANNED_KEYS, "key")} in each. `,
       "Values are not searched. ",
       catalog.countError && "The list of buckets may be incomplete. ",
-      isEmpty && "Nothing was found. ",
+      ...(isEmpty ? shorterSearches(text) : []),
       // The bucket may be new, or the token may not list it.
       isEmpty &&
         path &&
