@@ -56,6 +56,7 @@ mod table;
 mod token;
 mod top;
 mod touch;
+mod transition;
 mod verify;
 mod watch;
 

@@ -2,13 +2,11 @@
 //! and limits are restored by their own modules.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use starling_client::{Answer, Request};
-use tokio::time::sleep;
 
 use super::documents::BackupPlan;
 use super::indexes::{self, SavedIndexes};
@@ -16,8 +14,8 @@ use super::limits::SavedLimits;
 use crate::client::{Client, json as json_of, read};
 use crate::output::tell;
 use crate::pages::send_again;
+use crate::transition::wait_for_transition;
 use starling_api::buckets::BucketPatch;
-use starling_api::cluster::{ClusterView, NodeState};
 use starling_types::{Bucket, DROPS_SINCE};
 
 /// The bucket properties of the destination cluster.
@@ -227,17 +225,6 @@ async fn change(
     Ok(())
 }
 
-/// Waits until no transition changes the bucket's `n`, and returns that `n`.
-pub(super) async fn settled_n(client: &Client, bucket: &Bucket) -> anyhow::Result<Option<u64>> {
-    loop {
-        let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-        if present["next_n"].is_null() {
-            return Ok(present["n"].as_u64());
-        }
-        wait_for_transition(client, bucket).await?;
-    }
-}
-
 /// Sends an update of properties. If a transition blocks it, retries after the transition.
 pub(super) async fn send_between_transitions(
     client: &Client,
@@ -305,27 +292,4 @@ pub(super) fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let differing =
         names.filter(|name| present[name] != saved[name] && !stays(name)).filter(is_property);
     differing.map(|name| (name.clone(), saved[name].clone())).collect()
-}
-
-async fn wait_for_transition(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
-    tell!(
-        "starling: the properties of {bucket} wait for a transition; `starling cluster status` shows it"
-    );
-    loop {
-        sleep(Duration::from_millis(500)).await;
-        let cluster: ClusterView = client.get_patiently("/v1/cluster").await?;
-        let Some(transition) = cluster.transition else { return Ok(()) };
-        let words = transition.waiting_for.iter().flat_map(|it| it.split([' ', ':', ',']));
-        let awaited: Vec<&str> = words.collect();
-        if let Some(node) = cluster
-            .nodes
-            .iter()
-            .find(|it| it.state == NodeState::Down && awaited.contains(&it.id.as_str()))
-        {
-            bail!(
-                "its properties wait for a transition, and that waits for {}, which is down",
-                node.id
-            );
-        }
-    }
 }

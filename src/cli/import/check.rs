@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 use crate::client::{Client, json};
 use crate::dump::Entry;
 use crate::pages::send_again;
+use crate::transition::settled_properties;
 use starling_api::batch::MOST_META_BYTES;
 use starling_api::cluster::LimitsView;
 use starling_api::edits::check_document;
@@ -50,7 +51,11 @@ impl Limits {
     /// Adds the constraints of the bucket's properties.
     pub(crate) async fn of_bucket(self, client: &Client, bucket: &Bucket) -> anyhow::Result<Self> {
         let path = format!("/v1/buckets/{bucket}");
-        let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
+        let mut properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
+        // A bucket that uses `lww` gets only one sibling of each key. A running transition may be about to end `lww`.
+        if properties["resolve"] == "lww" {
+            properties = settled_properties(client, bucket).await?;
+        }
         let (is_exact, has_documents) =
             (properties["exact"] == true, properties["documents"] == true);
         Ok(Self { is_exact, has_documents, is_lww: properties["resolve"] == "lww", ..self })

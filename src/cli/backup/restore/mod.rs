@@ -32,6 +32,7 @@ use crate::level;
 use crate::node_clock::NodeClock;
 use crate::output::tell;
 use crate::site;
+use crate::transition::settled_properties;
 use starling_types::{Bucket, Level};
 
 /// How many keys are read ahead.
@@ -191,7 +192,8 @@ impl Restoring<'_> {
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let has_other_n = planned.restores_properties
-            && properties::settled_n(&self.client, &planned.destination).await? != planned.n;
+            && settled_properties(&self.client, &planned.destination).await?["n"].as_u64()
+                != planned.n;
         let drop_before = last_drop(&self.client, &planned.destination).await?;
         // Plan again if a transition or a drop has changed the bucket's properties since the first plan.
         let job = match has_other_n || drop_before > planned.finished_drops {
