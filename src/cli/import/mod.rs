@@ -105,8 +105,13 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let opened = Opened::open(path, about, args.skip_footer)?;
     let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
-    let target =
-        Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
+    let target = Target {
+        cluster: &cluster_id,
+        bucket: &args.bucket,
+        last_drop: drop_before,
+        keeps_newer: args.keep_newer,
+        about,
+    };
     let limits = limits.needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
     site::wait::before_bulk_writes(&client, &args.bucket, args.keep_newer).await?;

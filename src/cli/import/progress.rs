@@ -22,6 +22,8 @@ struct KeptProgress {
     bucket: Bucket,
     #[serde(default)]
     last_drop: u64,
+    #[serde(default)]
+    keeps_newer: bool,
     /// The options with which the file was read.
     #[serde(default)]
     key: Option<String>,
@@ -47,6 +49,8 @@ pub(super) struct Target<'a> {
     pub(super) bucket: &'a Bucket,
     /// The number of the bucket's last drop, or 0.
     pub(super) last_drop: u64,
+    /// With `--keep-newer`, an entry may count as done although it was not written.
+    pub(super) keeps_newer: bool,
     pub(super) about: About<'a>,
 }
 
@@ -68,6 +72,7 @@ impl Progress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
                 last_drop: target.last_drop,
+                keeps_newer: target.keeps_newer,
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
                 sheet: sheet.map(str::to_owned),
                 encoding: encoding.map(|encoding| encoding.name().to_owned()),
@@ -127,8 +132,13 @@ mod tests {
         let path = folder.path().join("export");
         fs::write(&path, "lines").expect("written");
         let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
-        let target =
-            |bucket| Target { cluster: "c1", bucket, last_drop: 0, about: About::default() };
+        let target = |bucket| Target {
+            cluster: "c1",
+            bucket,
+            last_drop: 0,
+            keeps_newer: true,
+            about: About::default(),
+        };
         let of = |bucket, is_fresh| Progress::of(Some(&path), target(bucket), is_fresh);
         assert_eq!(of(&bucket, false).done(), 0);
         of(&bucket, false).keep(7);
@@ -136,6 +146,7 @@ mod tests {
         assert_eq!((of(&other, false).done(), of(&bucket, true).done()), (0, 0));
         for other in [
             Target { last_drop: 1, ..target(&bucket) },
+            Target { keeps_newer: false, ..target(&bucket) },
             Target { cluster: "c2", ..target(&bucket) },
             Target { about: About { keys: &["id".into()], ..About::default() }, ..target(&bucket) },
             Target { about: About { sheet: Some("A"), ..About::default() }, ..target(&bucket) },
