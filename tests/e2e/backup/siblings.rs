@@ -59,7 +59,7 @@ async fn a_bucket_that_uses_lww_gets_the_newest_value_among_siblings() {
     let unsorted = cluster.folder().join("unsorted");
     let line = r#"{"key": "k", "versions": [{"text": "new", "modified": "2020-01-02T00:00:00Z"},
         {"text": "old", "modified": "2020-01-01T00:00:00Z"}]}"#;
-    std::fs::write(&unsorted, line.replace('\n', "")).expect("written");
+    std::fs::write(&unsorted, line.replace('\n', "") + "\n{\"next\": null}").expect("written");
     shell.ends(0, "bucket set b --resolve lww").await;
     for command in
         [format!("{restore} --keep-properties"), import, format!("import b {}", unsorted.display())]
