@@ -13,8 +13,8 @@ pub struct ChangesView {
     pub changes: Vec<ChangeView>,
     /// The position after this page: `since` of the next request, on any node.
     pub next: String,
-    /// Whether the feed starts over with this page, and sends all keys that have values. All have been sent once
-    /// `caught_up` is true.
+    /// Whether the feed starts over with this page. It then sends every key that has a value, over one or more pages.
+    /// The last of these pages has `caught_up` set to true.
     pub reset: bool,
     /// There are no further changes at the moment.
     pub caught_up: bool,

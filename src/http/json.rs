@@ -24,8 +24,8 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 /// Reads and parses the body of a call that takes JSON.
 ///
 /// # Errors
-/// `unsupported-media-type` first, then all of [`RequestBody::read`]; `invalid-request`, which names the place of the
-/// mistake.
+/// `unsupported-media-type` if the `Content-Type` is not JSON. Any error of [`RequestBody::read`]. `invalid-request` if
+/// the body is an array or does not parse; a parse error includes its line and column.
 pub async fn parse<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,

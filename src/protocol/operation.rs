@@ -109,7 +109,8 @@ pub struct WriteAnswer {
     pub acks: Acks,
     /// The epoch in which the write ran.
     pub epoch: Epoch,
-    /// The write was a retry, and was not applied again. Sent separately between nodes.
+    /// The write was a retry, and was not applied again. Not serialized here: the response to a forwarded write carries
+    /// it in `Minted`.
     #[serde(skip)]
     pub is_replay: bool,
     /// When the key expires, in ms since 1970. `None` if it never does, or is deleted. Sent separately between nodes.
@@ -371,8 +372,9 @@ impl From<LevelError> for OperationError {
 }
 
 impl OperationError {
-    /// Converts the error of a write's preliminary read into the write's error. Once anything was sent, a failed write
-    /// counts as possibly applied (correctness, section 3).
+    /// Converts the error of a write's preliminary read into the write's error. `Timeout` and `LevelNotReached` are
+    /// marked as possibly applied, although only the read was sent. A write counts as possibly applied once any of its
+    /// messages was sent.
     #[must_use]
     pub fn of_a_write(mut self) -> Self {
         if let Self::Timeout { maybe_applied, .. } | Self::LevelNotReached { maybe_applied, .. } =

@@ -166,7 +166,8 @@ impl Groups {
         };
         let changed = loop {
             match self.regroup(bucket, wanted).await {
-                // Keep the bucket closed, so that concurrent updates of buckets don't livelock.
+                // Retry without reopening the bucket. Reopening and closing each change the epoch, so concurrent
+                // updates would keep making one another fail.
                 Err(TopologyError::EpochChanged) if is_closed() && Instant::now() < until => {
                     self.make_way().await;
                 }
@@ -196,7 +197,8 @@ impl Groups {
         }
         self.refuse_held(&layout, bucket).await?;
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
-            // Another node may have updated and reopened the bucket.
+            // `regrouped` fails if the bucket is no longer closed: another node may have reopened it before `layout`
+            // was read. Return `EpochChanged`, so that `change` starts over.
             true => regrouped(state, bucket, wanted.clone()).map_err(|_| ChangeError::EpochChanged),
             false => Err(ChangeError::EpochChanged),
         });

@@ -1,9 +1,10 @@
 //! Drives transitions to completion (correctness, section 7, rules 10 to 16). Begins the transition that an operator
-//! requests, and ends each phase once its work is done. Finally removes from the state the former holders that have
-//! dropped their data, and the nodes that have left.
+//! requests, and ends each phase once its work is done. Afterwards it cleans up the cluster state: it removes former
+//! holders that have dropped their data, and nodes that have left.
 //!
-//! While any work is pending, every node asks all others for their progress once a second. The live voter whose name
-//! sorts first proposes. If two voters propose, the register picks one.
+//! While any work is pending, every node asks all others for their progress once a second. Among the live nodes that
+//! vote on the cluster state, the one whose name sorts first proposes the next step. If two nodes propose, consensus
+//! (`register.rs`) picks one proposal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -285,8 +286,9 @@ impl Transitions {
                 node.is_some_and(|it| it.role == Role::Member && it.weight != Weight::ZERO);
             is_holder && !change.replace.contains_key(&peer.id)
         };
-        // Ask the peer directly. After a start, peers count as up for a grace period, and gossip needs seconds to
-        // notice that a second node has lost its disk too.
+        // Ask the peer directly, because `is_up` can be out of date. After this node starts, all peers count as up for
+        // a grace period. Gossip also needs seconds to notice a failure, for example if both the candidate and this
+        // peer have just lost their disks.
         let silent = async |peer: &Arc<Peer>| {
             let is_up = peer.is_up() && self.peers.membership.told(&peer.id).is_some();
             (!is_up || !self.responds(peer).await).then(|| peer.id.clone())
@@ -348,12 +350,12 @@ impl Transitions {
         }
     }
 
-    /// Rejects a transition that declares nodes dead while too few other replicas are complete. Asks the nodes, because
-    /// the cluster state does not show which replicas are being repaired. The nodes declared dead may be the source of
-    /// those repairs.
+    /// Rejects a transition that declares nodes dead while too few other replicas are complete. An incomplete replica
+    /// may still need data that only those nodes have. The cluster state does not show which replicas are incomplete,
+    /// so this asks the remaining nodes.
     async fn refuse_loss(&self, layout: &Layout, change: &Change) -> Result<(), Unfit> {
-        // A node that only replaces itself on a new disk lists no dead nodes, and is always allowed: the repair needs
-        // that node.
+        // `change.dead` is empty if a node only rejoins with a new disk. Always allow that: its replicas can't be
+        // repaired until it has rejoined.
         if change.dead.is_empty() || change.accept_loss {
             return Ok(());
         }
@@ -460,8 +462,8 @@ pub enum Unfit {
 /// Whether this node is the first live voter, and so should propose.
 pub(super) fn is_first_voter(layout: &Layout) -> bool {
     let me = layout.this();
-    // Compare the data directories too. A node with the voter's name but another directory is not that voter, which may
-    // be gone.
+    // Compare the incarnations (data directories) too. A node that reuses a voter's name with a new data directory is
+    // not that voter. The real voter may be gone.
     let peer_of = |voter: &ClusterNode| {
         layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
     };

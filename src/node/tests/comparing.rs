@@ -8,7 +8,8 @@ use super::world::{World, id, keys};
 use starling_peer::messages::{Answer, KeysOfVnode, Request};
 use starling_types::{KeyPath, Level};
 
-/// The peer was down. Its small records, all in a few leaves, have since been replaced by large ones.
+/// Simulates a peer that missed six large writes: its request lists these keys with outdated digests (0). Only three of
+/// the newer records fit into the response, so the node must ask for only those three keys.
 #[tokio::test(start_paused = true)]
 async fn a_peer_is_asked_for_old_records_only_once_it_was_sent_the_newer_ones() {
     let world = World::new(3).started().await;

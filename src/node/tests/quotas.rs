@@ -116,8 +116,8 @@ async fn writes_before_in_and_after_the_page_of_a_scan_count_once() {
         assert_eq!(world.count(node, Space::Records), 600);
         guards.push(Box::pin(world.member(node).node.replica.locks.lock(place.key())));
     }
-    // Stall the size scan at its second page by locking a key there. Take the locks only after the patch, because
-    // adopting the new cluster state waits for all key locks.
+    // Stall the size scan at its second page by locking a key there. The futures above hold no lock until they are
+    // awaited. Await them after the patch, because adopting the new cluster state waits for all key locks.
     patch(&world, quota()).await.unwrap();
     let guards = futures_util::future::join_all(guards).await;
     assert_used(&world, &[1], None).await;

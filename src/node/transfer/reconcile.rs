@@ -1,11 +1,9 @@
 //! Reconciles vnodes with their old replicas, so that a vnode has the data of every one of them (correctness, section
 //! 7, rule 12).
 //!
-//! ```text
-//! roots     of many vnodes in one message: if equal, nothing is missing
-//! digests   page by page, where roots differ: missing and different records are fetched and merged
-//! husks     all of them, as they are in no tree
-//! ```
+//! 1. Compare the hash tree roots of many vnodes in one message. Equal roots mean equal records.
+//! 2. Where roots differ, compare digests page by page. Fetch and merge the records that are missing or different.
+//! 3. Fetch all husks, because hash trees do not include them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -167,8 +165,8 @@ impl Transfer {
     }
 
     /// Fetches an old replica's records that are missing or different here. The old replica responds only after its
-    /// hash tree includes all changes that it admitted in earlier epochs. So if the roots are equal, only husks are
-    /// left to fetch.
+    /// hash tree includes all writes that it accepted in earlier epochs. So equal roots mean equal records. Husks are
+    /// not in the tree, and are always fetched.
     pub(super) async fn reconcile(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -241,7 +239,7 @@ impl Transfer {
         Ok(())
     }
 
-    /// The nodes with whose replicas a vnode has yet to be reconciled.
+    /// Returns the nodes that this vnode still has to reconcile with.
     pub(super) fn open_passes(
         &self,
         layout: &Layout,

@@ -126,7 +126,7 @@ pub struct Comparison {
     pub node: NodeId,
     /// How many vnodes both hold.
     pub vnodes: u64,
-    /// The longest time, in seconds, for which a shared vnode has not been confirmed equal on both nodes.
+    /// The age, in seconds, of the oldest confirmation that a shared vnode is equal on both nodes.
     pub oldest_proof: f64,
     /// Records that were exchanged.
     pub records: u64,

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{PartitionCount, Token};
 
-/// Log2 of the total number of leaves across all partitions. The total is larger if the trees would otherwise fall
-/// below their minimum size ([`LEAST_LEAF_BITS`]).
+/// Log2 of the number of leaves that the trees of all partitions have together. With more than 65,536 partitions there
+/// are more, because each tree has at least 16 leaves ([`LEAST_LEAF_BITS`]).
 const RING_LEAF_BITS: u32 = 20;
 
 /// A tree has 16 leaves at least.

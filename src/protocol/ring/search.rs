@@ -1,8 +1,9 @@
 //! Finds the cheapest chains of swaps that move load from overloaded to underloaded nodes. Cost is measured in moved
 //! replicas.
 //!
-//! The vertices are the nodes and one extra vertex, the *pool*. Through the pool, a path can jump from a node that may
-//! hold one more replica to a node that may hold one fewer.
+//! The vertices are the nodes and one extra vertex, the *pool*. The pool joins two chains of swaps into one path. The
+//! first chain ends at a node that can keep one more replica within its bounds. The second starts at a node that can
+//! give up one.
 //!
 //! An edge from node i to node j is a partition in which j may replace i. Its cost starts at 0. Add 1 if i held the
 //! partition in the previous table, and subtract 1 if j did. A vertex's *label* is its shortest known distance. The

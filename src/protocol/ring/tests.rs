@@ -163,7 +163,8 @@ proptest! {
         check(&old, &before);
         let new = compute(Some(&old), &after, n, partitions);
         check(&new, &after);
-        // Start the search from a table that was computed without the old one.
+        // `fewest_moves` improves a given table until it is optimal. Give it a table that was computed without `old`,
+        // so that the oracle does not start from the result under test.
         let unrelated = compute(None, &after, n, partitions);
         let fewest = fewest_moves(&old, &unrelated, &after);
         prop_assert_eq!(Table::moves(&old, &new), fewest);

@@ -1,8 +1,8 @@
 //! Scenarios in which nodes move or disks are restored (correctness, section 11). There are three kinds:
 //!
 //! - Nodes come back at new or swapped addresses, in addition to the scenario's other faults.
-//! - One node is restored from snapshots, and its old process may resume. Nothing else fails, so its peers always
-//!   notice. The guarantees are the same as for a lost disk.
+//! - One node is restarted from a snapshot of its disk. Its old process may be suspended, and resume later. Nothing
+//!   else fails, so the peers always detect the restored disk. The guarantees are the same as for a lost disk.
 //! - All disks are copied at one moment, and restored later. Clients keep the contexts that they got in between.
 
 use std::time::Duration;
@@ -40,7 +40,8 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
 
 fn moves(scenario: &mut Scenario, random: &mut StdRng) {
     let nodes = scenario.nodes;
-    // `StartCopy` needs an original that is always reachable.
+    // Remove `StartCopy` faults. They need the copied node to stay reachable from its copy, and a move would break
+    // that.
     scenario.faults.retain(|planned| !matches!(planned.fault, Fault::StartCopy { .. }));
     for _ in 0..random.random_range(1..=4) {
         let (at_ms, for_ms) =

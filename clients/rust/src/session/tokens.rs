@@ -35,7 +35,8 @@ impl SessionTokens {
     }
 
     pub(crate) fn of_key(&self, name: &KeyName) -> String {
-        // Prefer the key's token. The bucket's token may have been resumed from a damaged or outdated cookie.
+        // Prefer the key's token. The bucket's token may be damaged or outdated, because the application can supply it
+        // through `resume`, for example from a cookie.
         let token = self.of_keys.peek(name).or_else(|| self.of_buckets.get(&name.bucket));
         token.map_or(NEW, String::as_str).to_owned()
     }

@@ -21,7 +21,7 @@ use starling_types::{Bucket, KeyPath, Order, VnodeId};
 /// How many rows are checked at once.
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
 
-/// Maps a record's key to the record's place and the positions of its rows.
+/// For each record's storage key: its vnode and path (`Place`), and the index positions of its rows.
 type RowsByRecord = BTreeMap<Bytes, (Place, Vec<Bytes>)>;
 
 impl IndexWork<'_> {
