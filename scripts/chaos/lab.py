@@ -325,6 +325,10 @@ class Lab:
         response = self.call(node, "GET", "/v1/cluster")
         return response.json() if response.status == 200 else {}
 
+    def layout_version(self, node: int) -> int:
+        """0 if the node does not tell. Unlike `view`, this waits for no other node."""
+        return int(self.call(node, "GET", "/v1/cluster/ring").json().get("layout_version", 0))
+
     def phase(self, node: int) -> str | None:
         return (self.view(node).get("transition") or {}).get("phase")
 
