@@ -37,10 +37,11 @@ pub use limits::{Limit, LimitError, Limits};
 pub use names::{Bucket, IndexName, NameError, NodeId, SiteName, Zone};
 pub use range::{KeyRange, Order};
 pub use release::{
-    ACCESS_SINCE, ATTEMPTS_SINCE, CENSUS_SINCE, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE,
-    ERAS_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel, INDEXES_SINCE,
-    LIMITS_SINCE, MessageVersions, MessageVersionsError, RENEWAL_SINCE, Release, SESSIONS_SINCE,
-    SITES_SINCE, STARTS_SINCE, WITNESSES_SINCE,
+    ACCESS_SINCE, ACCOUNTS_SINCE, ATTEMPTS_SINCE, CENSUS_SINCE, CHANGES_SINCE, DOCUMENTS_SINCE,
+    DROPS_SINCE, ERAS_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel,
+    INDEXES_SINCE, LENIENT_JSON_SINCE, LIMITS_SINCE, LONG_INTEGERS_SINCE, MessageVersions,
+    MessageVersionsError, RENEWAL_SINCE, Release, SESSIONS_SINCE, SITES_SINCE, STARTS_SINCE,
+    WITNESSES_SINCE,
 };
 pub use ring::{
     PartitionCount, PartitionCountError, PartitionId, ReplicationFactor, ReplicationFactorError,

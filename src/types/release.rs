@@ -66,9 +66,18 @@ pub const LIMITS_SINCE: FeatureLevel = FeatureLevel(3);
 /// From this level on, clusters can share buckets.
 pub const SITES_SINCE: FeatureLevel = FeatureLevel(3);
 
+/// From this level on, a new index tells integers of any length apart.
+pub const LONG_INTEGERS_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, edits and documents may have a byte order mark, or half of a surrogate pair.
+pub const LENIENT_JSON_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, an exact bucket counts the whole size of its receipts, also for each token prefix.
+pub const ACCOUNTS_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
-    const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+    const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
     pub const fn new(level: u8) -> Self {
         Self(level)
@@ -164,11 +173,11 @@ pub struct Release {
 
 impl Release {
     /// The release of this build.
-    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 3);
+    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 4);
 
     /// A mock next release without new features, for testing upgrades.
     #[cfg(feature = "sim")]
-    const NEXT: Self = Self::with_level("0.5.0", 4);
+    const NEXT: Self = Self::with_level("0.6.0", 5);
 
     /// Release 0.1.0, for simulated nodes.
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
@@ -178,6 +187,9 @@ impl Release {
 
     /// Release 0.3.0, for simulated nodes.
     pub const THIRD: Self = Self::with_level("0.3.0", 2);
+
+    /// Release 0.4.0, for simulated nodes.
+    pub const FOURTH: Self = Self::with_level("0.4.0", 3);
 
     /// The release that this process reports. A build with the simulator poses as the next release if `STARLING_CLAIMS`
     /// is `next`.
