@@ -29,13 +29,16 @@ use starling_types::{ActorId, DOCUMENTS_SINCE, Level};
 /// How long a write waits before it starts again, after this replica has refused the other replicas' records.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// An actor that mints nothing. Real actors are random numbers of 64 bits.
+const NO_ACTOR: ActorId = ActorId::new(0);
+
 /// The result of one write that is part of a new version.
 #[derive(Clone, Debug)]
 pub(super) struct DocumentOutcome {
     pub counters: Counters,
     pub is_replay: bool,
-    /// Whether the client may use the version's context and ETag. For a retry, true only if it is a PUT or a DELETE,
-    /// and the document is still exactly as that request left it.
+    /// Whether the document is still exactly as this write left it. Only then may the client use the version's context
+    /// and ETag. That holds for the last edit of a round, and for a retry only if it is a PUT or a DELETE.
     pub is_current: bool,
 }
 
@@ -154,10 +157,15 @@ impl WriteEdit<'_> {
                 is_current: true,
             })
         };
-        let outcomes: Vec<Result<DocumentOutcome, OperationError>> =
+        let mut outcomes: Vec<Result<DocumentOutcome, OperationError>> =
             self.writings.iter().zip(writes).zip(replays).map(apply).collect();
         if let (Err(first), false) = (&outcomes[0], outcomes.iter().any(Result::is_ok)) {
             return Err(first.clone());
+        }
+        if !self.bundle.coordinator.runtime.instruments.has(PlantedBug::RoundSharesContext) {
+            // The writer of an earlier edit has not seen the later ones, so its tokens must not cover the version.
+            let applied = outcomes.iter_mut().flatten().filter(|outcome| !outcome.is_replay);
+            applied.rev().skip(1).for_each(|earlier| earlier.is_current = false);
         }
         self.reserved.documents = outcomes.into_iter().map(Result::ok).collect();
         Ok(draft.finish(self.bundle.coordinator.runtime.settings.max_value_bytes)?)
@@ -192,13 +200,13 @@ impl NewVersion {
         bundle: &WriteBundle,
         room: TokenRoom,
     ) -> Context {
-        let runtime = &bundle.coordinator.runtime;
-        let is_live = self.record.at(runtime.shared_ms()).has_live_value();
-        let mut cover = token_cover_for_get(&self.record, room);
+        let mut cover = Context::empty();
         if !outcome.is_current {
-            cover.remove(self.dot);
-        } else if !is_live {
-            cover = Context::empty();
+            // No record covers this dot, so the context holds nowhere. The context of the previous version would hold on
+            // a replica that lacks this one.
+            cover.insert(Dot::new(NO_ACTOR, 1).expect("a counter begins at 1"));
+        } else if self.record.at(bundle.coordinator.runtime.shared_ms()).has_live_value() {
+            cover = token_cover_for_get(&self.record, room);
         }
         cover
     }
