@@ -23,6 +23,9 @@ pub const MOST_OPERATIONS: usize = 1_000;
 /// The maximum size of a value's metadata, names and values together.
 pub const MOST_META_BYTES: usize = 4 * 1024;
 
+/// The maximum number of names of metadata in a batch: a hundred for each operation, as a request has a hundred headers.
+pub const MOST_META_NAMES: usize = 100 * MOST_OPERATIONS;
+
 /// Operations on keys. Each is done on its own, unless the batch is atomic.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -74,7 +77,7 @@ pub struct BatchOperation<'a> {
     #[serde(borrow, default)]
     pub content_encoding: Option<Str<'a>>,
     /// User metadata, like the `Starling-Meta-` headers of other requests.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "read_meta")]
     pub meta: Option<BTreeMap<String, String>>,
     /// The `Starling-Context` of a write.
     #[serde(borrow, default)]
@@ -97,6 +100,13 @@ pub struct BatchOperation<'a> {
     /// The `Starling-Session`: `new`, or the token from the last result for this key.
     #[serde(borrow, default)]
     pub session: Option<Str<'a>>,
+}
+
+impl BatchOperation<'_> {
+    /// The number of names in `meta`.
+    pub fn meta_names(&self) -> usize {
+        self.meta.as_ref().map_or(0, BTreeMap::len)
+    }
 }
 
 /// The kind of operation.
@@ -146,6 +156,38 @@ fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>
     <&RawValue>::deserialize(from).map(Some)
 }
 
+/// Reads the `meta` field, but no more names than a batch may have.
+fn read_meta<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    struct Meta;
+
+    impl<'de> Visitor<'de> for Meta {
+        type Value = Option<BTreeMap<String, String>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object of texts")
+        }
+
+        fn visit_unit<E>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+            let mut meta = BTreeMap::new();
+            while let Some((name, text)) = fields.next_entry()? {
+                if meta.len() == MOST_META_NAMES {
+                    return Err(A::Error::custom(TOO_MANY_NAMES));
+                }
+                meta.insert(name, text);
+            }
+            Ok(Some(meta))
+        }
+    }
+
+    from.deserialize_any(Meta)
+}
+
 /// Reads an object only. Serde's derived code would also accept an array of the fields.
 pub fn read_object<'de, T, D>(from: D) -> Result<T, D::Error>
 where
@@ -193,7 +235,7 @@ where
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-            let mut operations = Vec::new();
+            let (mut operations, mut names) = (Vec::new(), 0);
             loop {
                 let next = list.next_element::<Element<'de>>();
                 match next.map_err(|error| A::Error::custom(at_index(operations.len(), &error)))? {
@@ -201,7 +243,13 @@ where
                     Some(_) if operations.len() == MOST_OPERATIONS => {
                         return Err(A::Error::custom(TOO_MANY));
                     }
-                    Some(Element(operation)) => operations.push(operation),
+                    Some(Element(operation)) => {
+                        names += operation.meta_names();
+                        operations.push(operation);
+                    }
+                }
+                if names > MOST_META_NAMES {
+                    return Err(A::Error::custom(TOO_MANY_NAMES));
                 }
             }
         }
@@ -209,6 +257,10 @@ where
 
     from.deserialize_seq(Operations)
 }
+
+/// The error message for a batch with more than [`MOST_META_NAMES`].
+pub const TOO_MANY_NAMES: &str =
+    "a batch has at most 100,000 names of metadata; send fewer in each batch";
 
 /// The error message for a batch with more than [`MOST_OPERATIONS`].
 pub const TOO_MANY: &str =

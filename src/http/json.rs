@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use super::app::Call;
 use super::body::RequestBody;
 use super::error::{Code, Failure};
+use starling_protocol::json_text::without_byte_order_mark;
 
 /// The largest JSON body.
 pub const MAX_JSON_BYTES: usize = 1024 * 1024;
@@ -70,12 +71,13 @@ async fn parse_any<T: DeserializeOwned>(
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {
     let bytes = body.read(max_bytes).await?;
+    let bytes = without_byte_order_mark(&bytes);
     // Reject arrays here, because serde would accept an array as a struct's fields in declaration order.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
         let detail = "the body is a list, and this call takes an object; see /openapi.json";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
-    serde_json::from_slice(&bytes).map_err(|error| {
+    serde_json::from_slice(bytes).map_err(|error| {
         let detail = format!("the body is not what this call takes: {error}; see /openapi.json");
         Failure::new(Code::InvalidRequest, detail)
     })

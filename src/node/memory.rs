@@ -2,14 +2,18 @@
 //!
 //! Both the number of requests and their memory are bounded. Small values are not counted, because the number of
 //! requests already bounds them. While a larger value is in memory, it needs a reservation (a *share*) from one of
-//! three budgets (*rooms*):
+//! five budgets (*rooms*):
 //!
 //! - `clients`: values on their way from or to a client, whether it is fast or slow;
 //! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
-//! - `peers`: responses on their way to other nodes.
+//! - `peers`: responses on their way to other nodes;
+//! - `rows`: the rows of indexes on their way to the disk;
+//! - `parsing`: documents and edits while they are parsed.
 //!
 //! This can't deadlock, because a request never waits for a budget in which it already has a reservation. A client's
-//! batch is the exception: it may wait while it holds a reservation, so its reads time out after [`PATIENCE`].
+//! batch is the exception: it may wait while it holds a reservation, so its reads time out after [`PATIENCE`]. A holder
+//! of `rows` waits only for the disk and for `parsing`, and a holder of `parsing` waits for nothing. So a change of a
+//! record may wait for these two under its key's lock.
 //!
 //! A slow client delays only other clients with large values. It can't tie up `writes` or `peers`, because that memory
 //! is released as soon as disks and other nodes respond.
@@ -24,6 +28,12 @@ use tokio::time::{Instant, timeout_at};
 
 /// Anything up to this size needs no share.
 pub const SMALL_BYTES: usize = 64 << 10;
+
+/// The memory that a batch reserves for each operation. It covers the operation's way through the node, with a small record.
+pub const OPERATION_BYTES: usize = 8 << 10;
+
+/// Parsing that takes up to this much memory needs no share. Each thread parses only one text at a time.
+const SMALL_PARSING_BYTES: usize = 1 << 20;
 
 /// How long a client's request waits for a share.
 pub const PATIENCE: Duration = Duration::from_secs(1);
@@ -40,13 +50,30 @@ pub struct Memory {
     pub writes: Arc<Room>,
     /// For responses to other nodes.
     pub peers: Arc<Room>,
+    /// For the rows of indexes.
+    pub(crate) rows: Arc<Room>,
+    parsing: Arc<Room>,
 }
 
 impl Memory {
-    /// Divides `bytes`: half for clients, three eighths for writes, the rest for peers.
+    /// Divides `bytes` among the budgets.
     pub fn new(bytes: usize) -> Self {
-        let eighths = |count| Arc::new(Room::new(bytes / 8 * count));
-        Self { clients: eighths(4), writes: eighths(3), peers: eighths(1) }
+        let part = |of_32| Arc::new(Room::new(bytes / 32 * of_32));
+        Self { clients: part(16), writes: part(9), peers: part(4), rows: part(1), parsing: part(2) }
+    }
+
+    /// Waits for the memory that parsing takes. Drop the share before the next `await`.
+    pub async fn to_parse(&self, bytes: usize) -> Option<Share> {
+        if bytes <= SMALL_PARSING_BYTES {
+            return None;
+        }
+        let waiting = async {
+            let share = self.parsing.take_when_free(bytes).await;
+            // Parsing blocks the thread. Serve the sockets and the other tasks between two large texts.
+            tokio::task::yield_now().await;
+            share
+        };
+        Some(Box::pin(waiting).await)
     }
 
     /// How many requests are blocked until memory is free.
@@ -57,7 +84,8 @@ impl Memory {
 
     /// How many bytes are held now.
     pub fn held_bytes(&self) -> usize {
-        [&self.clients, &self.writes, &self.peers].map(|room| room.held_bytes()).iter().sum()
+        let all = [&self.clients, &self.writes, &self.peers, &self.rows, &self.parsing];
+        all.map(|room| room.held_bytes()).iter().sum()
     }
 }
 
@@ -96,14 +124,18 @@ impl Room {
 
     /// Waits to reserve `bytes`; `None` if they are not free by `until`.
     pub async fn take(self: &Arc<Self>, bytes: usize, until: Instant) -> Option<Share> {
-        if let Some(share) = self.try_take(bytes) {
-            return Some(share);
+        match self.try_take(bytes) {
+            Some(share) => Some(share),
+            None => timeout_at(until, self.take_when_free(bytes)).await.ok(),
         }
+    }
+
+    /// Waits to reserve `bytes`, however long that takes.
+    pub(crate) async fn take_when_free(self: &Arc<Self>, bytes: usize) -> Share {
         let units = self.units_of(bytes);
         let _counted = Waiting::new(&self.waiting);
-        let taken = timeout_at(until, self.free.acquire_many(units)).await.ok()?;
-        taken.expect("the semaphore is never closed").forget();
-        Some(self.share(units))
+        self.free.acquire_many(units).await.expect("the semaphore is never closed").forget();
+        self.share(units)
     }
 
     /// Takes a share for bytes that are already in memory, even beyond the budget. Other requests wait longer because of it.
@@ -120,6 +152,12 @@ impl Room {
             true => bytes,
             false => Arc::new(self.take_anyway(bytes.len())).hold(bytes),
         }
+    }
+
+    /// Limits the first reservation of a page to half of the budget. The page needs the rest for a large value, and for
+    /// its stream.
+    pub(super) fn at_most_half(&self, bytes: usize) -> usize {
+        bytes.min(self.units as usize * UNIT_BYTES / 2)
     }
 
     /// Whether any request waits for a share.
@@ -221,9 +259,11 @@ impl Growing {
 
     /// Reserves more bytes. False if they are not free; the caller must then drop the data that it has read.
     pub(super) fn has_room(&mut self, room: &Arc<Room>, more_bytes: usize) -> bool {
-        if more_bytes <= SMALL_BYTES {
-            return true;
-        }
+        more_bytes <= SMALL_BYTES || self.grow(room, more_bytes)
+    }
+
+    /// Like [`Self::has_room`], also for small amounts.
+    pub(super) fn grow(&mut self, room: &Arc<Room>, more_bytes: usize) -> bool {
         self.used_bytes += more_bytes;
         let is_there = match &mut self.share {
             Some(share) => share.try_grow_to(self.used_bytes),

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod document;
 pub mod exact;
 pub mod index;
+pub mod json_text;
 pub mod listing;
 pub mod merkle;
 pub mod operation;

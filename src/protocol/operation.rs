@@ -324,7 +324,7 @@ pub enum ExactFailure {
     NotExact(Bucket),
     /// Nothing was written.
     #[error(
-        "the GETs and edits of an atomic batch read at most 8 MiB together, so nothing of it was done; read large \
+        "the GETs and edits of an atomic batch read at most 8 MiB together, and 24 MiB with their metadata, so nothing of it was done; read large \
          values before the batch, and name their ETags in it"
     )]
     TooLarge,
@@ -359,10 +359,16 @@ pub enum ExactFailure {
     TooFewCopies(Reached),
     /// Nothing was written.
     #[error(
-        "this bucket keeps as many values for repeated batches as max_receipt_bytes allows, so nothing of the batch was \
+        "this bucket keeps as many responses for repeated batches as max_receipt_bytes allows, so nothing of the batch was \
          done; read the values before the batch and name their ETags in it, or retry later"
     )]
     ReceiptsFull,
+    /// Nothing was written.
+    #[error(
+        "this token's prefix has used up its part of max_receipt_bytes, so nothing of the batch was done; read the values \
+         before the batch and name their ETags in it, or retry later"
+    )]
+    AccountFull,
 }
 
 impl From<LevelError> for OperationError {

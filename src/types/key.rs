@@ -27,6 +27,14 @@ pub enum KeyError {
 }
 
 impl Key {
+    /// The memory that a key takes in a page of a response: its bytes, its JSON, and its context and ETag.
+    pub fn memory_bytes(&self) -> usize {
+        const BESIDE_THE_KEY: usize = 512;
+        // JSON writes a control character as six bytes, and a quote as two.
+        let bytes = |byte: &u8| if *byte < b' ' { 7 } else { 3 };
+        BESIDE_THE_KEY + self.as_bytes().iter().map(bytes).sum::<usize>()
+    }
+
     /// Validates a key.
     ///
     /// # Errors

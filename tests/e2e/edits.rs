@@ -291,3 +291,27 @@ async fn the_command_edits_and_the_benchmark_counts_every_increment() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn json_with_a_byte_order_mark_or_half_a_surrogate_pair_is_accepted() {
+    let cluster = started(1).await;
+    let marked = |method: &str, target: &str, json: &str| {
+        let request = Request::new(method, target).header("Content-Type", "application/json");
+        cluster.ask(0, request.body(format!("\u{feff}{json}")))
+    };
+    for kind in KINDS {
+        let url = format!("/v1/kv/{kind}/k");
+        marked("PATCH", &format!("/v1/buckets/{kind}"), r#"{"ttl": "1h"}"#).await.expect(200);
+        marked("PUT", &url, r#"{"a": "hi \ud83d"}"#).await.expect(204);
+        marked("POST", &url, r#"{"increment": {"/n": 1}}"#).await.expect(200);
+        let set = format!(
+            r#"{{"method": "POST", "bucket": "{kind}", "key": "k", "edit": {{"set": {{"/b": "\ude00"}}}}}}"#
+        );
+        marked("POST", "/v1/batch", &format!(r#"{{"operations": [{set}]}}"#)).await.expect(200);
+        let got = cluster.ask(0, Request::get(&url)).await.expect(200);
+        assert_eq!(got.text(), r#"{"a":"hi \ud83d","b":"\ude00","n":1}"#);
+    }
+    marked("PUT", "/v1/kv/exact/k", r#"{"twice": 1, "twice": 2}"#).await.expect(204);
+    let refused = marked("POST", "/v1/kv/exact/k", r#"{"increment": {"/n": 1}}"#).await;
+    assert!(refused.expect_problem(409, "wrong-type").text().contains(r#"field \"twice\" twice"#));
+}

@@ -255,12 +255,70 @@ async fn a_cluster_of_the_second_release_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_third_release_opens_whole() {
-    let fixture = Fixture::of(Release::THIRD);
+    open_with_exact_buckets(Release::THIRD).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_fourth_release_opens_whole() {
+    let cluster = open_with_exact_buckets(Release::FOURTH).await;
+    assert_documents_and_indexes(&cluster).await;
+    let cursor = Fixture::of(Release::FOURTH).text("/query_cursor").to_owned();
+    assert_eq!(
+        found(&cluster, &format!("indexed/by-number?cursor={cursor}")).await,
+        ["large", "long"]
+    );
+    for bucket in ["documents", "unique"] {
+        let edit = r#"{"increment": {"/b": 2, "/a/c": 1}, "add": {"/tags": ["x"]}}"#;
+        let retry = Request::new("POST", format!("/v1/kv/{bucket}/edited")).body(edit);
+        let answer = cluster.ask(0, retry.header("Idempotency-Key", "once")).await.expect(200);
+        assert_eq!(answer.json(), json!({"counters": {"/a/c": 1, "/b": 2}}));
+    }
+    // An old index keeps its rows, also if it is declared again, and says that it rounds.
+    let again = json!({"indexes": {"by-number": {"fields": ["/number"]}}});
+    cluster.ask(0, Request::json("PATCH", "/v1/buckets/indexed", &again)).await.expect(200);
+    let rounded =
+        get(&cluster, "index/indexed/by-number?equal=[100000000000000000002]").await.json();
+    assert!(rounded["hint"].as_str().is_some_and(|hint| hint.contains("rounds")), "{rounded}");
+}
+
+async fn found(cluster: &Cluster, query: &str) -> Vec<String> {
+    let page = get(cluster, &format!("index/{query}")).await.expect(200).json();
+    let keys = page["keys"].as_array().expect("keys").iter();
+    keys.map(|entry| entry["key"].as_str().expect("a key").to_owned()).collect()
+}
+
+/// Checks what `write_level_3` of the fixture's script has written.
+async fn assert_documents_and_indexes(cluster: &Cluster) {
+    for bucket in ["documents", "indexed", "unique"] {
+        assert_eq!(
+            found(cluster, &format!("{bucket}/by-number")).await,
+            ["small", "large", "long"]
+        );
+        for (key, number) in [("large", "9223372036854775809"), ("long", "100000000000000000001")] {
+            assert_eq!(
+                found(cluster, &format!("{bucket}/by-number?equal=[{number}]")).await,
+                [key]
+            );
+        }
+    }
+    for bucket in ["documents", "unique"] {
+        let edited = get(cluster, &format!("kv/{bucket}/edited")).await.expect(200);
+        assert_eq!(edited.text(), r#"{"a":{"c":1},"b":2,"tags":["x"]}"#);
+    }
+    let duplicate = Request::put("/v1/kv/unique/other", r#"{"number": 100000000000000000001}"#);
+    cluster.ask(0, duplicate).await.expect_problem(409, "not-unique");
+    let documents = get(cluster, "buckets/documents").await.expect(200).json();
+    assert_eq!(documents["limits"]["stored_bytes"], 1 << 30);
+}
+
+/// Opens and upgrades the cluster of a release that has exact buckets and changes.
+async fn open_with_exact_buckets(release: Release) -> Cluster {
+    let fixture = Fixture::of(release);
     let cluster = open(&fixture).await;
     assert_ordinary_buckets(&cluster, &fixture).await;
     for is_finished in [false, true] {
         if is_finished {
-            finish_upgrade(&cluster, Release::THIRD).await;
+            finish_upgrade(&cluster, release).await;
         }
         for bucket in ["exact", "news"] {
             assert_values(&cluster, bucket).await;
@@ -273,6 +331,7 @@ async fn a_cluster_of_the_third_release_opens_whole() {
     let replace = Request::put("/v1/kv/exact/2", "new").context(fixture.text("/exact_context"));
     assert!(revision(cluster.ask(0, replace.clone()).await.expect(204)) > old_revision);
     cluster.ask(0, replace).await.expect(412);
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -302,7 +361,17 @@ async fn a_finish_that_a_crash_interrupted_is_reported_and_then_completed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_the_third_release_is_restored_whole() {
-    let fixture = Fixture::of(Release::THIRD);
+    restore(Release::THIRD).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_the_fourth_release_is_restored_whole() {
+    assert_documents_and_indexes(&restore(Release::FOURTH).await).await;
+}
+
+/// Restores a release's backup into a new cluster, and checks the buckets that all these backups have.
+async fn restore(release: Release) -> Cluster {
+    let fixture = Fixture::of(release);
     let mut cluster = Cluster::planned(1, "");
     let clock = fixture.clock(&cluster);
     launch(&mut cluster, &[0], &clock).await;
@@ -320,4 +389,5 @@ async fn a_backup_of_the_third_release_is_restored_whole() {
     assert_siblings_and_properties(&cluster).await;
     assert_eq!(get(&cluster, "buckets/exact").await.expect(200).json()["exact"], true);
     assert_eq!(get(&cluster, "buckets/news").await.expect(200).json()["changes"], true);
+    cluster
 }

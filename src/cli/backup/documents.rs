@@ -8,14 +8,18 @@ use serde_json::Value;
 
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
-use starling_types::{BackupId, Bucket, ERAS_SINCE, NodeId};
+use starling_types::{ACCOUNTS_SINCE, BackupId, Bucket, ERAS_SINCE, NodeId};
 
 /// The format of these files.
 const FORMAT: u32 = 1;
 
 /// The format version of a plan that release 0.3.0 must reject. That release would restore documents' internal states
 /// instead of their JSON, and leave out indexes and limits. It would call an exact bucket with eras damaged.
-const LATER_FORMAT: u32 = 2;
+const SECOND_FORMAT: u32 = 2;
+
+/// The format version of a plan that release 0.4.0 must reject. That release would skip the last writes in the log of an
+/// exact bucket, and refuse some documents.
+const THIRD_FORMAT: u32 = 3;
 
 /// The content of one of these files.
 pub(super) trait Sealed: Serialize {
@@ -33,7 +37,12 @@ impl Sealed for BackupPlan {
             ["documents", "indexes", "limits"].iter().any(|name| !properties[name].is_null())
                 || (has_eras && properties["exact"] == true)
         };
-        if self.buckets.values().any(is_later) { LATER_FORMAT } else { FORMAT }
+        let takes_edits =
+            |properties: &Value| properties["exact"] == true || properties["documents"] == true;
+        if self.feature_level >= ACCOUNTS_SINCE.get() && self.buckets.values().any(takes_edits) {
+            return THIRD_FORMAT;
+        }
+        if self.buckets.values().any(is_later) { SECOND_FORMAT } else { FORMAT }
     }
 }
 
@@ -192,7 +201,7 @@ pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Documen
         return Ok(Document::Damaged);
     };
     let content: Value = serde_json::from_slice(content)?;
-    let is_known = content["format"] == FORMAT || content["format"] == LATER_FORMAT;
+    let is_known = (FORMAT..=THIRD_FORMAT).any(|format| content["format"] == format);
     anyhow::ensure!(is_known, "a newer release has written it; use that one");
     Ok(Document::Sound(serde_json::from_value(content)?))
 }

@@ -16,6 +16,7 @@ use starling_api::batch::at_index;
 use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, RequestOptions, Session,
 };
+use starling_protocol::exact::ReceiptAccount;
 
 /// Runs an atomic batch. `body` is the raw request, which is hashed to recognise retries.
 ///
@@ -28,12 +29,13 @@ pub async fn run(
     requested: &Requested<'_>,
     operations: &[Operation<'_>],
     body: &[u8],
+    mut results: Results<'_>,
 ) -> Result<Answer, Failure> {
-    let mut results = Results::new(app, call, operations.len());
     let Some(first) = operations.first() else { return results.into_answer() };
     let (mut prepared, mut begun) = (Vec::new(), Vec::new());
     let mut terms = requested.atomic_terms();
     for (index, operation) in operations.iter().enumerate() {
+        let _parsing = requested.room_to_parse(operation).await;
         let with_place = |failure: Failure| {
             let detail =
                 format!("nothing of the batch was done: {}", at_index(index, &failure.detail()));
@@ -57,7 +59,9 @@ pub async fn run(
             _ => None,
         });
     }
-    let atomic = Atomic { bucket: path(first)?.bucket, operations: prepared, intent, terms };
+    let account = prefix_of(call).map(ReceiptAccount::of);
+    let atomic =
+        Atomic { bucket: path(first)?.bucket, operations: prepared, intent, account, terms };
     let AtomicAnswer { is_done, is_replay, results: outcomes } =
         match app.service.atomic(atomic).await {
             Ok(answer) => answer,

@@ -28,6 +28,7 @@ use super::error::{Code, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::parameters::{Kind, RawParameters};
 use starling_api::batch::BatchMethod;
+use starling_node::memory::{SMALL_BYTES, Share};
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_types::KeyPath;
 
@@ -37,6 +38,9 @@ const MAX_BYTES: usize = 16 << 20;
 /// The maximum number of reads that have started, but whose results are not yet in the response. Results are appended
 /// in request order.
 const READS_AT_ONCE: usize = 128;
+
+/// The maximum number of runs under way. A run of one write reserves no memory for a small record.
+const RUNS_AT_ONCE: usize = 32;
 
 /// Replaces `READS_AT_ONCE` under a `bytes_per_second` limit. Bytes are charged only after a read, so a batch can
 /// overshoot the limit by this many values.
@@ -66,19 +70,27 @@ pub async fn run(
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
+    let mut share = room_for(app, request::most_memory(&body)).await?;
     let (operations, is_atomic) = request::read(&body, form, &app.service.memory().clients)?;
+    share.iter_mut().for_each(|share| share.shrink_to(request::memory_of(&operations)));
     let first = operations.first().and_then(|first| operation::path(first).ok());
     call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
     let requested = Requested::of(app, call, &asked, &operations)?;
+    let results = Results::new(app, call, operations.len(), share);
     if is_atomic {
-        return Box::pin(atomic::run(app, call, &requested, &operations, &body)).await;
+        return Box::pin(atomic::run(app, call, &requested, &operations, &body, results)).await;
     }
     if head.headers.contains_key(&IDEMPOTENCY_KEY) {
         let detail = "only an atomic batch takes an Idempotency-Key; in another one, give each write an idempotency_key";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     check_receipts(app, &operations)?;
-    carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
+    carry_out(&requested, &operations, results).await
+}
+
+/// Reserves the memory for the operations of a batch, unless they are few.
+async fn room_for(app: &App, bytes: usize) -> Result<Option<Share>, Failure> {
+    if bytes <= SMALL_BYTES { Ok(None) } else { app.make_room(bytes).await.map(Some) }
 }
 
 /// Rejects a batch with too many idempotency keys for one document. The document could forget the earliest keys, and a
@@ -118,9 +130,9 @@ async fn carry_out(
     let mut running = FuturesOrdered::new();
     let mut reads = 0;
     loop {
-        while let Some(next) =
-            waiting.next_if(|next| reads == 0 || reads + next.reads() <= reads_at_once)
-        {
+        while let Some(next) = waiting.next_if(|next| {
+            running.len() < RUNS_AT_ONCE && (reads == 0 || reads + next.reads() <= reads_at_once)
+        }) {
             reads += next.reads();
             running.push_back(perform(requested, next));
         }

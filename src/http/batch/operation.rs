@@ -12,14 +12,19 @@ use crate::tenants::RequestCost;
 use crate::usage::{self, BegunWrite};
 use crate::{body, kv, parameters};
 use starling_api::batch::{BatchMethod, BatchOperation};
+use starling_node::memory::Share;
 use starling_node::operation::{
     Freshness, Get, GetAnswer, Mutation, OperationError, RequestOptions, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
+use starling_protocol::document::memory_for_source;
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
 
 /// The default media type of a `text` value.
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
+
+/// The most bytes of a value's type and encoding.
+const MOST_TYPE_BYTES: usize = 48 << 10;
 
 /// The parsed parameters of a batch.
 pub struct Requested<'a> {
@@ -127,6 +132,7 @@ impl<'a> Requested<'a> {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
+            let _parsing = self.room_to_parse(operation).await;
             let (expected, wanted) = match expected_by(operation) {
                 Ok(expected) => {
                     let wanted = self.wanted(operation, &expected, session);
@@ -162,6 +168,12 @@ impl<'a> Requested<'a> {
             EndedOperation { operation, expected, outcome }
         });
         ended.collect()
+    }
+
+    /// Waits for the memory that [`Self::wanted`] takes to check an edit.
+    pub(super) async fn room_to_parse(&self, operation: &Operation<'_>) -> Option<Share> {
+        let bytes = operation.said.edit.map_or(0, |_| memory_for_source(&operation.value));
+        self.app.service.memory().to_parse(bytes).await
     }
 
     async fn carry_out(
@@ -283,6 +295,10 @@ impl<'a> Requested<'a> {
             header_text("content_type", content_type)?,
             header_text("content_encoding", said.content_encoding.as_deref())?,
         ];
+        if texts.iter().flatten().map(|text| text.len()).sum::<usize>() > MOST_TYPE_BYTES {
+            let detail = "content_type and content_encoding have at most 48 KiB together, as the headers of a request have";
+            return Err(Failure::new(Code::HeadersTooLarge, detail));
+        }
         let mut names = Vec::new();
         for (name, text) in said.meta.iter().flatten() {
             names.push((meta_name(name)?, header_text(name, Some(text))?.unwrap_or_default()));

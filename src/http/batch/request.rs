@@ -11,10 +11,15 @@ use http::HeaderMap;
 use crate::error::{Code, Failure};
 use crate::{json, target};
 use starling_api::batch::{
-    Batch, BatchMethod, BatchOperation, MOST_OPERATIONS, TOO_MANY, at_index, read_object,
+    Batch, BatchMethod, BatchOperation, MOST_META_NAMES, MOST_OPERATIONS, TOO_MANY, TOO_MANY_NAMES,
+    at_index, read_object,
 };
-use starling_node::memory::{Room, SMALL_BYTES};
+use starling_node::memory::{OPERATION_BYTES, Room, SMALL_BYTES};
+use starling_protocol::json_text::without_byte_order_mark;
 use starling_types::text::BASE64;
+
+/// The memory of one name of metadata with its value: as parsed, and in the copies of its version.
+const META_NAME_BYTES: usize = 384;
 
 /// How a batch is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +72,18 @@ fn unreadable(what: &str) -> Failure {
     Failure::new(Code::InvalidRequest, detail)
 }
 
+/// The memory that the operations of a body take at most. Each has a brace, and each name of metadata has a colon.
+pub fn most_memory(body: &[u8]) -> usize {
+    let count = |byte, most| memchr::memchr_iter(byte, body).take(most).count();
+    let names = memchr::memmem::find(body, b"\"meta\"").map_or(0, |_| count(b':', MOST_META_NAMES));
+    OPERATION_BYTES * count(b'{', MOST_OPERATIONS) + META_NAME_BYTES * names
+}
+
+/// The memory that these operations take, beside their body.
+pub fn memory_of(operations: &[Operation<'_>]) -> usize {
+    operations.iter().map(|it| OPERATION_BYTES + META_NAME_BYTES * it.said.meta_names()).sum()
+}
+
 /// Parses the operations, and whether they are atomic. Their values are charged to the clients' memory budget.
 ///
 /// # Errors
@@ -78,10 +95,10 @@ pub fn read<'a>(
 ) -> Result<(Vec<Operation<'a>>, bool), Failure> {
     let (all, is_atomic) = match form {
         Form::Whole => {
-            let batch = whole(body)?;
+            let batch = whole(without_byte_order_mark(body))?;
             (batch.operations.into_iter().enumerate().collect(), batch.atomic)
         }
-        Form::Lines => (lines(body)?, false),
+        Form::Lines => (lines(without_byte_order_mark(body))?, false),
     };
     let encoded =
         |(_, said): &(usize, BatchOperation<'_>)| said.value.as_ref().map_or(0, |v| v.len());
@@ -118,7 +135,7 @@ fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
 }
 
 fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
-    let mut operations = Vec::new();
+    let (mut operations, mut names) = (Vec::new(), 0);
     let lines = body.split(|byte| *byte == b'\n').zip(1..);
     for (line, number) in lines.filter(|(line, _)| !line.trim_ascii().is_empty()) {
         if operations.len() == MOST_OPERATIONS {
@@ -131,6 +148,10 @@ fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
             Form::Lines
                 .wrong(number, &error.to_string().replace(" at line 1 column ", " at column "))
         })?;
+        names += BatchOperation::meta_names(&operation);
+        if names > MOST_META_NAMES {
+            return Err(unreadable(TOO_MANY_NAMES));
+        }
         operations.push((number, operation));
     }
     Ok(operations)

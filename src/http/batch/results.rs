@@ -41,13 +41,13 @@ pub struct Results<'a> {
     /// The total number of results, and how many are still missing.
     count: usize,
     left: usize,
-    /// The memory reserved for values that were read.
+    /// The memory reserved for the operations. It grows with the values that were read.
     share: Option<Share>,
 }
 
 impl<'a> Results<'a> {
     /// Starts an empty list for `count` results.
-    pub fn new(app: &'a App, call: &'a Call<'_>, count: usize) -> Self {
+    pub fn new(app: &'a App, call: &'a Call<'_>, count: usize, share: Option<Share>) -> Self {
         let json = LateJson::default();
         Self {
             app,
@@ -58,7 +58,7 @@ impl<'a> Results<'a> {
             unready: Vec::new(),
             count,
             left: count,
-            share: None,
+            share,
         }
     }
 
@@ -198,12 +198,13 @@ impl<'a> Results<'a> {
         let mut json = LateJson::default();
         let head = BatchResults { failed: self.failed, results: Vec::new() };
         json.put_with_list(&head, once(self.json), LateJson::append);
-        let mut answer = Answer::new(json.into_payload());
+        let (bytes, mut answer) = (json.len(), Answer::new(json.into_payload()));
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if let Some(trouble) = self.trouble {
             answer.extensions_mut().insert(trouble);
         }
-        if let Some(share) = self.share {
+        if let Some(mut share) = self.share.filter(|_| bytes > SMALL_BYTES) {
+            share.shrink_to(bytes);
             answer.body_mut().keep(Arc::new(share));
         }
         Ok(answer)

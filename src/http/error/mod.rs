@@ -353,7 +353,10 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Document(DocumentError::Off(_)) => Code::DocumentsOff,
         OperationError::Document(DocumentError::TooLarge(_)) => Code::ValueTooLarge,
         OperationError::Document(
-            DocumentError::NoObject | DocumentError::WrongType { .. } | DocumentError::Overflow(_),
+            DocumentError::NoObject
+            | DocumentError::Unreadable(_)
+            | DocumentError::WrongType { .. }
+            | DocumentError::Overflow(_),
         ) => Code::WrongType,
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
         OperationError::Undeclared(_) => Code::BucketUndeclared,
@@ -365,7 +368,9 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Exact(ExactFailure::NoMajority(_) | ExactFailure::TooFewCopies(_)) => {
             Code::Unavailable
         }
-        OperationError::Exact(ExactFailure::ReceiptsFull) => Code::Overloaded,
+        OperationError::Exact(ExactFailure::ReceiptsFull | ExactFailure::AccountFull) => {
+            Code::Overloaded
+        }
         OperationError::Exact(ExactFailure::Undecided(_)) => Code::Timeout,
     }
 }

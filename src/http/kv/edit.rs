@@ -13,7 +13,9 @@ use crate::usage;
 use starling_api::edits::Edited;
 use starling_node::operation::{OperationError, Write};
 use starling_protocol::causality::Content;
-use starling_protocol::document::{DocumentEdit, DocumentError, MOST_SOURCE_BYTES, WriteKind};
+use starling_protocol::document::{
+    DocumentEdit, DocumentError, MOST_SOURCE_BYTES, WriteKind, memory_for_source,
+};
 use starling_types::Lifespan;
 
 /// Edits a value.
@@ -29,7 +31,9 @@ pub async fn edit(
     let head = call.head;
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
     let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await?;
+    let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
     make_edit(&mut write, source.clone())?;
+    drop(parsing);
     take_body(call, &mut write, source.clone())?;
     heed_date(app, &head.headers, &mut write).await?;
     let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
@@ -43,7 +47,7 @@ pub async fn edit(
     Ok(answer)
 }
 
-/// Turns a plain write into a document edit. `source` is the edit's JSON.
+/// Turns a plain write into a document edit. `source` is the edit's JSON. The caller reserves the memory to parse it.
 ///
 /// # Errors
 /// `invalid-request` and `value-too-large`.
@@ -62,8 +66,8 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
 
 /// Adds edit-specific details to a failure. `has_conditions`: the edit has a context or an entity tag.
 pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
-    let has_bounds = || DocumentEdit::parse(source).is_ok_and(|edit| edit.has_bounds());
-    let detail = if failure.code() == Code::PreconditionFailed && has_bounds() {
+    let detail = if failure.code() == Code::PreconditionFailed && DocumentEdit::names_bounds(source)
+    {
         let other = if has_conditions { ", or another condition does not hold" } else { "" };
         format!("the result would be outside at_least or at_most{other}; nothing was written")
     } else if failure.as_result().maybe_applied {

@@ -95,12 +95,15 @@ impl Asking<'_> {
         let chosen = to_read(&round, plan);
         self.changes.runtime.metrics.changed_keys_read(chosen.len() as u64);
         for (key, read) in self.read(&mut round.keys, chosen).await {
-            let change = read.map(|read| {
-                let change =
-                    self.changes.coordinator.change_of(self.layout, self.path(&key), &read);
-                records.push(read);
-                Arc::new(change)
-            });
+            let change = match read {
+                Ok(read) => {
+                    let coordinator = &self.changes.coordinator;
+                    let change = coordinator.change_of(self.layout, self.path(&key), &read).await;
+                    records.push(read);
+                    Ok(Arc::new(change))
+                }
+                Err(error) => Err(error),
+            };
             reads.insert(key, change);
         }
         FinishedRound { origin, round, reads, news, has_all_lists, _records: records }

@@ -66,7 +66,14 @@ impl Coordinator {
     }
 
     /// Converts a changed record to the form that a reader sees.
-    pub fn change_of(&self, layout: &Layout, path: KeyPath, read: &ChangedRecord) -> KeyChange {
+    pub async fn change_of(
+        &self,
+        layout: &Layout,
+        path: KeyPath,
+        read: &ChangedRecord,
+    ) -> KeyChange {
+        let _parsing =
+            self.runtime.memory.to_parse(layout.memory_to_show(&path, &read.record)).await;
         let policy = self.layout.read_policy(layout, &path.bucket);
         let view = RecordView::of(&read.record, policy, read.time_ms);
         let (cover, set) = (view.cover(self.runtime.instruments.token_room()), view.set());

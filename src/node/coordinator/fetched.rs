@@ -32,8 +32,8 @@ pub(super) trait Fetched: Mergeable + Default + Send {
         None
     }
 
-    /// The total size of the values.
-    fn value_bytes(&self) -> usize {
+    /// The memory that the values take.
+    fn memory_bytes(&self) -> usize {
         0
     }
 
@@ -99,8 +99,8 @@ impl Fetched for ReadRecord {
         Some((path.clone(), Carried { record: self.record.to_stored_bytes(), purge: self.purge }))
     }
 
-    fn value_bytes(&self) -> usize {
-        self.record.value_bytes()
+    fn memory_bytes(&self) -> usize {
+        self.record.memory_bytes()
     }
 
     fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
@@ -145,6 +145,10 @@ impl Fetched for ReadOutline {
         let Answer::Outline(found) = answer else { return Err(PeerFailure::WrongAnswer) };
         let (bytes, lengths) = found.unzip();
         Ok(Self { record: decoded(bytes)?, lengths: lengths.unwrap_or_default() })
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.record.memory_bytes()
     }
 
     fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {

@@ -35,6 +35,10 @@ impl PlannedGet<'_> {
         matches!(self.staleness, StalenessPlan::Proven { .. })
     }
 
+    fn memory_to_show(&self, layout: &Layout, found: &Found<ReadRecord>) -> usize {
+        layout.memory_to_show(&self.get.path, &found.finished.merged.record)
+    }
+
     /// The options for calls to replicas. A single-replica read under `max_staleness` gets half of the remaining time,
     /// in case a quorum read has to follow.
     fn call_terms(&self, layout: &Layout) -> CallTerms {
@@ -73,17 +77,25 @@ impl Coordinator {
         let (mut readings, mut small_bytes) = (readings.iter_mut(), 0);
         for (mut planned, prepared) in plans.into_iter().zip(prepared) {
             let mut share = Growing::default();
-            let answer = prepared.and_then(|()| {
+            let found = prepared.and_then(|()| {
                 let reading = readings.next().expect("it was prepared");
                 share = std::mem::take(&mut reading.share);
                 let mut found = reading.take_outcome()?;
                 if assumes_agreement {
                     found.reached.acks.required = found.reached.acks.n;
                 }
-                let bytes = found.finished.merged.value_bytes();
+                let bytes = found.finished.merged.memory_bytes();
                 small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
-                self.answer(&layout, &planned, found, &mut share)
+                Ok(found)
             });
+            let answer = match found {
+                Ok(found) => {
+                    let _parsing =
+                        self.runtime.memory.to_parse(planned.memory_to_show(&layout, &found)).await;
+                    self.answer(&layout, &planned, found, &mut share)
+                }
+                Err(error) => Err(error),
+            };
             let deadline = planned.get.terms.deadline;
             // These errors are worth a retry. The replicas may soon catch up with the session, and one `max_staleness`
             // read may have halved the timeout of the whole batch.
@@ -169,12 +181,13 @@ impl Coordinator {
         let get = planned.get;
         if !get.with_bodies
             && !layout.state.features.has_documents(&get.path.bucket)
-            && let Some(answer) = Box::pin(self.get_without_bodies(layout, planned)).await?
+            && let Some(answer) = Box::pin(self.get_without_bodies(layout, planned, share)).await?
         {
             return Ok(answer);
         }
         let mut reading = self.reading_for(layout, planned, None)?;
         let found = self.read_one(&planned.call_terms(layout), &mut reading, share).await?;
+        let _parsing = self.runtime.memory.to_parse(planned.memory_to_show(layout, &found)).await;
         self.answer(layout, planned, found, share)
     }
 
@@ -184,11 +197,12 @@ impl Coordinator {
         &self,
         layout: &Layout,
         planned: &PlannedGet<'_>,
+        share: &mut Growing,
     ) -> Result<Option<GetAnswer>, OperationError> {
         let (terms, mut reading) =
             (planned.call_terms(layout), self.reading_for(layout, planned, None)?);
         let Found { finished, reached, time_ms, needs_repair, .. } =
-            self.read_one::<ReadOutline>(&terms, &mut reading, &mut Growing::default()).await?;
+            self.read_one::<ReadOutline>(&terms, &mut reading, share).await?;
         if needs_repair {
             return Ok(None);
         }
@@ -197,6 +211,7 @@ impl Coordinator {
         if let Shown::One(version) = &answer.shown {
             answer.left_out_bytes = lengths.of(version.dot());
         }
+        answer.share = share.take_share().map(Arc::new);
         Ok(Some(answer))
     }
 

@@ -343,7 +343,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                 let parsed = answer.and_then(|answer| D::parse(reading.subject, answer));
                 let room = &self.coordinator.runtime.memory.clients;
                 match parsed {
-                    Ok(read) if !reading.share.has_room(room, read.value_bytes()) => {
+                    Ok(read) if !reading.share.has_room(room, read.memory_bytes()) => {
                         self.end(index, Err(OperationError::Overloaded));
                     }
                     // The record did not fit into a batch response, or is damaged. Request it alone: the replica then

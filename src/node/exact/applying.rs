@@ -67,7 +67,13 @@ impl ApplyRound {
             bytes += entry.bytes();
             if let Some(command) = command {
                 bytes += self.load_for(&mut machine, &command).await?;
-                unacknowledged.extend(self.respond(entry.at, machine.apply(command)));
+                let parsing =
+                    self.exact.runtime.memory.to_parse(machine.memory_for(&command)).await;
+                let outcome = machine.apply(command);
+                drop(parsing);
+                // The machine keeps the response as a receipt.
+                bytes += outcome.as_ref().map_or(0, |it| it.end.value_bytes());
+                unacknowledged.extend(self.respond(entry.at, outcome));
             }
             machine.head.applied = entry.at;
             if let LogPayload::Members(members) = entry.payload {
@@ -127,7 +133,12 @@ impl ApplyRound {
     async fn load_for(&self, machine: &mut StateMachine, command: &LogCommand) -> Option<u64> {
         let mut bytes = 0;
         loop {
+            // With a unique index, the machine tries the edits to find the rows that they need.
+            let bytes_to_try =
+                if machine.head.has_indexes() { machine.memory_for(command) } else { 0 };
+            let parsing = self.exact.runtime.memory.to_parse(bytes_to_try).await;
             let lacking = machine.lacks(command);
+            drop(parsing);
             if lacking.is_empty() {
                 return Some(bytes);
             }

@@ -34,8 +34,8 @@ use starling_protocol::causality::{
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::document::Counters;
 use starling_protocol::exact::{
-    KeyAction, KeyHead, KeyOperation, KeyState, MemberId, Transaction, TransactionEnd,
-    TransactionOutcome,
+    KeyAction, KeyHead, KeyOperation, KeyState, MemberId, ReceiptAccount, Transaction,
+    TransactionEnd, TransactionOutcome, TransactionTerms,
 };
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
@@ -146,7 +146,7 @@ impl Exact {
 
     /// Applies operations atomically.
     pub async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
-        let Atomic { bucket, operations, intent, terms } = atomic;
+        let Atomic { bucket, operations, intent, account, terms } = atomic;
         let mut call = self.begin(&bucket, &terms, false)?;
         let intent = intent.or_else(|| intent_of_one(&operations));
         let most_bytes = self.runtime.settings.max_value_bytes as u64;
@@ -165,7 +165,7 @@ impl Exact {
             self.layout.refuse_reads_of(&bucket)?;
             (end, false)
         } else {
-            let outcome = call.transact(operations, intent).await?;
+            let outcome = call.transact(operations, intent, account).await?;
             if let TransactionEnd::Done(states) | TransactionEnd::Counted(states, _) = &outcome.end
             {
                 let revisions = states.iter().map(|state| state.head.revision);
@@ -182,7 +182,7 @@ impl Exact {
         bucket: &Bucket,
         terms: &RequestOptions,
     ) -> Result<u64, OperationError> {
-        Ok(self.begin(bucket, terms, false)?.transact(Vec::new(), None).await?.keys)
+        Ok(self.begin(bucket, terms, false)?.transact(Vec::new(), None, None).await?.keys)
     }
 
     /// A page of a bucket's keys, in key order, from one snapshot.
@@ -448,6 +448,7 @@ impl BucketCall<'_> {
             TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
             TransactionEnd::TooManyTerms => return Err(ExactFailure::TooManyTerms.into()),
             TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
+            TransactionEnd::AccountFull => return Err(ExactFailure::AccountFull.into()),
             TransactionEnd::KeyReused => return Err(OperationError::KeyReused),
         };
         if states.len() != keys.len() {
@@ -484,10 +485,12 @@ impl BucketCall<'_> {
         &mut self,
         operations: Vec<KeyOperation>,
         intent: Option<Intent>,
+        account: Option<ReceiptAccount>,
     ) -> Result<TransactionOutcome, OperationError> {
         let (open, ttl) =
             (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
-        let transaction = Transaction { request: open.number, intent, ttl, operations };
+        let terms = TransactionTerms { ttl, level: self.layout.state.features.level(), account };
+        let transaction = Transaction { request: open.number, intent, terms, operations };
         match self.ask(&ExactAsk::Transact(transaction)).await? {
             ExactAnswer::Ended(outcome) => Ok(outcome),
             _ => Err(ExactFailure::Undecided(self.reached()).into()),
@@ -500,7 +503,7 @@ impl BucketCall<'_> {
         operations: Vec<KeyOperation>,
     ) -> Result<TransactionEnd, OperationError> {
         if self.layout.state.features.level() < ERAS_SINCE {
-            return Ok(self.transact(operations, None).await?.end);
+            return Ok(self.transact(operations, None, None).await?.end);
         }
         let keys = operations.iter().map(|operation| operation.key.clone()).collect();
         let page = self.query(QueriedKeys::Each(keys), operations.len(), true).await?;
@@ -543,7 +546,7 @@ impl BucketCall<'_> {
             let Some(page) = self.ask(&ask).await?.into_page() else {
                 return Err(ExactFailure::NoMajority(self.reached()).into());
             };
-            if share.has_room(room, page.value_bytes()) {
+            if share.has_room(room, page.memory_bytes()) {
                 self.share = share.take_share();
                 return Ok(page);
             }

@@ -158,7 +158,7 @@ impl Exact {
         loop {
             share.begin();
             let page = self.read(member, query).await?;
-            if share.has_room(room, page.value_bytes()) {
+            if share.has_room(room, page.memory_bytes()) {
                 return Some(page);
             }
             drop(page);
@@ -181,7 +181,7 @@ impl Exact {
             QueriedKeys::Range(range, order) => {
                 let limit = ScanLimit { entries: query.limit.max(1) as usize, bytes: PAGE_BYTES };
                 let values = copy.values(range, *order, limit).await;
-                values.map(|(keys, has_more)| ExactPage { keys, has_more, ..ExactPage::default() })
+                values.map(|(keys, has_more)| page_within_memory(keys, has_more))
             }
             QueriedKeys::Each(keys) => Box::pin(copy.each(keys)).await.map(|found| ExactPage {
                 has_more: found.is_none(),
@@ -219,6 +219,17 @@ impl Exact {
     }
 }
 
+/// Ends a page early if its keys and metadata take much more memory than their stored bytes.
+fn page_within_memory(mut keys: Vec<(Key, KeyState)>, has_more: bool) -> ExactPage {
+    let (count, mut bytes) = (keys.len(), 0);
+    keys.retain(|(key, state)| {
+        let has_room = bytes < PAGE_BYTES;
+        bytes += key.memory_bytes() + state.memory_bytes();
+        has_room
+    });
+    ExactPage { has_more: has_more || keys.len() < count, keys, ..ExactPage::default() }
+}
+
 fn expired_in(page: &ExactPage, now_ms: u64) -> Vec<Dated> {
     let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
     expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect()
@@ -243,7 +254,7 @@ async fn changed(
         }
         if key.as_bytes().starts_with(prefix) {
             let state = copy.key(&key).await?;
-            bytes += state.head.bytes.unwrap_or_default() as usize;
+            bytes += key.memory_bytes() + state.memory_bytes();
             keys.push((key, state));
         }
         read_to = changed_at;

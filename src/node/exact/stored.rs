@@ -12,8 +12,8 @@ use starling_peer::messages::{ExactPage, IndexPageEnd, IndexRange};
 use starling_protocol::causality::Value;
 use starling_protocol::exact::{
     Dated, EraHead, GroupBuild, GroupIndexes, KeyHead, KeyState, LogCommand, LogEntry, LogHead,
-    LogPayload, LogPosition, LogWrite, MOST_READ_BYTES, MemberId, MemberLog, RowName, StateHead,
-    StateMachine, StateRow,
+    LogPayload, LogPosition, LogWrite, MOST_READ_BYTES, MOST_READ_MEMORY, MemberId, MemberLog,
+    RowName, StateHead, StateMachine, StateRow,
 };
 use starling_protocol::index::positions_after;
 use starling_storage::schema::CopyKeys;
@@ -35,7 +35,7 @@ const ROWS_AT_ONCE: usize = 16;
 /// The limit of one scan.
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
-/// A page for a client ends once its values have this many bytes.
+/// A page for a client ends once its keys and values take this much memory.
 pub(super) const PAGE_BYTES: usize = 2 << 20;
 
 /// Why the data of an exact bucket could not be read or written.
@@ -165,7 +165,7 @@ impl StateCopy<'_> {
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot()?;
         let row = |name| self.row_in(&*snapshot, name);
-        let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
         for key in keys {
             let state = match row(RowName::Value(key.clone())).await? {
                 Some(StateRow::Value(head, value)) => KeyState { head, value: Some(value) },
@@ -175,7 +175,8 @@ impl StateCopy<'_> {
                 },
             };
             bytes += state.head.bytes.unwrap_or_default();
-            if bytes > MOST_READ_BYTES {
+            memory += state.memory_bytes();
+            if bytes > MOST_READ_BYTES || memory > MOST_READ_MEMORY {
                 return Ok(None);
             }
             found.push((key.clone(), state));
@@ -219,7 +220,7 @@ impl StateCopy<'_> {
                 return Ok(page_of(Vec::new(), IndexPageEnd::Building));
             }
         }
-        let entries = self.index_entries(&*snapshot, range, limit + 1).await?;
+        let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
         let (mut keys, mut bytes) = (Vec::with_capacity(entries.len()), 0);
         for (_, key) in entries.iter().take(limit).cloned() {
             let Some(StateRow::Value(head, value)) =
@@ -227,7 +228,7 @@ impl StateCopy<'_> {
             else {
                 return Err(ExactStoreError::Damaged);
             };
-            bytes += value.body.len();
+            bytes += key.memory_bytes() + value.memory_bytes();
             keys.push((key, KeyState { head, value: Some(value) }));
             if bytes >= PAGE_BYTES {
                 break;
@@ -238,13 +239,14 @@ impl StateCopy<'_> {
     }
 
     /// The first `count` index entries in the range whose keys start with `range.key_prefix`, as (position, key) pairs.
+    /// The last one only shows that more follow. Long entries lower the count, so this also returns the page's new limit.
     async fn index_entries(
         self,
         snapshot: &dyn Snapshot,
         range: &IndexRange,
-        count: usize,
-    ) -> Result<Vec<(Bytes, Key)>, ExactStoreError> {
-        let (mut entries, mut positions) = (Vec::new(), range.positions.clone());
+        mut count: usize,
+    ) -> Result<(Vec<(Bytes, Key)>, usize), ExactStoreError> {
+        let (mut entries, mut positions, mut bytes) = (Vec::new(), range.positions.clone(), 0);
         let most =
             if range.key_prefix.is_empty() { ScanLimit { entries: count, ..PAGE } } else { PAGE };
         loop {
@@ -255,13 +257,17 @@ impl StateCopy<'_> {
                     return Err(ExactStoreError::Damaged);
                 };
                 if key.as_bytes().starts_with(&range.key_prefix) && entries.len() < count {
+                    bytes += row.len() + stored.len();
                     entries.push((CopyKeys::position_of_entry(row), key));
+                    if bytes >= PAGE_BYTES {
+                        count = count.min(entries.len() + 1);
+                    }
                 }
             }
             let Some((last, _)) =
                 page.entries.last().filter(|_| page.next.is_some() && entries.len() < count)
             else {
-                return Ok(entries);
+                return Ok((entries, count - 1));
             };
             positions =
                 positions_after(&positions, &CopyKeys::position_of_entry(last), range.order);
@@ -317,7 +323,7 @@ impl StateCopy<'_> {
 
     /// Loads rows into a state machine, and returns their size. With `forgives`, a damaged row counts as absent.
     ///
-    /// Stops early after loading many bytes of index positions, because the state machine may not need the remaining
+    /// Stops early after loading many bytes of values or index positions, because the state machine may not need the remaining
     /// rows.
     pub async fn load(
         self,
@@ -335,7 +341,9 @@ impl StateCopy<'_> {
             bytes += stored.as_ref().map_or(0, Bytes::len) as u64;
             let row = stored.map(|stored| decode(&stored)).transpose();
             machine.load(name.clone(), if forgives { or_default_if_damaged(row)? } else { row? });
-            if matches!(name, RowName::IndexPositions(..)) && bytes >= PAGE_BYTES as u64 {
+            if matches!(name, RowName::Value(_) | RowName::IndexPositions(..))
+                && bytes >= PAGE_BYTES as u64
+            {
                 break;
             }
         }

@@ -23,7 +23,9 @@ use smallvec::{SmallVec, smallvec};
 use crate::layout::latency::Latency;
 use crate::view::NodeState;
 use starling_peer::PeerAddress;
+use starling_protocol::causality::Record;
 use starling_protocol::cluster::{ClusterNode, ClusterState, Role, StateStamp, TransitionPhase};
+use starling_protocol::document::memory_for_record;
 use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_protocol::ring::Table;
 use starling_types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
@@ -161,6 +163,11 @@ impl Peer {
 }
 
 impl Layout {
+    /// The memory that parsing takes when a record is shown or indexed.
+    pub fn memory_to_show(&self, path: &KeyPath, record: &Record) -> usize {
+        if self.state.features.has_documents(&path.bucket) { memory_for_record(record) } else { 0 }
+    }
+
     /// Builds the layout for the node `id` with the data directory `incarnation`. The peers' runtime state carries over
     /// from the previous layout.
     pub fn new(

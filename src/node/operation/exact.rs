@@ -3,6 +3,7 @@
 use super::{Condition, GetAnswer, ListedKey, OperationError, RequestOptions, Write, WriteAnswer};
 use crate::memory::Share;
 use starling_protocol::causality::Intent;
+use starling_protocol::exact::ReceiptAccount;
 use starling_types::{Bucket, GroupId, Key};
 
 /// Operations in one exact bucket that take effect atomically.
@@ -13,6 +14,8 @@ pub struct Atomic {
     pub operations: Vec<AtomicOperation>,
     /// The `Idempotency-Key` of the whole request.
     pub intent: Option<Intent>,
+    /// The account that pays for the receipt, if the client's token has a prefix.
+    pub account: Option<ReceiptAccount>,
     pub terms: RequestOptions,
 }
 
@@ -31,7 +34,13 @@ impl Atomic {
     /// Wraps a single write.
     pub fn of(operation: fn(Box<Write>) -> AtomicOperation, write: Write) -> Self {
         let (bucket, terms) = (write.mutation.path.bucket.clone(), write.terms.clone());
-        Self { bucket, operations: vec![operation(Box::new(write))], intent: None, terms }
+        Self {
+            bucket,
+            operations: vec![operation(Box::new(write))],
+            intent: None,
+            account: None,
+            terms,
+        }
     }
 }
 

@@ -9,12 +9,10 @@
 //! fails only the changes that were grouped with it.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use tokio::time::timeout_at;
 
 use crate::disk::Disk;
 use crate::layout::Place;
@@ -24,7 +22,7 @@ use crate::replica::edit::{
 };
 use crate::replica::feed::moves::{EntryMove, EntryMoves};
 use crate::replica::hints::HintsOfBatch;
-use crate::replica::index::BATCH_ROW_BYTES;
+use crate::replica::index::{Indexes, RowBudget};
 use crate::replica::locks::KeyGuard;
 use crate::replica::reading::Unreadable;
 use crate::replica::sizes::{SizeChange, stored_bytes};
@@ -63,8 +61,9 @@ struct Changing {
     hinted: Vec<(Place, Vec<NodeId>)>,
     /// The index of this batch's first edit among all edits.
     first: usize,
-    /// The total size of the batch's index rows.
-    index_bytes: usize,
+    rows: RowBudget,
+    /// The batch leaves stale index rows behind.
+    needs_sweep: bool,
     guard: Arc<KeyGuard>,
 }
 
@@ -78,7 +77,8 @@ impl Changing {
             moves: EntryMoves::default(),
             hinted: Vec::new(),
             first,
-            index_bytes: 0,
+            needs_sweep: false,
+            rows: RowBudget::new(count - first),
             guard,
         }
     }
@@ -116,7 +116,7 @@ impl Replica {
         // Rarely awaited futures are boxed, here and below. Otherwise they would enlarge the future of every change.
         let locked = match self.locks.lock_at_once(keys()) {
             Some(guard) => Ok(guard),
-            None => Box::pin(in_time(terms, self.locks.lock_all(keys()))).await,
+            None => Box::pin(terms.in_time(self.locks.lock_all(keys()))).await,
         };
         let guard = match locked.and_then(|guard| self.admit_by(terms, &guard).map(|()| guard)) {
             Ok(guard) => guard,
@@ -125,7 +125,7 @@ impl Replica {
         let mut changing = Changing::new(Arc::new(guard), 0, count);
         let (mut repeated, mut all) = (repeated(&edits), Vec::with_capacity(count));
         for (place, edit) in edits {
-            if changing.index_bytes >= BATCH_ROW_BYTES {
+            if changing.rows.is_spent() {
                 let next = Changing::new(Arc::clone(&changing.guard), all.len(), count);
                 let full = std::mem::replace(&mut changing, next);
                 if let Err(error) = Box::pin(self.queue(full, &mut all, terms)).await.await {
@@ -138,7 +138,7 @@ impl Replica {
             let (targets, earlier) = (edit.hinted().to_vec(), repeated.get_mut(place.key()));
             let known = earlier.as_deref().and_then(Option::as_ref);
             let is_repeated = known.is_some();
-            all.push(self.staged(&place, edit, known, terms, &changing.guard).await.map(
+            all.push(self.staged(&place, edit, known, terms, &mut changing).await.map(
                 |(mut staged, entry)| {
                     entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
                     let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
@@ -184,7 +184,7 @@ impl Replica {
         edit: E,
         known: Option<&(usize, Box<Record>, TreeEntry)>,
         terms: &ChangeTerms,
-        held: &KeyGuard,
+        Changing { guard: held, rows, .. }: &mut Changing,
     ) -> Result<(Staged, Option<Box<EntryMove>>), E::Refused> {
         let mut stored = match known {
             Some((_, record, tree_entry)) => Stored {
@@ -198,7 +198,12 @@ impl Replica {
         if edit.needs_actor() {
             stored.actor = Some(Box::pin(self.actor_of(place)).await?);
         }
+        let parsing = match edit.memory_to_parse(&stored) {
+            0 => None,
+            bytes => Box::pin(terms.in_time(self.runtime.memory.to_parse(bytes))).await?,
+        };
         let next = edit.next(&stored)?;
+        drop(parsing);
         self.prepare(place, &stored, &next, held).await?;
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
@@ -209,7 +214,8 @@ impl Replica {
             SizeChange { before, after: stored_bytes(&place.path.key, &staged.changed.record) };
         refuse_if_full(&self.disk, terms, &staged)?;
         if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
-            staged.index_rows = self.changed_rows(place, &before, &staged.changed.record);
+            let records = [&*before, &*staged.changed.record];
+            staged.index_rows = Box::pin(self.changed_rows(place, records, rows, terms)).await?;
         }
         let entry = self.entry_move(place, &staged, stripped).await?;
         Ok((staged, entry))
@@ -275,16 +281,17 @@ impl Replica {
         staged: &mut Staged,
         repeated: Option<&mut Repeated>,
     ) {
-        let Changing { batch, changes, is_minted, index_bytes, .. } = changing;
+        let Changing { batch, changes, is_minted, needs_sweep, .. } = changing;
         *is_minted |= staged.changed.wrote.is_some();
         match &staged.act {
             Act::Nothing => {}
             Act::Put(record) => batch.put(Space::Records, place.key().clone(), record.clone()),
             Act::Delete => batch.delete(Space::Records, place.key().clone()),
         }
-        if !staged.index_rows.is_empty() {
-            *index_bytes += staged.index_rows.bytes();
-            batch.append(std::mem::take(&mut staged.index_rows));
+        batch.append(std::mem::take(&mut staged.index_rows.batch));
+        if staged.index_rows.needs_sweep {
+            Indexes::mark_for_sweep(batch);
+            *needs_sweep = true;
         }
         if staged.ends_quarantine {
             batch.delete(Space::Quarantine, place.key().clone());
@@ -317,7 +324,17 @@ impl Replica {
         changing: Changing,
         syncing: Syncing,
     ) -> Result<Committing, Refusal> {
-        let Changing { mut batch, changes, is_minted, mut hints, moves, guard, .. } = changing;
+        let Changing {
+            mut batch,
+            changes,
+            is_minted,
+            mut hints,
+            moves,
+            rows,
+            needs_sweep,
+            guard,
+            ..
+        } = changing;
         let stamps = moves.add_to(&mut batch);
         batch.append(std::mem::take(&mut hints.batch));
         let mut span = Scope::begin_span(|branch| branch.part("commit"));
@@ -337,7 +354,10 @@ impl Replica {
             if let (Some(span), Err(_)) = (&mut span, &outcome) {
                 span.fail("failed-batch");
             }
-            drop((span, step));
+            drop((span, step, rows));
+            if needs_sweep {
+                replica.indexes.sweep_marked();
+            }
             replica.finish(&changes, is_minted, &outcome).await;
             replica.feeds.close(stamps, &outcome);
             changes.iter().for_each(|changed| replica.key_waiters.wake(&changed.place));
@@ -413,17 +433,6 @@ fn refuse_if_full(disk: &Disk, terms: &ChangeTerms, staged: &Staged) -> Result<(
         (WhenFull::Done, _) | (_, Act::Nothing) => Ok(()),
         _ if staged.stores_a_value() => disk.refuse_writes(),
         _ => disk.refuse_deletions(),
-    }
-}
-
-/// Waits for a lock until the deadline.
-async fn in_time(
-    terms: &ChangeTerms,
-    lock: impl Future<Output = KeyGuard>,
-) -> Result<KeyGuard, Refusal> {
-    match terms.deadline {
-        Some(deadline) => timeout_at(deadline, lock).await.map_err(|_| Refusal::TooLate),
-        None => Ok(lock.await),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::replica::merge::Received;
 use crate::replica::tree_entry::TreeEntry;
@@ -30,6 +30,11 @@ pub trait Edit: Send {
     /// Whether [`Stored::actor`] has to be set.
     fn needs_actor(&self) -> bool {
         false
+    }
+
+    /// The memory that [`Self::next`] takes to parse documents.
+    fn memory_to_parse(&self, _now: &Stored) -> usize {
+        0
     }
 
     /// Decides what to store in place of `now`.
@@ -135,6 +140,14 @@ impl ChangeTerms {
     /// For a change that stores clients' writes.
     pub fn for_clients(at: StateStamp, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), when_full: WhenFull::RefusedIfItWrites, ..Self::at(at) }
+    }
+
+    /// Waits for a lock or for memory until the deadline.
+    pub(super) async fn in_time<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Refusal> {
+        match self.deadline {
+            Some(deadline) => timeout_at(deadline, waiting).await.map_err(|_| Refusal::TooLate),
+            None => Ok(waiting.await),
+        }
     }
 }
 

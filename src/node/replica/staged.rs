@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
+use crate::replica::index::ChangedRows;
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
 use crate::replica::sizes::SizeChange;
@@ -15,7 +16,6 @@ use crate::replica::vnodes::{Minter, PurgeStanding};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
-use starling_storage::Batch;
 use starling_types::ActorId;
 
 /// The store operation of a change.
@@ -31,7 +31,7 @@ pub(super) struct Staged {
     pub act: Act,
     pub ends_quarantine: bool,
     /// The changes in the indexes that the bucket declares.
-    pub index_rows: Batch,
+    pub index_rows: ChangedRows,
     pub size: SizeChange,
 }
 
@@ -51,7 +51,7 @@ impl Staged {
             changed,
             act: Act::Nothing,
             ends_quarantine: false,
-            index_rows: Batch::default(),
+            index_rows: ChangedRows::default(),
             size: SizeChange::default(),
         }
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::world::{Request, World, address, id, path, values_of};
+use super::world::{Request, World, address, id, needs_rule, path, values_of};
 use crate::PlantedBug;
 use crate::operation::{BucketPatch, Service, TopologyError, WriteKind};
 use starling_protocol::causality::Intent;
 use starling_protocol::document::DocumentError;
-use starling_protocol::operation::OperationError;
+use starling_protocol::operation::{Condition, OperationError};
 use starling_storage::Space;
 use starling_types::{KeyPath, Level, Lifespan, Release};
 
@@ -55,6 +55,59 @@ async fn concurrent_increments_share_few_versions_and_return_distinct_counts() {
     assert_eq!(numbers, (1..=60).collect());
     assert!(written.iter().map(|it| it.version).collect::<BTreeSet<_>>().len() <= 8);
     assert_eq!(world.values(2, &key).await, [r#"{"n":60}"#]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tokens_of_an_edit_cover_no_later_edit_of_its_round() {
+    needs_rule(PlantedBug::RoundSharesContext, async |world| {
+        let (world, key, _) = started(world, 3).await;
+        let mut written = join_all((0..8).map(|_| edit(&world, 1, &key, PLUS_ONE).ok())).await;
+        written.sort_by_key(|it| it.counters["/n"]);
+        let last = written.pop().expect("there are eight");
+        for earlier in written {
+            let conditions = earlier.set.map(|set| Condition::SetIsOneOf(vec![set]));
+            let by_etag = conditions.map(|it| world.delete(2, &key).only_if(it));
+            for delete in
+                by_etag.into_iter().chain([world.delete(2, &key).context(&earlier.context)])
+            {
+                if delete.send().await.is_ok() {
+                    return false;
+                }
+            }
+        }
+        last.set.is_some() && world.delete(2, &key).context(&last.context).send().await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_context_of_a_repeated_edit_holds_on_no_replica() {
+    let (world, key, replicas) = started(World::new(3), 3).await;
+    for name in [1, 2] {
+        named(edit(&world, replicas[0], &key, PLUS_ONE), name).level(Level::All).ok().await;
+    }
+    world.network.isolate(&address(replicas[2]));
+    world.settle().await;
+    let again = named(edit(&world, replicas[0], &key, PLUS_ONE), 1).ok().await;
+    let delete = world.delete(replicas[2], &key).context(&again.context).level(Level::One);
+    assert!(matches!(delete.send().await, Err(OperationError::PreconditionFailed { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn edits_that_build_many_objects_share_no_round() {
+    let (world, key, _) = started(World::new(3), 3).await;
+    let paths = Vec::from_iter((0..100).map(|at| format!(r#""/{at}{}": 0"#, "/a".repeat(30))));
+    let deep = format!(r#"{{"set": {{{}}}}}"#, paths.join(","));
+    let written = join_all((0..6).map(|_| edit(&world, 1, &key, &deep).ok())).await;
+    assert_eq!(written.iter().map(|it| it.version).collect::<BTreeSet<_>>().len(), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_a_surrogate_pair_is_stored_only_when_all_nodes_can_read_it() {
+    for (release, is_stored) in [(Release::FOURTH, false), (Release::THIS, true)] {
+        let (world, key, _) = started(World::new(3).running(release), 3).await;
+        assert_eq!(world.put(1, &key, r#"{"a":"\ud83d"}"#).send().await.is_ok(), is_stored);
+    }
 }
 
 #[tokio::test(start_paused = true)]

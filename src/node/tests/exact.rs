@@ -93,7 +93,7 @@ async fn every_way_to_read_waits_for_memory_and_is_then_refused() {
         (node.follow(follow).expect("changes are on"), tokio::time::Instant::now());
     let patience = Patience { until, stop: <_>::default() };
     follower.next(&patience).await.expect("it begins");
-    world.put(1, &key, &"x".repeat(LARGE)).ok().await;
+    world.put(1, &key, &"x".repeat(LARGE - 1_024)).ok().await;
     world.settle().await;
     let held = [world.get(1, &key).await, world.get(1, &key).await];
     for level in [Level::Quorum, Level::One] {

@@ -1,5 +1,6 @@
 //! Indexes on whole nodes: declarations, queries, and interaction with other features. `rules.rs` tests races.
 
+mod memory;
 mod rules;
 
 use std::time::Duration;
@@ -329,6 +330,19 @@ async fn a_patch_changes_named_indexes_and_a_put_replaces_all_or_keeps_all() {
     assert_eq!(names(node.change_bucket(bucket(), None).await.expect("it is empty")), "");
     assert_eq!(patched(json!({"a": on_t})).await.expect("a patch"), "a");
     assert_eq!(patched(Json::Null).await.expect("a patch"), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_integers_are_different_terms() {
+    for is_exact in [false, true] {
+        let world = started(World::new(3)).await;
+        patch(&world, json!({"exact": is_exact})).await.expect("it is empty");
+        declare(&world, is_exact).await;
+        for (key, number) in [("a", "89000000000000000010"), ("b", "89000000000000000011")] {
+            world.put(1, &path("b", key), &format!(r#"{{"t": {number}}}"#)).ok().await;
+        }
+        assert_eq!(found(&world, "[89000000000000000011]").await, "b");
+    }
 }
 
 #[tokio::test(start_paused = true)]

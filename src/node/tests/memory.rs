@@ -17,7 +17,8 @@ use starling_types::Level;
 const LARGE: usize = 200 << 10;
 
 fn large(letter: &str) -> String {
-    letter.repeat(LARGE)
+    // Leave room for the description of the version.
+    letter.repeat(LARGE - 512)
 }
 
 fn held(world: &World, node: usize) -> usize {

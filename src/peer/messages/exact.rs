@@ -12,7 +12,7 @@ use starling_protocol::exact::{
     Packet, PacketBody, SeatReport, Transaction, TransactionOutcome,
 };
 use starling_protocol::operation::Acks;
-use starling_types::{Bucket, Key, KeyRange, Order};
+use starling_types::{ACCOUNTS_SINCE, Bucket, Key, KeyRange, Order};
 
 /// A request about a bucket's group, as the sender's cluster state defines it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -213,9 +213,9 @@ impl ExactAnswer {
 }
 
 impl ExactPage {
-    /// The total size of the page's values.
-    pub fn value_bytes(&self) -> usize {
-        self.keys.iter().filter_map(|(_, it)| it.value.as_ref()).map(|it| it.body.len()).sum()
+    /// The memory that the page takes until it is sent.
+    pub fn memory_bytes(&self) -> usize {
+        self.keys.iter().map(|(key, state)| key.memory_bytes() + state.memory_bytes()).sum()
     }
 }
 
@@ -280,6 +280,11 @@ impl ExactAsk {
     pub(super) fn since(&self) -> u8 {
         let is_edit = |it: &KeyOperation| matches!(it.action, KeyAction::Edit { .. });
         match self {
+            Self::Transact(it) | Self::Relay(Relayed::Transact(it))
+                if it.terms.level >= ACCOUNTS_SINCE =>
+            {
+                15
+            }
             Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
             Self::Read(query) | Self::ReadStale(query)
                 if matches!(query.keys, QueriedKeys::Each(_) | QueriedKeys::Indexed(_)) =>

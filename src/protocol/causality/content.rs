@@ -140,6 +140,13 @@ impl Value {
         content_type.chain(encoding).chain(meta).sum()
     }
 
+    /// The memory that the value takes until it is sent. JSON may double the length of its type and metadata.
+    pub fn memory_bytes(&self) -> usize {
+        let texts = self.content_type.iter().chain(&self.content_encoding).map(|text| text.0.len());
+        let meta = self.meta.iter().map(|(name, value)| name.0.len() + value.0.len());
+        self.body.len() + 2 * texts.chain(meta).sum::<usize>() + size_of_val(&self.meta[..])
+    }
+
     /// How many bytes [`Value::encode_into`] writes, at most.
     pub(super) fn encoded_len_hint(&self) -> usize {
         let texts = self.content_type.iter().chain(&self.content_encoding);

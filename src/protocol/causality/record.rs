@@ -16,6 +16,11 @@ impl Survivors<Version> {
         self.versions.iter().filter_map(Version::value).map(|value| value.body.len()).sum()
     }
 
+    /// The memory that its versions take until they are sent.
+    pub fn memory_bytes(&self) -> usize {
+        self.versions.iter().map(Version::memory_bytes).sum()
+    }
+
     /// Mints a write that replaces the versions in the context `seen`, and returns its dot (Almeida et al. 2014,
     /// section 5, `update`).
     ///

@@ -50,6 +50,11 @@ impl Shown {
         self.versions().iter().filter_map(Version::value).map(|value| value.body.len()).sum()
     }
 
+    /// The memory that the shown versions take until they are sent.
+    pub fn memory_bytes(&self) -> usize {
+        self.versions().iter().map(Version::memory_bytes).sum()
+    }
+
     /// The number of distinct versions shown, for `Starling-Siblings`.
     pub fn sibling_count(&self) -> usize {
         match self {

@@ -120,6 +120,12 @@ fn with_expiry(checksum: u64, expires_ms: u64) -> u64 {
 }
 
 impl Version {
+    /// The memory that the version takes until it is sent, with the JSON that describes it in a response.
+    pub fn memory_bytes(&self) -> usize {
+        const DESCRIPTION_BYTES: usize = 256;
+        DESCRIPTION_BYTES + self.value().map_or(0, Value::memory_bytes)
+    }
+
     /// Creates a version and computes its checksum.
     pub fn new(dot: Dot, stamp: HlcStamp, new: impl Into<New>) -> Self {
         let New { content, origin, expires_ms, knew_replaced, .. } = new.into();

@@ -34,12 +34,15 @@ impl IndexChange {
     ) -> Result<Vec<DeclaredIndex>, ChangeError> {
         let present = state.features.indexes(bucket);
         let is_kept = |it: &&DeclaredIndex| match self.named.get(&it.name) {
-            Some(named) => named.as_ref() == Some(&it.definition) && !self.failed.contains(&it.id),
+            Some(named) => {
+                named.as_ref().is_some_and(|named| named.is_declared_like(&it.definition))
+                    && !self.failed.contains(&it.id)
+            }
             None => !self.drops_others,
         };
         let mut all: Vec<DeclaredIndex> = present.iter().filter(is_kept).cloned().collect();
         for (name, definition) in &self.named {
-            if let Some(definition) = definition.clone()
+            if let Some(definition) = definition.clone().map(|it| it.at(state.features.level()))
                 && all.iter().all(|it| it.name != *name)
             {
                 // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery.

@@ -65,7 +65,7 @@ impl Field {
     pub fn make_object(&mut self, at: WriteTime) -> &mut Self {
         self.keep_only(Shape::Object);
         if self.entries.is_empty() {
-            self.entries.push(FieldEntry { at, item: Item::ObjectMarker });
+            self.entries = vec![FieldEntry { at, item: Item::ObjectMarker }];
         }
         self
     }
@@ -103,7 +103,7 @@ impl Field {
                 Item::ObjectMarker
             }
         };
-        self.entries.push(FieldEntry { at, item });
+        self.entries = vec![FieldEntry { at, item }];
     }
 
     fn increment(&mut self, amount: i64, at: WriteTime) {

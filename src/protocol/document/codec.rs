@@ -25,6 +25,9 @@ use starling_types::ActorId;
 
 const FORMAT: u8 = 1;
 
+/// The most items for which a list allocates memory before it has read them.
+const TRUSTED_COUNT: usize = 1 << 10;
+
 const OBJECT_MARKER: u8 = 0;
 const ARRAY_MARKER: u8 = 1;
 const SCALAR: u8 = 2;
@@ -187,7 +190,14 @@ impl StateReader<'_> {
         &mut self,
         read: impl Fn(&mut Self) -> Result<T, Malformed>,
     ) -> Result<Vec<T>, Malformed> {
-        (0..self.bytes.count(1)?).map(|_| read(self)).collect()
+        let count = self.bytes.count(1)?;
+        // Most lists have one item, and a `Vec` that grows by itself begins with room for four.
+        let mut items = Vec::with_capacity(count.min(TRUSTED_COUNT));
+        for _ in 0..count {
+            items.push(read(self)?);
+        }
+        items.shrink_to_fit();
+        Ok(items)
     }
 
     fn sorted<T, K: Ord>(

@@ -1,7 +1,7 @@
 //! Makes the next version of a document: joins the record's versions, and applies clients' writes one after the other.
 
-use super::edit::{DocumentEdit, PathAction, plain_body};
-use super::json::Fields;
+use super::edit::{DocumentEdit, plain_body};
+use super::json::{Fields, JsonRules};
 use super::plain::{DocumentSize, parse_document};
 use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
 use super::state::{DocumentState, Slot, WriteTime};
@@ -75,13 +75,28 @@ impl DocumentWrite {
         content: &Content,
         lifespan: Lifespan,
     ) -> Result<Self, DocumentError> {
+        Self::parse_by(kind, content, lifespan, JsonRules::Lenient)
+    }
+
+    /// Parses a client's write by the rules of its cluster.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_by(
+        kind: WriteKind,
+        content: &Content,
+        lifespan: Lifespan,
+        rules: JsonRules,
+    ) -> Result<Self, DocumentError> {
         let change = match (kind, content.value()) {
             (WriteKind::Touch, _) => DocumentChange::Touch,
             (_, None) => DocumentChange::Delete,
             (WriteKind::Whole, Some(value)) => {
-                DocumentChange::Put(parse_document(plain_body(value)?)?)
+                DocumentChange::Put(parse_document(plain_body(value)?, rules)?)
             }
-            (WriteKind::Edit, Some(value)) => DocumentChange::Edit(DocumentEdit::of_value(value)?),
+            (WriteKind::Edit, Some(value)) => {
+                DocumentChange::Edit(DocumentEdit::parse_by(plain_body(value)?, rules)?)
+            }
         };
         if matches!(&change, DocumentChange::Edit(edit) if edit.has_bounds()) {
             return Err(DocumentError::Invalid(
@@ -106,10 +121,7 @@ impl DocumentWrite {
 
     fn increments(&self) -> impl Iterator<Item = (&String, i64)> {
         let edit = if let DocumentChange::Edit(edit) = &self.change { Some(edit) } else { None };
-        edit.into_iter().flat_map(|edit| &edit.actions).filter_map(|(path, action)| match action {
-            PathAction::Increment(amount) => Some((&path.text, *amount)),
-            _ => None,
-        })
+        edit.into_iter().flat_map(DocumentEdit::increments)
     }
 }
 
@@ -134,7 +146,7 @@ pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentEr
     let (actor, now_ms) = (ActorId::new(u64::MAX), 1 << 41);
     let writer = DocumentWriter { actor, new_slot: u64::MAX, now_ms, ttl: None };
     let mut draft = DocumentDraft::open(&Record::absent(), writer)?;
-    let change = DocumentChange::Put(parse_document(source)?);
+    let change = DocumentChange::Put(parse_document(source, JsonRules::Lenient)?);
     draft.apply(&DocumentWrite {
         change,
         lifespan: Lifespan::default(),
@@ -201,6 +213,8 @@ impl DocumentDraft {
             DocumentChange::Edit(edit) => self.state.root.edit(edit, at),
             DocumentChange::Put(fields) => {
                 self.state.root.replace(&self.fields, fields, at);
+                // Free the old fields first: `clone_from` would hold both.
+                self.fields.clear();
                 self.fields.clone_from(fields);
             }
             DocumentChange::Touch => {}

@@ -3,15 +3,19 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::json::{self, Json, SourceKind, quoted, shortened};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::json::{self, Json, JsonRules, SourceKind, quoted, shortened};
 use super::{
     DocumentError, DocumentLimit, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS, MOST_OBJECTS,
     MOST_PATHS,
 };
 use crate::causality::Value;
+use crate::json_text::without_byte_order_mark;
 
 const EDIT: SourceKind = SourceKind {
-    name: "an edit",
+    demand: "an edit is a JSON object",
     advice: r#"send one such as {"increment": {"/visits": 1}}"#,
     // One extra level: a top-level field's value is at depth 1 in the document, but at depth 2 in an edit.
     most_levels: MOST_LEVELS + 1,
@@ -25,6 +29,8 @@ pub struct DocumentEdit {
     /// No path contains another, so their order does not matter.
     pub(super) actions: BTreeMap<Pointer, PathAction>,
     pub(super) bounds: Vec<Bound>,
+    /// Also holds for the value that is edited.
+    pub(super) rules: JsonRules,
 }
 
 /// A JSON Pointer (RFC 6901) to a field.
@@ -76,8 +82,12 @@ impl DocumentEdit {
     /// # Errors
     /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
     pub fn parse(source: &[u8]) -> Result<Self, DocumentError> {
-        let mut edit = Self::default();
-        for (operation, operands) in json::parse_object(source, &EDIT)? {
+        Self::parse_by(source, JsonRules::Lenient)
+    }
+
+    pub(crate) fn parse_by(source: &[u8], rules: JsonRules) -> Result<Self, DocumentError> {
+        let mut edit = Self { rules, ..Self::default() };
+        for (operation, operands) in json::parse_object(source, &EDIT, rules)? {
             for (path, operand) in operands_of(&operation, operands)? {
                 edit.add(&operation, Pointer::parse(path)?, operand)?;
             }
@@ -118,6 +128,25 @@ impl DocumentEdit {
     /// Whether the edit has `at_least` or `at_most`.
     pub fn has_bounds(&self) -> bool {
         !self.bounds.is_empty()
+    }
+
+    /// Whether the JSON of a valid edit has `at_least` or `at_most`. Builds nothing, unlike [`Self::parse`].
+    pub fn names_bounds(source: &[u8]) -> bool {
+        #[derive(Deserialize)]
+        struct Bounds {
+            at_least: Option<IgnoredAny>,
+            at_most: Option<IgnoredAny>,
+        }
+        let found = serde_json::from_slice(without_byte_order_mark(source));
+        found.is_ok_and(|Bounds { at_least, at_most }| at_least.or(at_most).is_some())
+    }
+
+    /// The paths that the edit increments, with their amounts.
+    pub(crate) fn increments(&self) -> impl Iterator<Item = (&String, i64)> {
+        self.actions.iter().filter_map(|(path, action)| match action {
+            PathAction::Increment(amount) => Some((&path.text, *amount)),
+            _ => None,
+        })
     }
 
     fn add(&mut self, operation: &str, path: Pointer, operand: Json) -> Result<(), DocumentError> {
@@ -191,7 +220,7 @@ fn operands_of(operation: &str, operands: Json) -> Result<Vec<(String, Json)>, D
     let no_list = || invalid(r#"delete takes a list of paths, such as ["/draft"]"#.into());
     let all: Vec<(String, Json)> = match (operation, operands) {
         ("delete", Json::Array(paths)) => {
-            let path = |text: &String| Some((json::string(text)?, Json::Scalar(String::new())));
+            let path = |text: &String| Some((json::name(text)?, Json::Scalar(String::new())));
             match paths.iter().take(MOST_PATHS + 1).map(path).collect() {
                 Some(paths) => paths,
                 None => return no_list(),
@@ -255,7 +284,7 @@ impl std::fmt::Display for Pointer {
     }
 }
 
-/// The text of a JSON Pointer to a field of the object at `parent`.
-pub(super) fn pointer_to(parent: &str, name: &str) -> String {
-    format!("{parent}/{}", name.replace('~', "~0").replace('/', "~1"))
+/// The segment of a JSON Pointer for this name, with its slash.
+pub(super) fn segment_of(name: &str) -> String {
+    format!("/{}", name.replace('~', "~0").replace('/', "~1"))
 }

@@ -105,7 +105,7 @@ impl Field {
 /// Merges two sorted lists of parts. Drops a part if one side has seen it but no longer holds it.
 fn join_parts<P: FieldPart>(ours: Vec<P>, theirs: Vec<P>, seen: SeenSlots<'_>) -> Vec<P> {
     let (mut ours, mut theirs) = (ours.into_iter().peekable(), theirs.into_iter().peekable());
-    let mut joined = Vec::new();
+    let mut joined = Vec::with_capacity(ours.len().max(theirs.len()));
     loop {
         let order = match (ours.peek(), theirs.peek()) {
             (None, None) => return joined,

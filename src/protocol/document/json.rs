@@ -8,6 +8,25 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::{DocumentError, DocumentLimit, JsonType, MOST_OBJECTS, MOST_SOURCE_BYTES};
+use crate::json_text::{string_bytes, without_byte_order_mark};
+use starling_types::{FeatureLevel, LENIENT_JSON_SINCE};
+
+/// The JSON that a cluster accepts in edits and documents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum JsonRules {
+    /// Refuses a byte order mark and half of a surrogate pair, as release 0.4.0 does.
+    Strict,
+    /// Drops a byte order mark. Half of a surrogate pair stays an escape in a value, and becomes U+FFFD in a name.
+    #[default]
+    Lenient,
+}
+
+impl JsonRules {
+    /// The rules of a cluster with this feature level.
+    pub fn at(level: FeatureLevel) -> Self {
+        if level >= LENIENT_JSON_SINCE { Self::Lenient } else { Self::Strict }
+    }
+}
 
 /// The fields of an object.
 pub(super) type Fields = BTreeMap<String, Json>;
@@ -82,9 +101,27 @@ pub(super) fn integer(scalar: &str) -> Option<i128> {
     scalar.parse().ok()
 }
 
-/// The string that a scalar stands for, if it is one.
-pub(super) fn string(scalar: &str) -> Option<String> {
-    serde_json::from_str(scalar).ok()
+/// The name that a scalar stands for, if it is a string.
+pub(super) fn name(scalar: &str) -> Option<String> {
+    let mut name = String::new();
+    for (text, half) in unicode_parts(&string_bytes(scalar)?) {
+        name.push_str(text);
+        name.extend(half.map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    Some(name)
+}
+
+/// Splits the bytes of a JSON string into valid Unicode, and the half of a surrogate pair that follows it.
+fn unicode_parts(mut rest: &[u8]) -> impl Iterator<Item = (&str, Option<u16>)> {
+    std::iter::from_fn(move || {
+        let text = rest.utf8_chunks().next()?.valid();
+        rest = &rest[text.len()..];
+        // The parser encodes a surrogate in three bytes, like any other code point of its size.
+        let half = rest
+            .split_off(..3)
+            .map(|bytes| 0xd000 | u16::from(bytes[1] & 0x3f) << 6 | u16::from(bytes[2] & 0x3f));
+        Some((text, half))
+    })
 }
 
 /// The text of an object.
@@ -111,25 +148,39 @@ pub(super) fn objects_in(fields: &Fields) -> usize {
 fn write_object(fields: &Fields, out: &mut impl FnMut(&str)) {
     out("{");
     for (index, (name, value)) in fields.iter().enumerate() {
-        out(if index == 0 { "" } else { "," });
-        write_string(name, out);
-        out(":");
+        out(if index == 0 { "\"" } else { ",\"" });
+        write_escaped(name, out);
+        out("\":");
         value.write(out);
     }
     out("}");
 }
 
-fn write_string(string: &str, out: &mut impl FnMut(&str)) {
-    if string.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
-        return out(&serde_json::to_string(string).expect("a string always encodes"));
+fn write_escaped(string: &str, out: &mut impl FnMut(&str)) {
+    if !string.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
+        return out(string);
     }
-    ["\"", string, "\""].into_iter().for_each(out);
+    let quoted = serde_json::to_string(string).expect("a string always encodes");
+    out(&quoted[1..quoted.len() - 1]);
+}
+
+/// The canonical text of a valid JSON string.
+fn canonical_string(quoted: &str) -> String {
+    if !quoted.contains('\\') {
+        return quoted.into();
+    }
+    let mut canonical = String::from('"');
+    for (text, half) in unicode_parts(&string_bytes(quoted).unwrap_or_default()) {
+        write_escaped(text, &mut |part| canonical.push_str(part));
+        canonical.extend(half.map(|half| format!("\\u{half:04x}")));
+    }
+    canonical + "\""
 }
 
 /// A kind of JSON object that clients send.
 pub(super) struct SourceKind {
-    /// The name used in error messages.
-    pub name: &'static str,
+    /// The start of each error message.
+    pub demand: &'static str,
     /// The advice given if the JSON is not an object.
     pub advice: &'static str,
     pub most_levels: usize,
@@ -138,18 +189,24 @@ pub(super) struct SourceKind {
 }
 
 /// Parses an object.
-pub(super) fn parse_object(source: &[u8], kind: &SourceKind) -> Result<Fields, DocumentError> {
+pub(super) fn parse_object(
+    mut source: &[u8],
+    kind: &SourceKind,
+    rules: JsonRules,
+) -> Result<Fields, DocumentError> {
     if source.len() > MOST_SOURCE_BYTES {
         return Err(DocumentLimit::SourceBytes.into());
     }
-    let invalid =
-        |why: String| DocumentError::Invalid(format!("{} is a JSON object, but {why}", kind.name));
+    if rules == JsonRules::Lenient {
+        source = without_byte_order_mark(source);
+    }
+    let invalid = |why: String| DocumentError::Invalid(format!("{}, but {why}", kind.demand));
     let valid: &RawValue = serde_json::from_slice(source)
         .map_err(|error| invalid(format!("this is not valid JSON: {error}")))?;
     let other = match valid.get().as_bytes().first() {
         Some(b'{') => {
             check_shape(valid.get(), kind)?;
-            return ValidJson(valid.get()).object().map_err(invalid);
+            return ValidJson(valid.get(), rules).object().map_err(invalid);
         }
         Some(b'[') => JsonType::Array,
         _ => Json::Scalar(valid.get().into()).json_type(),
@@ -216,7 +273,7 @@ fn string_length(text: &[u8]) -> usize {
 }
 
 /// The unparsed remainder of a text that `serde_json` has validated.
-struct ValidJson<'a>(&'a str);
+struct ValidJson<'a>(&'a str, JsonRules);
 
 impl<'a> ValidJson<'a> {
     /// Skips white space, commas and colons. Returns the byte that follows.
@@ -235,11 +292,7 @@ impl<'a> ValidJson<'a> {
         match self.next_byte() {
             Some(b'{') => self.object().map(Json::Object),
             Some(b'[') => self.array().map(Json::Array),
-            Some(b'"') => {
-                let (string, mut text) = (self.string()?, String::new());
-                write_string(&string, &mut |part| text.push_str(part));
-                Ok(Json::Scalar(text))
-            }
+            Some(b'"') => Ok(Json::Scalar(canonical_string(self.string()?))),
             _ => {
                 let end = self.0.find([' ', '\t', '\n', '\r', ',', ']', '}']);
                 Ok(Json::Scalar(self.take(end.unwrap_or(self.0.len())).into()))
@@ -247,10 +300,13 @@ impl<'a> ValidJson<'a> {
         }
     }
 
-    fn string(&mut self) -> Result<String, String> {
+    /// The next string, with its quotes.
+    fn string(&mut self) -> Result<&'a str, String> {
         let quoted = self.take(string_length(self.0.as_bytes()));
-        string(quoted)
-            .ok_or_else(|| "a string has half of a surrogate pair; send valid Unicode".into())
+        if self.1 == JsonRules::Strict && serde_json::from_str::<String>(quoted).is_err() {
+            return Err("a string has half of a surrogate pair; send valid Unicode".into());
+        }
+        Ok(quoted)
     }
 
     fn array(&mut self) -> Result<Vec<String>, String> {
@@ -260,6 +316,7 @@ impl<'a> ValidJson<'a> {
             elements.push(self.value()?.into_text());
         }
         self.take(1);
+        elements.shrink_to_fit();
         Ok(elements)
     }
 
@@ -267,7 +324,7 @@ impl<'a> ValidJson<'a> {
         self.take(1);
         let mut fields = Fields::new();
         while self.next_byte() != Some(b'}') {
-            let name = self.string()?;
+            let name = name(self.string()?).unwrap_or_default();
             if fields.contains_key(&name) {
                 return Err(format!("it has the field {} twice; name it once", quoted(&name)));
             }

@@ -10,6 +10,7 @@
 //! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
 //! | `draft.rs`, `change.rs` | make the next state from clients' writes |
+//! | `memory.rs` | estimates the memory that parsing takes |
 //!
 //! Sources: Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018), for the rule that a join drops an
 //! entry if one side has seen it but no longer holds it.
@@ -20,6 +21,7 @@ mod draft;
 mod edit;
 mod join;
 mod json;
+mod memory;
 mod plain;
 mod receipts;
 mod state;
@@ -35,6 +37,8 @@ pub use draft::{
     DocumentDraft, DocumentWrite, DocumentWriter, Replay, check_document, context_holds,
 };
 pub use edit::DocumentEdit;
+pub use json::JsonRules;
+pub use memory::{memory_for_record, memory_for_source};
 pub use plain::edit_value;
 pub use receipts::Sender;
 pub use state::DocumentState;
@@ -110,6 +114,9 @@ pub enum DocumentError {
     /// A limit is exceeded.
     #[error(transparent)]
     TooLarge(#[from] DocumentLimit),
+    /// The stored value can't be parsed, for this reason. Since feature level 4.
+    #[error("{0}")]
+    Unreadable(String),
 }
 
 /// A limit of edits and documents.

@@ -1,18 +1,25 @@
 //! Applies an edit to plain JSON. This defines what an edit means, in both kinds of bucket.
 
 use super::edit::{Bound, DocumentEdit, PathAction, Pointer};
-use super::json::{self, Fields, Json, SourceKind};
+use super::json::{self, Fields, Json, JsonRules, SourceKind};
 use super::{
     Counters, DocumentError, DocumentLimit, JSON_TYPE, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS,
     MOST_OBJECTS,
 };
 use crate::causality::{Text, Value};
+use crate::json_text::without_byte_order_mark;
 
 const DOCUMENT: SourceKind = SourceKind {
-    name: "each value of a document bucket",
+    demand: "each value of a document bucket is a JSON object",
     advice: "put it into a field",
     most_levels: MOST_LEVELS,
     most_objects: MOST_OBJECTS,
+};
+
+/// The value that an edit finds in an exact bucket.
+const STORED: SourceKind = SourceKind {
+    demand: "the key's value can't be edited until a PUT replaces it: an edit needs a JSON object",
+    ..DOCUMENT
 };
 
 /// The size of a document's JSON.
@@ -53,13 +60,7 @@ pub fn edit_value(
     let mut fields = match &value {
         None => Fields::new(),
         Some(value) if value.content_encoding.is_some() => return Err(DocumentError::NoObject),
-        Some(value) => parse_document(&value.body).map_err(|error| {
-            if matches!(error, DocumentError::TooLarge(_)) {
-                error
-            } else {
-                DocumentError::NoObject
-            }
-        })?,
+        Some(value) => parse_stored(&value.body, edit.rules)?,
     };
     let counters = edit.apply(&mut fields)?;
     for bound in &edit.bounds {
@@ -79,8 +80,19 @@ pub fn edit_value(
     Ok(Some((Value { body: text.into(), ..value }, counters)))
 }
 
-pub(super) fn parse_document(source: &[u8]) -> Result<Fields, DocumentError> {
-    json::parse_object(source, &DOCUMENT)
+fn parse_stored(body: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> {
+    let is_object = without_byte_order_mark(body).trim_ascii_start().starts_with(b"{");
+    json::parse_object(body, &STORED, rules).map_err(|error| match error {
+        DocumentError::Invalid(why) if is_object && rules == JsonRules::Lenient => {
+            DocumentError::Unreadable(why)
+        }
+        DocumentError::TooLarge(_) => error,
+        _ => DocumentError::NoObject,
+    })
+}
+
+pub(super) fn parse_document(source: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> {
+    json::parse_object(source, &DOCUMENT, rules)
 }
 
 impl DocumentEdit {

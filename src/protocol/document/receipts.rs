@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::edit::pointer_to;
+use super::edit::segment_of;
 use super::state::{CounterShare, DocumentState, Field, WriteTime};
 use crate::causality::{Intent, MOST_RECEIPTS};
 
@@ -79,7 +79,7 @@ impl DocumentState {
             }
         }
         if !earlier.is_empty() {
-            self.root.note_repeats("", &earlier, &mut self.receipts);
+            self.root.note_repeats(&Xxh3Default::new(), &earlier, &mut self.receipts);
         }
         let mut senders = BTreeSet::new();
         self.receipts.retain(|it| it.sender.is_none() || senders.insert((it.sender, it.at.slot)));
@@ -130,13 +130,16 @@ impl DocumentReceipt {
 impl Field {
     /// Excludes the earlier attempts of retried increments from their counters. If an earlier attempt was deleted or
     /// overwritten, excludes the latest attempt too, so that the retry does not bring the increment back.
+    ///
+    /// `pointer` has hashed this field's path. Hashing each path from its start would read a long name again for every
+    /// field below it.
     fn note_repeats(
         &mut self,
-        pointer: &str,
+        pointer: &Xxh3Default,
         earlier: &EarlierAttempts,
         receipts: &mut [DocumentReceipt],
     ) {
-        for attempt in earlier.get(&path_hash(pointer)).into_iter().flatten() {
+        for attempt in earlier.get(&pointer.digest()).into_iter().flatten() {
             let is_removed = !self.note_repeat(attempt.at, attempt.amount);
             let receipt = &mut receipts[attempt.latest.0];
             if is_removed && let Some(latest) = receipt.increments.get_mut(attempt.latest.1) {
@@ -144,7 +147,9 @@ impl Field {
             }
         }
         for (name, child) in &mut self.children {
-            child.note_repeats(&pointer_to(pointer, name), earlier, receipts);
+            let mut pointer = pointer.clone();
+            pointer.update(segment_of(name).as_bytes());
+            child.note_repeats(&pointer, earlier, receipts);
         }
     }
 

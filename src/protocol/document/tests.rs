@@ -2,6 +2,7 @@
 
 mod edits;
 mod laws;
+mod memory;
 mod merging;
 
 use super::*;

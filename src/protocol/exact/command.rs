@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::era::NewEra;
 use super::indexes::BuildStep;
@@ -12,11 +12,16 @@ use crate::cluster::StateStamp;
 use crate::document::{Counters, DocumentError};
 use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
-use starling_types::{ActorId, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl};
+use starling_types::{
+    ACCOUNTS_SINCE, ActorId, FeatureLevel, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl,
+};
 
 /// The most value bytes that one transaction's reads and edits may load. The values read are also stored in the
 /// transaction's receipt, for retries.
 pub const MOST_READ_BYTES: u64 = 8 << 20;
+
+/// The most memory that those values may take with their types and metadata.
+pub const MOST_READ_MEMORY: usize = 24 << 20;
 
 /// One entry of the log. Members apply it without looking at a clock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,10 +56,59 @@ pub struct Transaction {
     pub request: RequestNumber,
     /// The client's `Idempotency-Key`.
     pub intent: Option<Intent>,
-    /// The bucket's default `ttl`.
-    pub ttl: Option<Ttl>,
+    pub terms: TransactionTerms,
     /// Applied in order. Each operation sees the effects of the earlier ones.
     pub operations: Vec<KeyOperation>,
+}
+
+/// The coordinator's settings for a transaction. They are in the log, so that all members apply it alike.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "WrittenTerms", into = "WrittenTerms")]
+pub struct TransactionTerms {
+    /// The bucket's default `ttl`.
+    pub ttl: Option<Ttl>,
+    /// The cluster's feature level, whose rules apply. Levels up to 3 have the same rules, and are read back as 0.
+    pub level: FeatureLevel,
+    /// The account that pays for the receipt, if the client's token has a prefix. Since feature level 4.
+    pub account: Option<ReceiptAccount>,
+}
+
+/// The hash of a token's key prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReceiptAccount(pub u64);
+
+impl ReceiptAccount {
+    /// The account of all tokens with this prefix.
+    pub fn of(prefix: &str) -> Self {
+        Self(xxh3_64(prefix.as_bytes()))
+    }
+}
+
+/// The first two variants encode like the `Option` that release 0.4.0 has in this position.
+#[derive(Serialize, Deserialize)]
+enum WrittenTerms {
+    NoTtl,
+    Ttl(Ttl),
+    WithLevel(Option<Ttl>, FeatureLevel, Option<ReceiptAccount>),
+}
+
+impl From<TransactionTerms> for WrittenTerms {
+    fn from(TransactionTerms { ttl, level, account }: TransactionTerms) -> Self {
+        match level >= ACCOUNTS_SINCE {
+            true => Self::WithLevel(ttl, level, account),
+            false => ttl.map_or(Self::NoTtl, Self::Ttl),
+        }
+    }
+}
+
+impl From<WrittenTerms> for TransactionTerms {
+    fn from(written: WrittenTerms) -> Self {
+        match written {
+            WrittenTerms::NoTtl => Self::default(),
+            WrittenTerms::Ttl(ttl) => Self { ttl: Some(ttl), ..Self::default() },
+            WrittenTerms::WithLevel(ttl, level, account) => Self { ttl, level, account },
+        }
+    }
 }
 
 /// Names a coordinator's request.
@@ -170,8 +224,8 @@ pub enum TransactionEnd {
     TooLarge,
     /// Nothing was written: another request had the same `Idempotency-Key`.
     KeyReused,
-    /// Nothing was written: the receipt would store values, and the receipts have reached their size limit. Since
-    /// feature level 3.
+    /// Nothing was written: the receipt would be large, and the receipts have reached their size limit. Since feature
+    /// level 3.
     ReceiptsFull,
     /// Replaces [`Self::Done`] if numbers were incremented. Adds the counters, by operation index. Since feature level
     /// 3.
@@ -182,6 +236,8 @@ pub enum TransactionEnd {
     NotUnique(u32, IndexName),
     /// Nothing was written: the keys have too many index rows, before or after the transaction. Since feature level 3.
     TooManyTerms,
+    /// Nothing was written: the receipt would be large, and its account has used up its part. Since feature level 4.
+    AccountFull,
 }
 
 impl TransactionEnd {
@@ -200,6 +256,13 @@ pub struct TransactionOutcome {
     pub is_replay: bool,
     /// How many keys of the bucket had values afterwards.
     pub keys: u64,
+}
+
+impl KeyState {
+    /// The memory that the value takes until it is sent.
+    pub fn memory_bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Value::memory_bytes)
+    }
 }
 
 impl KeyHead {
@@ -261,6 +324,17 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn terms_below_feature_level_4_have_the_bytes_of_release_0_4_0() {
+        for ttl in [None, "1h".parse::<Ttl>().ok()] {
+            let account = Some(ReceiptAccount(7));
+            let old = TransactionTerms { ttl, level: FeatureLevel::new(3), account };
+            assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&ttl));
+            let new = TransactionTerms { level: ACCOUNTS_SINCE, ..old };
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&new).expect("encodes")), Ok(new));
+        }
+    }
 
     #[test]
     fn a_head_without_a_salt_has_the_bytes_of_release_0_3_0() {

@@ -42,9 +42,9 @@ pub struct EraHead {
     pub ended: Vec<(u64, u64)>,
     /// Dates the receipts.
     pub clock: ReceiptClock,
-    /// The length of the values in the receipts of `Idempotency-Key`s.
+    /// The size of the large receipts of `Idempotency-Key`s.
     pub receipt_bytes: u64,
-    /// Once `receipt_bytes` reaches this limit, receipts can store no more values.
+    /// Once `receipt_bytes` reaches this limit, no further large receipt is stored.
     pub most_receipt_bytes: u64,
     /// Whether the bucket has ever had an index. If not, commands skip reading the row with the index declarations.
     pub has_indexes: bool,

@@ -5,6 +5,7 @@
 
 mod draft;
 mod indexes;
+mod receipts;
 #[cfg(test)]
 mod tests;
 
@@ -13,13 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::draft::Draft;
 use self::indexes::{Duplicate, has_room};
 use super::command::{
-    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
-    Transaction, TransactionEnd, TransactionOutcome, Work,
+    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, MOST_READ_MEMORY,
+    RequestNumber, Transaction, TransactionEnd, TransactionOutcome, TransactionTerms, Work,
 };
-use super::era::{CLOCK_STEP_MS, EraHead, ReceiptClock};
+use super::era::{CLOCK_STEP_MS, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
-use crate::causality::{Hlc, Intent};
-use starling_types::{GroupId, HlcStamp, Key};
+use crate::causality::{Hlc, Value};
+use crate::document::memory_for_source;
+use starling_types::{ACCOUNTS_SINCE, GroupId, HlcStamp, Key};
 
 /// The interval at which an active session's date is refreshed.
 const REDATE_MS: u64 = 3_600_000;
@@ -56,16 +58,18 @@ impl StateMachine {
             Work::Tidy(all) => needed.extend(all.iter().flat_map(|dated| match &dated.row {
                 DatedRow::Expiry(key) | DatedRow::Deletion(key) => vec![RowName::Key(key.clone())],
                 DatedRow::Named(key) => {
-                    vec![RowName::Dated(dated.clone()), RowName::NamedBytes(*key)]
+                    let own = [RowName::Dated(dated.clone()), RowName::NamedBytes(*key)];
+                    own.into_iter().chain(self.account_row_of(*key)).collect()
                 }
                 DatedRow::Session(session) => vec![RowName::Session(*session)],
             })),
-            Work::Transaction(Transaction { request, intent, operations, .. }) => {
+            Work::Transaction(Transaction { request, intent, operations, terms }) => {
                 needed.insert(RowName::Session(request.session));
                 needed.extend(self.receipt_name(request));
                 needed.extend(intent.map(|intent| RowName::Named(intent.key)));
+                needed.extend(intent.and(terms.account).map(RowName::Account));
                 needed.extend(operations.iter().map(|it| RowName::Key(it.key.clone())));
-                if !self.reads_too_much(operations) {
+                if !self.reads_too_much(operations, *terms) {
                     let live = |it: &&KeyOperation| self.key(&it.key).is_live();
                     let read = operations.iter().filter(|it| it.needs_value()).filter(live);
                     needed.extend(read.map(|it| RowName::Value(it.key.clone())));
@@ -154,11 +158,40 @@ impl StateMachine {
 
     /// Whether the stored values that the operations read or edit exceed `MOST_READ_BYTES`. Touches are exempt from
     /// this limit.
-    fn reads_too_much(&self, operations: &[KeyOperation]) -> bool {
+    ///
+    /// From feature level 4 on, `MOST_READ_MEMORY` applies too. Only loaded values count for it, but all members come
+    /// to the same result: they load values until the limit is exceeded, or until none is left.
+    fn reads_too_much(&self, operations: &[KeyOperation], terms: TransactionTerms) -> bool {
         let reads = operations
             .iter()
             .filter(|it| matches!(it.action, KeyAction::Get | KeyAction::Edit { .. }));
+        let memory = reads.clone().filter_map(|it| self.value(&it.key)).map(Value::memory_bytes);
         reads.filter_map(|it| self.key(&it.key).bytes).sum::<u64>() > MOST_READ_BYTES
+            || (terms.level >= ACCOUNTS_SINCE && memory.sum::<usize>() > MOST_READ_MEMORY)
+    }
+
+    fn value(&self, key: &Key) -> Option<&Value> {
+        match self.row(&RowName::Value(key.clone()))? {
+            StateRow::Value(_, value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// The memory that parsing takes when a command is prepared or applied, as far as its values are loaded.
+    pub fn memory_for(&self, command: &LogCommand) -> usize {
+        let Work::Transaction(transaction) = &command.work else { return 0 };
+        let of_operation = |KeyOperation { key, action, .. }: &KeyOperation| match action {
+            KeyAction::Edit { source, .. } => {
+                memory_for_source(source)
+                    + self.value(key).map_or(0, |it| memory_for_source(&it.body))
+            }
+            // A later edit may parse this value.
+            KeyAction::Put(value, _) => memory_for_source(&value.body),
+            _ => 0,
+        };
+        let mut operations = transaction.operations.iter();
+        let last_edit = operations.rposition(|it| matches!(it.action, KeyAction::Edit { .. }));
+        last_edit.map_or(0, |last| transaction.operations[..=last].iter().map(of_operation).sum())
     }
 
     /// Executes a transaction unless it is a duplicate, and stores its receipt.
@@ -206,57 +239,9 @@ impl StateMachine {
         true
     }
 
-    /// Executes a transaction unless its `Idempotency-Key` is known.
-    fn named_once(&mut self, transaction: Transaction, time_ms: u64) -> TransactionOutcome {
-        let intent = transaction.intent;
-        let known = intent.and_then(|intent| self.row(&RowName::Named(intent.key)));
-        let (end, is_replay) = match (known, intent) {
-            (Some(StateRow::Named(request, first)), Some(intent)) if *request == intent.request => {
-                (first.end.clone(), true)
-            }
-            (Some(_), _) => (TransactionEnd::KeyReused, false),
-            (None, _) => (self.transact(transaction, time_ms), false),
-        };
-        let outcome = TransactionOutcome { end, is_replay, keys: self.head.keys };
-        let is_new = |intent: &Intent| self.row(&RowName::Named(intent.key)).is_none();
-        if let Some(intent) = intent.filter(is_new)
-            && outcome.end != TransactionEnd::ReceiptsFull
-        {
-            self.keep_named(intent, outcome.clone(), time_ms);
-        }
-        outcome
-    }
-
-    fn keep_named(
-        &mut self,
-        Intent { key, request }: Intent,
-        outcome: TransactionOutcome,
-        time_ms: u64,
-    ) {
-        let bytes = outcome.end.value_bytes();
-        if let Some(era) = self.head.era.as_mut().filter(|_| bytes > 0) {
-            era.receipt_bytes += bytes;
-            self.set(RowName::NamedBytes(key), Some(StateRow::NamedBytes(bytes)));
-        }
-        self.set(RowName::Named(key), Some(StateRow::Named(request, outcome)));
-        self.set_dated(Dated { row: DatedRow::Named(key), ms: self.receipt_date_ms(time_ms) });
-        self.head.named += 1;
-    }
-
-    fn remove_named(&mut self, key: u128) {
-        if let Some(&StateRow::NamedBytes(bytes)) = self.row(&RowName::NamedBytes(key))
-            && let Some(era) = &mut self.head.era
-        {
-            era.receipt_bytes = era.receipt_bytes.saturating_sub(bytes);
-            self.set(RowName::NamedBytes(key), None);
-        }
-        self.set(RowName::Named(key), None);
-        self.head.named = self.head.named.saturating_sub(1);
-    }
-
     fn transact(&mut self, transaction: Transaction, time_ms: u64) -> TransactionEnd {
-        let Transaction { ttl, operations, intent, .. } = transaction;
-        if self.reads_too_much(&operations) {
+        let Transaction { terms, operations, intent, .. } = transaction;
+        if self.reads_too_much(&operations, terms) {
             return TransactionEnd::TooLarge;
         }
         if self.have_too_many_rows(&operations, time_ms) {
@@ -273,17 +258,13 @@ impl StateMachine {
         let writes = (0..).zip(&operations).take_while(|_| self.head.has_indexes());
         let writes = writes.filter(|(_, it)| !matches!(it.action, KeyAction::Get));
         let writes: Vec<(u32, Key)> = writes.map(|(place, it)| (place, it.key.clone())).collect();
-        let mut draft = Draft::new(self, time_ms, ttl);
+        let mut draft = Draft::new(self, time_ms, terms);
         let done = match draft.perform_all(operations) {
             Ok(done) => done,
             Err(refused) => return refused,
         };
-        let are_full = |era: &EraHead| era.receipt_bytes >= era.most_receipt_bytes;
-        if intent.is_some()
-            && done.value_bytes() > 0
-            && self.head.era.as_ref().is_some_and(are_full)
-        {
-            return TransactionEnd::ReceiptsFull;
+        if let Some(Err(refused)) = intent.map(|_| self.check_receipt(&done, terms)) {
+            return refused;
         }
         let Draft { revision, written, .. } = draft;
         let positions = self.positions_of(&written);

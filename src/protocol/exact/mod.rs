@@ -25,8 +25,9 @@ mod steering;
 mod survey;
 
 pub use command::{
-    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
-    Transaction, TransactionEnd, TransactionOutcome, Work,
+    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, MOST_READ_MEMORY,
+    ReceiptAccount, RequestNumber, Transaction, TransactionEnd, TransactionOutcome,
+    TransactionTerms, Work,
 };
 pub use era::{CLOCK_STEP_MS, EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
 pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, GroupOrders, MemberId};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::command::{KeyHead, TransactionOutcome};
+use super::command::{KeyHead, ReceiptAccount, TransactionOutcome};
 use super::era::{EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
 use super::group::{ExactGroup, GroupMembers};
 use super::indexes::GroupIndexes;
@@ -102,8 +102,10 @@ pub enum RowName {
     Receipt(u64, u64),
     /// Holds [`StateRow::Named`], for the hash of an `Idempotency-Key`.
     Named(u128),
-    /// Holds [`StateRow::NamedBytes`], beside a receipt that has values.
+    /// Holds [`StateRow::NamedBytes`] or [`StateRow::ChargedBytes`], beside a large receipt.
     NamedBytes(u128),
+    /// Holds [`StateRow::AccountBytes`], for an account that has large receipts.
+    Account(ReceiptAccount),
     /// Holds [`StateRow::Indexes`].
     Indexes,
     /// Stands for all rows of an index, to remove them together. It sorts before those rows, so the same batch can
@@ -149,7 +151,7 @@ pub enum StateRow {
     Receipt(TransactionOutcome),
     /// The hash of a request with an `Idempotency-Key`, and its response.
     Named(u64, TransactionOutcome),
-    /// The size of the values in a `Named` row. Stored separately, so that a receipt can be removed without reading it.
+    /// The counted size of a `Named` row. Stored separately, so that a receipt can be removed without reading it.
     NamedBytes(u64),
     /// The declarations of the indexes, and their progress.
     Indexes(GroupIndexes),
@@ -159,6 +161,10 @@ pub enum StateRow {
     IndexPositions(Vec<Bytes>),
     /// The key at a position.
     IndexEntry(Key),
+    /// Replaces [`Self::NamedBytes`] if an account pays for the receipt. Since feature level 4.
+    ChargedBytes(u64, ReceiptAccount),
+    /// The size of an account's receipts. Since feature level 4.
+    AccountBytes(u64),
 }
 
 /// An entry in the time-ordered index of items to remove later.

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use starling_types::IndexName;
+use super::number::NumberRules;
+use starling_types::{FeatureLevel, IndexName, LONG_INTEGERS_SINCE};
 
 /// The maximum number of indexes per bucket.
 pub const MOST_INDEXES: usize = 8;
@@ -42,10 +43,34 @@ pub struct DeclaredIndex {
 
 /// The fields of an index, and whether it is unique.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "WrittenDefinition", into = "WrittenDefinition")]
 pub struct IndexDefinition {
     /// The segments of each JSON Pointer.
     pub(super) fields: Vec<Vec<String>>,
     is_unique: bool,
+    pub(super) numbers: NumberRules,
+}
+
+/// An [`IndexDefinition`] as it is stored and sent. The flags are in the byte in which release 0.4.0 has `is_unique`.
+#[derive(Serialize, Deserialize)]
+struct WrittenDefinition(Vec<Vec<String>>, u8);
+
+const UNIQUE: u8 = 1;
+const EXACT_NUMBERS: u8 = 2;
+
+impl From<IndexDefinition> for WrittenDefinition {
+    fn from(IndexDefinition { fields, is_unique, numbers }: IndexDefinition) -> Self {
+        let unique = if is_unique { UNIQUE } else { 0 };
+        Self(fields, if numbers == NumberRules::Exact { unique | EXACT_NUMBERS } else { unique })
+    }
+}
+
+impl From<WrittenDefinition> for IndexDefinition {
+    fn from(WrittenDefinition(fields, flags): WrittenDefinition) -> Self {
+        let numbers =
+            if flags & EXACT_NUMBERS == 0 { NumberRules::Rounded } else { NumberRules::Exact };
+        Self { fields, is_unique: flags & UNIQUE != 0, numbers }
+    }
 }
 
 impl IndexDefinition {
@@ -58,7 +83,24 @@ impl IndexDefinition {
             return Err(format!("it needs 1 to {MOST_FIELDS} fields, such as [\"/status\"]"));
         }
         let fields = pointers.iter().map(|pointer| steps_of(pointer.as_ref()));
-        Ok(Self { fields: fields.collect::<Result<_, _>>()?, is_unique })
+        Ok(Self {
+            fields: fields.collect::<Result<_, _>>()?,
+            is_unique,
+            numbers: NumberRules::Exact,
+        })
+    }
+
+    /// The definition with the terms that all nodes of this feature level compute.
+    #[must_use]
+    pub fn at(self, level: FeatureLevel) -> Self {
+        let numbers =
+            if level >= LONG_INTEGERS_SINCE { NumberRules::Exact } else { NumberRules::Rounded };
+        Self { numbers, ..self }
+    }
+
+    /// Whether users would declare both alike. The feature level of the declarations may differ.
+    pub fn is_declared_like(&self, other: &Self) -> bool {
+        (&self.fields, self.is_unique) == (&other.fields, other.is_unique)
     }
 
     /// The JSON Pointers, as they were declared.

@@ -1,14 +1,15 @@
 //! Finds fields in JSON text, and skips the rest without allocating.
 //!
-//! Fields are returned as JSON text, so numbers are not rounded. Strings are read as bytes instead of UTF-8, so that a
-//! string with an unpaired surrogate can still be indexed. JavaScript can produce such strings by truncation.
+//! Fields are returned as JSON text, so numbers are not rounded.
 
 use std::fmt;
 
 use serde::Deserializer as _;
-use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
+
+use crate::json_text::WithBytes;
 
 /// The JSON at each path. `None` if the text is not JSON. For a duplicate name, the last value wins.
 pub(super) fn pick<'j>(json: &'j str, paths: &[&[String]]) -> Option<Vec<Option<&'j str>>> {
@@ -36,11 +37,6 @@ pub(super) fn elements(json: &str, most: usize) -> Option<(Vec<&str>, bool)> {
     let mut from = Deserializer::from_str(json);
     let found = from.deserialize_seq(FirstElements(most)).ok()?;
     from.end().ok().map(|()| found)
-}
-
-/// The bytes of a JSON string.
-pub(super) fn string(json: &str) -> Option<Vec<u8>> {
-    WithBytes(<[u8]>::to_vec).deserialize(&mut Deserializer::from_str(json)).ok()
 }
 
 /// Visits an object or an array. For each path, stores in `found` the child that the path's first segment names.
@@ -110,28 +106,5 @@ impl<'j> Visitor<'j> for FirstElements {
             first.extend((!has_more).then_some(element.get()));
         }
         Ok((first, has_more))
-    }
-}
-
-/// Hands the bytes of a string to a function.
-struct WithBytes<F>(F);
-
-impl<'j, T, F: FnOnce(&[u8]) -> T> DeserializeSeed<'j> for WithBytes<F> {
-    type Value = T;
-
-    fn deserialize<D: serde::Deserializer<'j>>(self, from: D) -> Result<T, D::Error> {
-        from.deserialize_bytes(self)
-    }
-}
-
-impl<T, F: FnOnce(&[u8]) -> T> Visitor<'_> for WithBytes<F> {
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string")
-    }
-
-    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<T, E> {
-        Ok(self.0(bytes))
     }
 }

@@ -6,7 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `definition.rs` | checks a declaration |
-//! | `fields.rs`, `term.rs` | find the fields in JSON, and make terms and positions of them |
+//! | `fields.rs`, `term.rs`, `number.rs` | find the fields in JSON, and make terms and positions of them |
 //! | `rows.rs` | computes the rows that a replica of an ordinary bucket keeps for a record |
 //! | `query.rs`, `page.rs` | turn a query into a range of positions, and merge the nodes' rows |
 //!
@@ -14,6 +14,7 @@
 
 mod definition;
 mod fields;
+mod number;
 mod page;
 mod query;
 mod rows;
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use definition::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
 pub use page::RowPage;
 pub use query::{IndexQuery, QueryParts, positions_after, positions_up_to};
-pub use rows::{RecordRows, positions_shown};
+pub use rows::{IndexedValue, RecordRows, RecordTerms, positions_of, positions_shown};
 pub use term::{Term, ValueTerms, key_at};
 
 use starling_types::Key;

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use super::IndexDefinition;
 use super::definition::MOST_FIELDS;
 use super::fields::elements;
+use super::number::{NumberRules, is_long_integer};
 use super::term::{FIRST_BYTES, SORTED_BYTES, Scalar, write_start_of_string};
 use starling_types::{IndexName, KeyRange, Order};
 
@@ -26,9 +27,63 @@ pub struct QueryParts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexQuery {
     pub index: IndexName,
+    /// The matching positions in an index with [`NumberRules::Exact`].
     range: KeyRange,
+    /// The same in an index with [`NumberRules::Rounded`].
+    rounded_range: KeyRange,
+    has_long_integer: bool,
     /// How many fields have a condition.
     fields: usize,
+}
+
+/// The parsed conditions of a query.
+struct Conditions<'a> {
+    equal: Vec<Scalar<'a>>,
+    start: Option<Scalar<'a>>,
+    end: Option<Scalar<'a>>,
+    prefix: Option<&'a [u8]>,
+}
+
+impl<'a> Conditions<'a> {
+    fn parse(parts: &'a QueryParts) -> Result<Self, String> {
+        let equal = parts.equal.as_deref().map(parse_equal).transpose()?.unwrap_or_default();
+        let start = parts.start.as_deref().map(|json| parse_bound("start", json)).transpose()?;
+        let end = parts.end.as_deref().map(|json| parse_bound("end", json)).transpose()?;
+        let prefix = parts.prefix.as_deref();
+        if prefix.is_some() && (start.is_some() || end.is_some()) {
+            return Err("send prefix, or start and end, but not both".into());
+        }
+        refuse_long("prefix", prefix.unwrap_or_default())?;
+        if start.as_ref().zip(end.as_ref()).is_some_and(|(a, b)| a.type_bytes() != b.type_bytes()) {
+            return Err("start and end have different types; give both the field's type".into());
+        }
+        Ok(Self { equal, start, end, prefix })
+    }
+
+    fn bound(&self) -> Option<&Scalar<'a>> {
+        self.start.as_ref().or(self.end.as_ref())
+    }
+
+    fn range(&self, rules: NumberRules) -> KeyRange {
+        let mut base = Vec::new();
+        self.equal.iter().for_each(|scalar| scalar.write(rules, &mut base));
+        if let Some(of_type) = self.bound().map(Scalar::type_bytes) {
+            let at = |bound: &Option<Scalar<'_>>, otherwise: u8| {
+                let mut bytes = base.clone();
+                match bound {
+                    Some(bound) => bound.write(rules, &mut bytes),
+                    None => bytes.push(otherwise),
+                }
+                bytes
+            };
+            return KeyRange::new(at(&self.start, of_type.start), at(&self.end, of_type.end));
+        }
+        self.prefix.into_iter().for_each(|prefix| write_start_of_string(prefix, &mut base));
+        match base.is_empty() {
+            true => KeyRange::new(vec![FIRST_BYTES.start], vec![FIRST_BYTES.end]),
+            false => KeyRange::prefix(base),
+        }
+    }
 }
 
 impl IndexQuery {
@@ -37,43 +92,21 @@ impl IndexQuery {
     /// # Errors
     /// A message that says what is wrong.
     pub fn new(index: IndexName, parts: &QueryParts) -> Result<Self, String> {
-        let equal = parts.equal.as_deref().map(parse_equal).transpose()?.unwrap_or_default();
-        let start = parts.start.as_deref().map(|json| parse_bound("start", json)).transpose()?;
-        let end = parts.end.as_deref().map(|json| parse_bound("end", json)).transpose()?;
-        let mut base = Vec::new();
-        equal.iter().for_each(|scalar| scalar.write(&mut base));
-        let bound = start.as_ref().or(end.as_ref());
-        let fields = equal.len() + usize::from(bound.is_some() || parts.prefix.is_some());
-        let range = match (&parts.prefix, bound) {
-            (Some(_), Some(_)) => return Err("send prefix, or start and end, but not both".into()),
-            (Some(prefix), None) => {
-                refuse_long("prefix", prefix)?;
-                write_start_of_string(prefix, &mut base);
-                KeyRange::prefix(base)
-            }
-            (None, Some(bound)) => {
-                let of_type = bound.type_bytes();
-                if end.as_ref().is_some_and(|end| end.type_bytes() != of_type) {
-                    return Err(
-                        "start and end have different types; give both the field's type".into()
-                    );
-                }
-                let at = |bound: Option<Scalar>, otherwise: u8| {
-                    let mut bytes = base.clone();
-                    match bound {
-                        Some(bound) => bound.write(&mut bytes),
-                        None => bytes.push(otherwise),
-                    }
-                    bytes
-                };
-                KeyRange::new(at(start, of_type.start), at(end, of_type.end))
-            }
-            (None, None) if base.is_empty() => {
-                KeyRange::new(vec![FIRST_BYTES.start], vec![FIRST_BYTES.end])
-            }
-            (None, None) => KeyRange::prefix(base),
-        };
-        Ok(Self { index, range, fields })
+        let conditions = Conditions::parse(parts)?;
+        let Conditions { equal, start, end, prefix } = &conditions;
+        let is_long = |it: &Scalar<'_>| matches!(it, Scalar::Number(json) if is_long_integer(json));
+        Ok(Self {
+            index,
+            range: conditions.range(NumberRules::Exact),
+            rounded_range: conditions.range(NumberRules::Rounded),
+            has_long_integer: equal.iter().chain(start).chain(end).any(is_long),
+            fields: equal.len() + usize::from(conditions.bound().is_some() || prefix.is_some()),
+        })
+    }
+
+    /// Whether an index rounds an integer of this query, so that neighbouring integers match too.
+    pub fn is_rounded_in(&self, definition: &IndexDefinition) -> bool {
+        self.has_long_integer && definition.numbers == NumberRules::Rounded
     }
 
     /// The positions that match in an index.
@@ -82,7 +115,10 @@ impl IndexQuery {
     /// A message, if the index has too few fields.
     pub fn range_in(&self, definition: &IndexDefinition) -> Result<&KeyRange, String> {
         if self.fields <= definition.fields.len() {
-            return Ok(&self.range);
+            return Ok(match definition.numbers {
+                NumberRules::Exact => &self.range,
+                NumberRules::Rounded => &self.rounded_range,
+            });
         }
         Err(format!(
             "the query has conditions for {} fields, and index {} has only {:?}. start, end and prefix are for the field \
@@ -115,7 +151,7 @@ fn above(position: &[u8]) -> Bytes {
     [position, &[u8::MAX]].concat().into()
 }
 
-fn parse_equal(json: &[u8]) -> Result<Vec<Scalar>, String> {
+fn parse_equal(json: &[u8]) -> Result<Vec<Scalar<'_>>, String> {
     let wrong = "equal is a JSON array of strings, numbers, booleans or null, such as [\"paid\"]";
     let json = std::str::from_utf8(json).map_err(|_| wrong)?;
     let (first, has_more) = elements(json, MOST_FIELDS).ok_or(wrong)?;
@@ -127,7 +163,7 @@ fn parse_equal(json: &[u8]) -> Result<Vec<Scalar>, String> {
     first.into_iter().map(Scalar::of).collect::<Option<_>>().ok_or_else(|| wrong.into())
 }
 
-fn parse_bound(name: &str, json: &[u8]) -> Result<Scalar, String> {
+fn parse_bound<'a>(name: &str, json: &'a [u8]) -> Result<Scalar<'a>, String> {
     let valid = serde_json::from_slice::<&RawValue>(json).ok();
     let bound = valid.and_then(|json| Scalar::of(json.get())).ok_or_else(|| {
         format!("{name} is a JSON scalar, such as 10 or \"2026-12\"; a string needs its quotes")

@@ -4,10 +4,83 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{DeclaredIndex, IndexDefinition, IndexId, ValueTerms};
+use super::term::PositionEnd;
+use super::{DeclaredIndex, IndexDefinition, IndexId, Term, ValueTerms};
 use crate::causality::{EXPIRED_AT_ONCE_MS, Record, Shown, Value, Version};
 use crate::view::{ReadPolicy, RecordView};
 use starling_types::Key;
+
+/// The bytes that a row takes beside its position.
+const ROW_OVERHEAD: usize = 96;
+
+/// A value that has rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexedValue {
+    pub value: Value,
+    /// In ms since 1970, or `u64::MAX` for never.
+    pub expires_ms: u64,
+}
+
+impl IndexedValue {
+    /// The values of all versions, including expired ones and the losers in an `lww` bucket. A document's JSON changes
+    /// whenever one of its versions expires, so a document has the JSON that it shows before and after each expiry.
+    pub fn all_of(record: &Record, is_document: bool) -> Vec<Self> {
+        let of = |version: &Version| {
+            let expires_ms = version.expires_ms().unwrap_or(u64::MAX);
+            Some(Self { value: version.value()?.clone(), expires_ms })
+        };
+        if !is_document {
+            return record.versions().iter().filter_map(of).collect();
+        }
+        let (expiries, mut all) =
+            (record.versions().iter().filter_map(Version::expires_ms), Vec::new());
+        for time_ms in BTreeSet::from_iter(expiries.chain([EXPIRED_AT_ONCE_MS])) {
+            let view = RecordView::of(record, ReadPolicy::Document, time_ms);
+            all.extend(view.shown.versions().iter().filter_map(of));
+        }
+        all
+    }
+}
+
+/// The terms of some values of one key. They tell the size of the rows before the rows are built.
+pub struct RecordTerms {
+    /// Each term with its index, and the expiry of its value.
+    terms: Vec<(IndexId, Term, u64)>,
+    end: PositionEnd,
+    /// The size of the rows, at most.
+    pub row_bytes: usize,
+    is_skipped: bool,
+}
+
+impl RecordTerms {
+    /// Begins without terms.
+    pub fn new(key: &Key) -> Self {
+        Self { terms: Vec::new(), end: PositionEnd::of(key), row_bytes: 0, is_skipped: false }
+    }
+
+    /// Adds the terms of a value.
+    pub fn add(&mut self, indexed: &IndexedValue, indexes: &[DeclaredIndex]) {
+        let definitions = Vec::from_iter(indexes.iter().map(|it| &it.definition));
+        let found = ValueTerms::of(&indexed.value, &definitions);
+        self.is_skipped |= found.is_skipped;
+        for (index, terms) in indexes.iter().zip(found.by_index) {
+            for term in terms {
+                self.row_bytes += ROW_OVERHEAD + term.position_bytes(&self.end);
+                self.terms.push((index.id, term, indexed.expires_ms));
+            }
+        }
+    }
+
+    /// Builds the rows.
+    pub fn into_rows(self) -> RecordRows {
+        let mut expiries = BTreeMap::new();
+        for (id, term, expires_ms) in self.terms {
+            let latest = expiries.entry((id, term.position_with(&self.end))).or_default();
+            *latest = expires_ms.max(*latest);
+        }
+        RecordRows { expiries, is_skipped: self.is_skipped }
+    }
+}
 
 /// The rows of one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,45 +93,31 @@ pub struct RecordRows {
 }
 
 impl RecordRows {
-    /// Computes the rows of all versions, including expired ones and the losers in an `lww` bucket. A document's JSON
-    /// changes whenever one of its versions expires, so the record also gets the rows of the JSON that it will show
-    /// after each expiry.
+    /// Computes all rows of a record at once. Many siblings can have a gigabyte of rows, so a node that serves uses
+    /// [`RecordTerms`] instead.
     pub fn of(record: &Record, key: &Key, indexes: &[DeclaredIndex], is_document: bool) -> Self {
-        let mut rows = Self::default();
-        let mut add = |versions: &[Version]| {
-            for (value, expires_ms) in values_of(versions) {
-                rows.add(value, expires_ms, key, indexes);
-            }
-        };
-        if !is_document {
-            add(record.versions());
-            return rows;
-        }
-        let expiries = record.versions().iter().filter_map(Version::expires_ms);
-        for time_ms in BTreeSet::from_iter(expiries.chain([EXPIRED_AT_ONCE_MS])) {
-            add(RecordView::of(record, ReadPolicy::Document, time_ms).shown.versions());
-        }
-        rows
-    }
-
-    fn add(&mut self, value: &Value, expires_ms: u64, key: &Key, indexes: &[DeclaredIndex]) {
-        let terms = ValueTerms::of(value, &Vec::from_iter(indexes.iter().map(|it| &it.definition)));
-        self.is_skipped |= terms.is_skipped;
-        for (index, terms) in indexes.iter().zip(terms.by_index) {
-            for term in terms {
-                let latest = self.expiries.entry((index.id, term.position(key))).or_default();
-                *latest = expires_ms.max(*latest);
-            }
-        }
+        let mut terms = RecordTerms::new(key);
+        IndexedValue::all_of(record, is_document).iter().for_each(|it| terms.add(it, indexes));
+        terms.into_rows()
     }
 }
 
-fn values_of(versions: &[Version]) -> impl Iterator<Item = (&Value, u64)> {
-    versions.iter().filter_map(|it| Some((it.value()?, it.expires_ms().unwrap_or(u64::MAX))))
+/// The positions of a key with these values. They are built one at a time, and may repeat.
+pub fn positions_of<'a, V: Iterator<Item = &'a Value>>(
+    values: V,
+    key: &Key,
+    index: &'a IndexDefinition,
+) -> impl Iterator<Item = Bytes> + use<'a, V> {
+    let terms = values.flat_map(move |value| ValueTerms::of(value, &[index]).by_index).flatten();
+    let end = PositionEnd::of(key);
+    terms.map(move |term| term.position_with(&end))
 }
 
-/// The index positions of a key, computed only from the versions that a reader sees.
-pub fn positions_shown(shown: &Shown, key: &Key, index: &IndexDefinition) -> BTreeSet<Bytes> {
-    let terms = values_of(shown.versions()).map(|(value, _)| ValueTerms::of(value, &[index]));
-    terms.flat_map(|terms| terms.by_index).flatten().map(|term| term.position(key)).collect()
+/// The positions of the versions that a reader sees, as [`positions_of`] builds them.
+pub fn positions_shown<'a>(
+    shown: &'a Shown,
+    key: &Key,
+    index: &'a IndexDefinition,
+) -> impl Iterator<Item = Bytes> + use<'a> {
+    positions_of(shown.versions().iter().filter_map(Version::value), key, index)
 }

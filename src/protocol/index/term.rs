@@ -3,7 +3,7 @@
 //! | part | bytes |
 //! |---|---|
 //! | `null`, `false`, `true` | 1, 2, 3 |
-//! | number | 4, the nearest double (8), the remainder of a 64-bit integer (2) |
+//! | number | 4, the bytes that `number.rs` describes |
 //! | string | 5, the escaped bytes, 0, 1 |
 //! | string above 256 bytes | 5, the first 256 bytes escaped, 0, 2, 16 bytes of its BLAKE3 |
 //! | position | the fields of the term, 0, the escaped key, 0, 1 |
@@ -16,8 +16,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::IndexDefinition;
-use super::fields::{elements, pick, string};
+use super::fields::{elements, pick};
+use super::number::{self, NumberRules};
 use crate::causality::Value;
+use crate::json_text::{string_bytes, without_byte_order_mark};
 use starling_types::Key;
 
 /// Longer strings sort by this many bytes, and then by a hash.
@@ -36,37 +38,30 @@ const STRING: u8 = 5;
 /// The range of a position's first byte.
 pub(super) const FIRST_BYTES: Range<u8> = FALSE..STRING + 1;
 
-const NUMBER_BYTES: usize = 10;
-const HASH_BYTES: usize = 16;
+pub(super) const HASH_BYTES: usize = 16;
 const END_OF_TEXT: [u8; 2] = [0, 1];
 const HASH_FOLLOWS: [u8; 2] = [0, 2];
 const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 
 /// One field of a term.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Scalar {
+pub(super) enum Scalar<'a> {
     Null,
     Boolean(bool),
-    /// The nearest double and, for a 64-bit integer, its offset from that double.
-    Number(f64, i16),
+    /// The number's JSON.
+    Number(&'a str),
     String(Vec<u8>),
 }
 
-impl Scalar {
+impl<'a> Scalar<'a> {
     /// Reads valid JSON without outer white space. `None` for an object or an array.
-    pub fn of(json: &str) -> Option<Self> {
+    pub fn of(json: &'a str) -> Option<Self> {
         match json.as_bytes().first()? {
             b'{' | b'[' => None,
             b'n' => Some(Self::Null),
             first @ (b't' | b'f') => Some(Self::Boolean(*first == b't')),
-            b'"' => string(json).map(Self::String),
-            _ => {
-                // Adding zero turns -0 into 0.
-                let nearest = json.parse::<f64>().ok()? + 0.0;
-                let has_64_bits = |it: &i128| (i64::MIN.into()..=u64::MAX.into()).contains(it);
-                let integer = json.parse().ok().filter(has_64_bits);
-                Some(Self::Number(nearest, integer.map_or(0, |it| (it - nearest as i128) as i16)))
-            }
+            b'"' => string_bytes(json).map(Self::String),
+            _ => Some(Self::Number(json)),
         }
     }
 
@@ -80,15 +75,13 @@ impl Scalar {
         }
     }
 
-    pub fn write(&self, out: &mut Vec<u8>) {
+    pub fn write(&self, rules: NumberRules, out: &mut Vec<u8>) {
         match self {
             Self::Null => out.push(NULL),
             Self::Boolean(is_true) => out.push(if *is_true { TRUE } else { FALSE }),
-            Self::Number(nearest, remainder) => {
-                let bits = nearest.to_bits();
+            Self::Number(json) => {
                 out.push(NUMBER);
-                out.extend((if *nearest < 0.0 { !bits } else { bits | 1 << 63 }).to_be_bytes());
-                out.extend((remainder.cast_unsigned() ^ 1 << 15).to_be_bytes());
+                number::write(json, rules, out);
             }
             Self::String(bytes) if bytes.len() <= SORTED_BYTES => {
                 write_start_of_string(bytes, out);
@@ -138,7 +131,7 @@ pub fn key_at(position: &[u8]) -> Option<Key> {
                 return Key::new(key).ok().filter(|_| end == END_OF_TEXT);
             }
             (&(NULL..=TRUE), rest) => rest,
-            (&NUMBER, number) => number.get(NUMBER_BYTES..)?,
+            (&NUMBER, number) => number::skip(number)?,
             (&STRING, string) => match read_escaped(string)?.1.split_first_chunk()? {
                 (&END_OF_TEXT, rest) => rest,
                 (&HASH_FOLLOWS, hash) => hash.get(HASH_BYTES..)?,
@@ -146,6 +139,19 @@ pub fn key_at(position: &[u8]) -> Option<Key> {
             },
             _ => return None,
         };
+    }
+}
+
+/// The bytes with which all positions of one key end.
+pub(super) struct PositionEnd(Vec<u8>);
+
+impl PositionEnd {
+    pub fn of(key: &Key) -> Self {
+        let mut end = Vec::with_capacity(key.as_bytes().len() + 3);
+        end.push(END_OF_TERM);
+        write_escaped(key.as_bytes(), &mut end);
+        end.extend(END_OF_TEXT);
+        Self(end)
     }
 }
 
@@ -159,12 +165,15 @@ pub struct Term {
 impl Term {
     /// The position of a key with this term.
     pub fn position(&self, key: &Key) -> Bytes {
-        let mut position = Vec::with_capacity(self.bytes.len() + key.as_bytes().len() + 3);
-        position.extend_from_slice(&self.bytes);
-        position.push(END_OF_TERM);
-        write_escaped(key.as_bytes(), &mut position);
-        position.extend(END_OF_TEXT);
-        position.into()
+        self.position_with(&PositionEnd::of(key))
+    }
+
+    pub(super) fn position_with(&self, end: &PositionEnd) -> Bytes {
+        [&self.bytes[..], &end.0].concat().into()
+    }
+
+    pub(super) fn position_bytes(&self, end: &PositionEnd) -> usize {
+        self.bytes.len() + end.0.len()
     }
 
     /// The position of this term in a unique index, where positions omit the key. `None` if the term contains a `null`,
@@ -195,7 +204,7 @@ impl ValueTerms {
         for index in indexes {
             let fields;
             (fields, rest) = rest.split_at(index.fields.len());
-            let (terms, is_cut) = terms_of(fields);
+            let (terms, is_cut) = terms_of(fields, index.numbers);
             by_index.push(terms);
             is_skipped |= is_cut;
         }
@@ -203,27 +212,25 @@ impl ValueTerms {
     }
 }
 
-/// The text of a value, without the byte order mark that some editors write.
 fn text_of(value: &Value) -> Option<&str> {
     let body = value.content_encoding.is_none().then_some(&value.body)?;
-    let text = std::str::from_utf8(body).ok()?;
-    Some(text.strip_prefix('\u{feff}').unwrap_or(text))
+    std::str::from_utf8(without_byte_order_mark(body)).ok()
 }
 
 /// The terms of an index's fields, and whether an array was truncated.
-fn terms_of(fields: &[Option<&str>]) -> (Vec<Term>, bool) {
-    let scalar = |json: Option<&str>| json.and_then(Scalar::of).unwrap_or(Scalar::Null);
-    let mut scalars: Vec<Scalar> = fields.iter().copied().map(scalar).collect();
+fn terms_of<'a>(fields: &[Option<&'a str>], rules: NumberRules) -> (Vec<Term>, bool) {
+    let scalar = |json: Option<&'a str>| json.and_then(Scalar::of).unwrap_or(Scalar::Null);
+    let mut scalars: Vec<Scalar<'a>> = fields.iter().copied().map(scalar).collect();
     let Some(array) = fields.iter().position(|it| it.is_some_and(|json| json.starts_with('[')))
     else {
-        return (Vec::from_iter(term_of(&scalars)), false);
+        return (Vec::from_iter(term_of(&scalars, rules)), false);
     };
     let (mut first, is_cut) =
         fields[array].and_then(|json| elements(json, MOST_ELEMENTS)).unwrap_or_default();
     first.extend(first.is_empty().then_some("null"));
     let with_element = |element| {
         scalars[array] = scalar(Some(element));
-        term_of(&scalars)
+        term_of(&scalars, rules)
     };
     let mut terms: Vec<Term> = first.into_iter().filter_map(with_element).collect();
     terms.sort_unstable();
@@ -232,11 +239,11 @@ fn terms_of(fields: &[Option<&str>]) -> (Vec<Term>, bool) {
 }
 
 /// `None` if the term begins with `null`.
-fn term_of(scalars: &[Scalar]) -> Option<Term> {
+fn term_of(scalars: &[Scalar<'_>], rules: NumberRules) -> Option<Term> {
     if scalars.first() == Some(&Scalar::Null) {
         return None;
     }
     let mut bytes = Vec::with_capacity(64);
-    scalars.iter().for_each(|scalar| scalar.write(&mut bytes));
+    scalars.iter().for_each(|scalar| scalar.write(rules, &mut bytes));
     Some(Term { bytes, has_null: scalars.contains(&Scalar::Null) })
 }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::causality::{Content, Context, New, Record, Text, Value};
-use starling_types::{ActorId, HlcStamp, IndexName, KeyRange, Order};
+use starling_types::{ActorId, FeatureLevel, HlcStamp, IndexName, KeyRange, Order};
 
 fn key(name: impl AsRef<[u8]>) -> Key {
     Key::new(name.as_ref().to_vec()).expect("valid")
@@ -53,7 +53,7 @@ fn scalars() -> impl Strategy<Value = Json> {
         (0_i64..3_000).prop_map(|it| Json::from(i64::MIN + it)),
         (0_u64..3_000).prop_map(|it| Json::from(u64::MAX - it)),
         (-3_i64..3).prop_map(|it| Json::from((1 << 53) + it)),
-        (-1e19_f64..2e19).prop_map(Json::from),
+        (-9e15_f64..9e15).prop_map(Json::from),
         "[\\x00\\x01aé]{0,3}".prop_map(Json::from),
     ]
 }
@@ -87,6 +87,18 @@ proptest! {
         let naive = compare_naively(&one.0, &other.0).then(compare_naively(&one.1, &other.1)).then(one.2.cmp(&other.2));
         prop_assert_eq!(position(one).cmp(&position(other)), naive);
         prop_assert_eq!(key_at(&position(one)), Some(key(&one.2)));
+    }
+
+    #[test]
+    fn integers_of_any_length_sort_by_their_values(
+        start in any::<i128>(), shift in 0_u32..127, step in -3_i128..3, zeros in 0_usize..400
+    ) {
+        let (one, other) = (start >> shift, (start >> shift).saturating_add(step));
+        let written = |it: i128| if it == 0 { "0".into() } else { format!("{it}{}", "0".repeat(zeros)) };
+        let position = |number: String| term(&format!("[{number}, 1]")).position(&key("k"));
+        prop_assert_eq!(position(written(one)).cmp(&position(written(other))), one.cmp(&other));
+        prop_assert_eq!(position(written(one)), position(format!("{one}.0e{zeros}")));
+        prop_assert_eq!(key_at(&position(written(one))), Some(key("k")));
     }
 
     #[test]
@@ -134,10 +146,17 @@ proptest! {
 
 #[test]
 fn the_bytes_of_a_position_never_change() {
-    let position = term(r#"[true, -1.5, 9007199254740993, "a\u0000"]"#).position(&key("k\0"));
-    let expected =
-        "03 04 4007ffffffffffff 8000 04 c340000000000000 8001 05 6100ff 0001 00 6b00ff 0001";
-    assert_eq!(data_encoding::HEXLOWER.encode(&position), expected.replace(' ', ""));
+    let fields = value(r#"[true, -1.5, 9007199254740993, "a\u0000"]"#);
+    for (level, number) in
+        [(3, "8001"), (4, "ffff 0000000000000010 39303037313939323534373430393933 01")]
+    {
+        let index = index(&["/0", "/1", "/2", "/3"]).at(FeatureLevel::new(level));
+        let position = ValueTerms::of(&fields, &[&index]).by_index[0][0].position(&key("k\0"));
+        let expected = format!(
+            "03 04 4007ffffffffffff 8000 04 c340000000000000 {number} 05 6100ff 0001 00 6b00ff 0001"
+        );
+        assert_eq!(data_encoding::HEXLOWER.encode(&position), expected.replace(' ', ""));
+    }
     let long = "x".repeat(257);
     let hash = blake3::hash(long.as_bytes());
     let expected = [&[5], &long.as_bytes()[..256], &[0, 2], &hash.as_bytes()[..16], &[0]].concat();
@@ -155,6 +174,28 @@ fn equal_values_have_one_term_however_they_are_written() {
     let long = |end: &str| term(&json!(["x".repeat(300) + end]).to_string());
     assert_ne!(long("a"), long("b"));
     assert_eq!(key_at(&long("a").position(&key("k"))), Some(key("k")));
+}
+
+#[test]
+fn integers_that_differ_only_after_256_digits_are_different_terms() {
+    for sign in ["", "-"] {
+        let long = |end: u8| term(&format!("[{sign}{}{end}]", "7".repeat(300)));
+        assert_ne!(long(1), long(2));
+        assert_eq!(key_at(&long(1).position(&key("k"))), Some(key("k")));
+    }
+}
+
+#[test]
+fn a_definition_below_feature_level_4_has_the_bytes_of_release_0_4_0() {
+    for is_unique in [false, true] {
+        let new = IndexDefinition::new(&["/a"], is_unique).expect("valid");
+        let old = new.clone().at(FeatureLevel::new(3));
+        assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&(vec![vec!["a"]], is_unique)));
+        for definition in [old, new] {
+            let written = postcard::to_stdvec(&definition).expect("encodes");
+            assert_eq!(postcard::from_bytes(&written), Ok(definition));
+        }
+    }
 }
 
 #[test]

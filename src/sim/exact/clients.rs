@@ -315,7 +315,14 @@ impl ExactClients {
     ) -> ExactResponse {
         let atomic = operations.iter().map(|it| it.to_atomic(&self.stage.bucket)).collect();
         let sending = self.stage.through(node, async move |node, bucket| {
-            node.atomic(Atomic { bucket, operations: atomic, intent, terms: terms(None) }).await
+            node.atomic(Atomic {
+                bucket,
+                operations: atomic,
+                intent,
+                account: None,
+                terms: terms(None),
+            })
+            .await
         });
         let AtomicAnswer { is_done, results, .. } = match sending.await {
             Some(Ok(answer)) => answer,

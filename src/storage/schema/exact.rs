@@ -27,7 +27,8 @@ const PREFIX_BYTES: usize = 12;
 /// | `Exact` | `s`, session (8) | a session |
 /// | `Exact` | `r`, session (8), number (8) | the receipt of one of the session's requests |
 /// | `Exact` | `n`, hash (16) | the receipt of an `Idempotency-Key` |
-/// | `Exact` | `b`, hash (16) | the length of the values in that receipt |
+/// | `Exact` | `b`, hash (16) | the counted size of that receipt, and who pays for it |
+/// | `Exact` | `a`, account (8) | the size of the receipts of one token prefix |
 /// | `Exact` | `i` | the declarations of the indexes, and their progress |
 /// | `Exact` | `i`, index (8), `k`, key | the key's positions in the index |
 /// | `Exact` | `i`, index (8), `p`, position | the key at this position |
@@ -88,6 +89,7 @@ impl CopyKeys {
             }
             RowName::Named(hash) => self.key(&[b"n", &hash.to_be_bytes()]),
             RowName::NamedBytes(hash) => self.key(&[b"b", &hash.to_be_bytes()]),
+            RowName::Account(account) => self.key(&[b"a", &account.0.to_be_bytes()]),
             RowName::Indexes => self.key(&[b"i"]),
             RowName::WholeIndex(id) => self.key(&[b"i", &id.0]),
             RowName::IndexPositions(id, key) => self.key(&[b"i", &id.0, b"k", key.as_bytes()]),

@@ -57,7 +57,8 @@ async fn a_backup_has_the_later_format_only_if_the_previous_release_would_misrea
         (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
     for (command, format) in [
         ("bucket set b --ttl 1h", 1),
-        ("bucket set b --exact true", 2),
+        ("bucket set b --exact true", 3),
+        ("bucket set b --documents true", 3),
         ("bucket set b --limit stored_bytes=1GiB", 2),
         ("index create b by-name /name", 2),
     ] {

@@ -3,30 +3,35 @@
 //! The nodes' index rows only name candidates (`rows.rs`). Each candidate is read at quorum, and that read decides
 //! whether the key matches, and at which position. So a stale row never exposes an overwritten value.
 
+mod first_matches;
 mod rows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use self::first_matches::FirstMatches;
 use crate::coordinator::Coordinator;
-use crate::coordinator::list::VALUE_BYTES;
+use crate::coordinator::list::{VALUE_BYTES, memory_for_small};
 use crate::layout::Layout;
 use crate::memory::{PATIENCE, SMALL_BYTES, Share};
 use crate::operation::{FindError, FoundPage, KeyChange, List, ListedKey};
 use starling_peer::messages::IndexRange;
-use starling_protocol::index::{DeclaredIndex, key_at, positions_shown, positions_up_to};
+use starling_protocol::index::{DeclaredIndex, RowPage, key_at, positions_shown};
 use starling_protocol::operation::OperationError;
 use starling_protocol::quorum::Places;
-use starling_types::{Key, KeyPath, Order};
+use starling_types::{Key, KeyPath};
 
 /// How many keys are read at once while the size of their values is unknown.
 const FIRST_AT_ONCE: usize = 16;
 
 /// The most keys that are read at once.
 const MOST_AT_ONCE: usize = 128;
+
+/// The memory of a full page: the nodes' rows, the positions of the matches, and the small records.
+const PAGE_BYTES: usize = 3 * VALUE_BYTES;
 
 /// One page of a query, in one cluster state.
 struct Finding<'a> {
@@ -38,14 +43,12 @@ struct Finding<'a> {
 }
 
 /// The candidates that were read.
-#[derive(Default)]
 struct Matches {
     read: BTreeSet<Key>,
-    /// Each position in the query's range, with its key.
-    found: BTreeMap<Bytes, Arc<ListedKey>>,
-    /// The length of the records that are held.
+    found: FirstMatches<Arc<ListedKey>>,
+    /// The memory of the records that are held.
     held_bytes: usize,
-    /// The length of the largest record that was read.
+    /// The memory of the largest record that was read.
     largest_bytes: usize,
     shares: Vec<Share>,
 }
@@ -61,37 +64,45 @@ impl Coordinator {
     ) -> Result<FoundPage, FindError> {
         let _serving = self.runtime.clients.serve();
         let finding = Finding { coordinator: self, layout, list, index, range };
+        // Reserve memory for the rows and the small values here, because each read reserves it only for a large value.
+        let bytes =
+            self.runtime.memory.clients.at_most_half(memory_for_small(list).min(PAGE_BYTES));
+        let mut share = finding.room_for(bytes).await?;
         let rows = finding.read_own_rows().await?;
-        let (matches, count) = finding.read_within_memory(&rows.positions).await?;
-        let last = if count < rows.positions.len() {
-            Some(rows.positions[count - 1].clone())
-        } else {
-            rows.last
-        };
-        Ok(finding.page(matches, last))
+        share.shrink_to(rows.positions.len() * SMALL_BYTES);
+        let (mut matches, count) = finding.read_within_memory(&rows, share).await?;
+        if count < rows.positions.len() {
+            matches.found.end_at(rows.positions[count - 1].clone());
+        }
+        Ok(finding.page(matches))
     }
 }
 
 impl Finding<'_> {
-    /// Reads the keys at the given index positions, in order, as far as memory and time allow. Also returns the number
-    /// of positions processed, which is at least 1 unless there are none.
+    async fn room_for(&self, bytes: usize) -> Result<Share, OperationError> {
+        let until = (Instant::now() + PATIENCE).min(self.list.terms.deadline);
+        let share = self.coordinator.runtime.memory.clients.take(bytes, until).await;
+        share.ok_or(OperationError::Overloaded)
+    }
+
+    /// Reads the keys that the rows name, in order, as far as memory and time allow. Also returns the number of rows
+    /// processed, which is at least 1 unless there are none.
     async fn read_within_memory(
         &self,
-        positions: &[Bytes],
+        rows: &RowPage,
+        share: Share,
     ) -> Result<(Matches, usize), OperationError> {
-        let runtime = &self.coordinator.runtime;
-        let until = (Instant::now() + PATIENCE).min(self.list.terms.deadline);
-        let room_for = async |bytes| {
-            runtime.memory.clients.take(bytes, until).await.ok_or(OperationError::Overloaded)
+        let begin = |shares| {
+            let mut found = FirstMatches::new(self.range, self.list.limit, VALUE_BYTES);
+            // Index rows beyond the last one may be missing.
+            rows.last.iter().for_each(|last| found.end_at(last.clone()));
+            Matches { read: BTreeSet::new(), found, held_bytes: 0, largest_bytes: 0, shares }
         };
-        // Reserve memory for the small values here, because each read reserves it only for a large value.
-        let for_small = room_for(VALUE_BYTES.min(positions.len() * SMALL_BYTES)).await?;
-        let matches = Matches { shares: vec![for_small], ..Matches::default() };
-        match self.read_keys(matches, positions, FIRST_AT_ONCE).await {
+        match self.read_keys(begin(vec![share]), &rows.positions, FIRST_AT_ONCE).await {
             // The first value is large. Wait for enough memory, without holding any meanwhile.
             Err(OperationError::Overloaded) => {
-                drop(room_for(runtime.settings.max_value_bytes).await?);
-                self.read_keys(Matches::default(), positions, 1).await
+                drop(self.room_for(self.coordinator.runtime.settings.max_value_bytes).await?);
+                self.read_keys(begin(Vec::new()), &rows.positions, 1).await
             }
             read => read,
         }
@@ -149,41 +160,31 @@ impl Finding<'_> {
                 }
             };
             matches.read.insert(path.key.clone());
-            matches.largest_bytes = matches.largest_bytes.max(read.record.value_bytes());
-            let KeyChange::Written(listed) = self.coordinator.change_of(self.layout, path, &read)
+            matches.largest_bytes = matches.largest_bytes.max(read.record.memory_bytes());
+            let KeyChange::Written(listed) =
+                self.coordinator.change_of(self.layout, path, &read).await
             else {
                 continue;
             };
-            let mut positions = positions_shown(&listed.shown, &listed.key, &self.index.definition);
-            positions.retain(|position| self.range.positions.contains(position));
-            if !positions.is_empty() {
+            let (listed, mut is_held) = (Arc::<ListedKey>::from(listed), false);
+            for position in positions_shown(&listed.shown, &listed.key, &self.index.definition) {
+                is_held |= matches.found.add(position, || Arc::clone(&listed));
+            }
+            if is_held {
                 // Even without its body, a version keeps the whole record in memory.
-                matches.held_bytes += read.record.value_bytes();
+                matches.held_bytes += read.record.memory_bytes();
                 matches.shares.extend(read.share);
-                let listed = Arc::<ListedKey>::from(listed);
-                matches
-                    .found
-                    .extend(positions.into_iter().map(|position| (position, Arc::clone(&listed))));
             }
         }
         outcome
     }
 
-    /// Builds the page from the matches up to `last`, because index rows beyond that position may be missing. A key is
-    /// sorted by the value that was read, not by the index row that named it.
-    fn page(&self, matches: Matches, mut last: Option<Bytes>) -> FoundPage {
-        let IndexRange { positions, order, .. } = self.range;
-        let covered = last
-            .as_ref()
-            .map_or(positions.clone(), |last| positions_up_to(positions, last, *order));
-        let mut found: Vec<_> =
-            matches.found.into_iter().filter(|(it, _)| covered.contains(it)).collect();
-        if *order == Order::Descending {
-            found.reverse();
-        }
-        let (mut keys, mut value_bytes) = (Vec::new(), 0);
+    /// Builds the page. A key is sorted by the value that was read, not by the index row that named it.
+    fn page(&self, matches: Matches) -> FoundPage {
+        let (found, mut last) = matches.found.into_sorted();
+        let (mut keys, mut bytes) = (Vec::new(), 0);
         for (place, (_, listed)) in found.iter().enumerate() {
-            if keys.len() == self.list.limit || value_bytes >= VALUE_BYTES {
+            if bytes >= VALUE_BYTES {
                 last = Some(found[place - 1].0.clone());
                 break;
             }
@@ -191,7 +192,8 @@ impl Finding<'_> {
             if !self.list.with_values {
                 listed.lengths = listed.shown.drop_bodies();
             }
-            value_bytes += listed.shown.body_bytes();
+            // A key comes once for each of its terms, each time with all its versions.
+            bytes += listed.key.memory_bytes() + listed.shown.memory_bytes();
             keys.push(listed);
         }
         FoundPage { keys, last, shares: matches.shares }

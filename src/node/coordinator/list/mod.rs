@@ -25,7 +25,7 @@ use self::pages::PageJob;
 use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::ReadRecord;
 use crate::layout::Layout;
-use crate::memory::{Growing, PATIENCE, Share};
+use crate::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
 use crate::operation::{List, ListAnswer, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
@@ -51,7 +51,7 @@ const READ_BYTES: u32 = 1 << 20;
 /// A page ends once it has scanned this many keys.
 const MOST_LOOKED_AT: usize = 16_384;
 
-/// A page ends once its values total this many bytes.
+/// A page ends once its keys and records take this much memory.
 pub(super) const VALUE_BYTES: usize = 2 << 20;
 
 /// The concurrency of single-key reads, which are needed if replicas differ or a value is large.
@@ -97,7 +97,14 @@ struct ReadKey {
     key: Key,
     /// `None` if it has no value.
     listed: Option<ListedKey>,
+    /// The memory of its record. Even without its body, a version keeps the whole record in memory.
+    bytes: usize,
     share: Option<Share>,
+}
+
+/// The most memory that a page takes for the records that need no share of their own.
+pub(super) fn memory_for_small(list: &List) -> usize {
+    list.limit.saturating_mul(SMALL_BYTES)
 }
 
 impl Coordinator {
@@ -113,9 +120,12 @@ impl Coordinator {
                 // This is the retry after a large value did not fit. Reserve no memory for the page, or that value
                 // might never fit.
                 paging.differing_at_once = 1;
-            } else if list.with_values {
-                let bytes = VALUE_BYTES + READ_BYTES as usize;
-                let share = room.take(bytes, until).await.ok_or(OperationError::Overloaded)?;
+            } else {
+                let bytes = (VALUE_BYTES + READ_BYTES as usize).min(memory_for_small(&list));
+                let share = room
+                    .take(room.at_most_half(bytes), until)
+                    .await
+                    .ok_or(OperationError::Overloaded)?;
                 paging.shares.push(share);
             }
             match paging.fill().await {
@@ -221,13 +231,16 @@ impl Coordinator {
         (key, found): (Key, Option<FoundRecord>),
     ) -> Result<ReadKey, OperationError> {
         let path = KeyPath { bucket: list.selection.bucket.clone(), key };
+        // A joined document keeps no part of its record.
+        let keeps_record = list.with_values || !layout.state.features.has_documents(&path.bucket);
+        let held_bytes = |record: &Record| if keeps_record { record.memory_bytes() } else { 0 };
         if let Some(FoundRecord { record, lengths }) = found
             && let Ok(record) = Record::from_stored_bytes(record)
             // Read the key again if a value has expired since `begun_ms`, by any replica's clock.
             && !record.expires_between(begun_ms, self.runtime.shared_ms())
         {
-            let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths);
-            return Ok(ReadKey { key: path.key, listed, share: None });
+            let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths).await;
+            return Ok(ReadKey { key: path.key, listed, bytes: held_bytes(&record), share: None });
         }
         let set = layout.replica_set(&path);
         let level = match self.runtime.instruments.has(PlantedBug::DifferingKeyReadOnce) {
@@ -240,9 +253,9 @@ impl Coordinator {
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
         let found = self.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await?;
         let record = (&found.finished.merged.record, found.time_ms);
-        let listed = self.listed(layout, list, &path, record, BodyLengths::default());
-        let share = share.take_share().filter(|_| list.with_values);
-        Ok(ReadKey { key: path.key.clone(), listed, share })
+        let listed = self.listed(layout, list, &path, record, BodyLengths::default()).await;
+        let (bytes, share) = (held_bytes(record.0), share.take_share().filter(|_| keeps_record));
+        Ok(ReadKey { key: path.key.clone(), listed, bytes, share })
     }
 
     fn level_of(&self, layout: &Layout, list: &List) -> Level {
@@ -252,7 +265,7 @@ impl Coordinator {
 
     /// Builds a key's list entry; `None` if the key is hidden. Only this function decides that. `lengths` has the sizes
     /// of the bodies omitted from the record.
-    fn listed(
+    async fn listed(
         &self,
         layout: &Layout,
         list: &List,
@@ -260,6 +273,7 @@ impl Coordinator {
         (record, time_ms): (&Record, u64),
         mut lengths: BodyLengths,
     ) -> Option<ListedKey> {
+        let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
         let view = RecordView::of(record, self.layout.read_policy(layout, &path.bucket), time_ms);
         if matches!(view.shown, Shown::Nothing { .. }) {
             return None;
@@ -380,7 +394,7 @@ impl Paging<'_> {
             self.deleted_in_a_row += 1;
             if let Some(listed) = read.listed {
                 self.deleted_in_a_row = 0;
-                self.value_bytes += listed.shown.body_bytes();
+                self.value_bytes += read.key.memory_bytes() + read.bytes;
                 self.keys.push(listed);
             }
             if left > 0 && self.is_full() {

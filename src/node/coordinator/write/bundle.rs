@@ -52,6 +52,8 @@ pub(super) struct Writing {
     pub is_sloppy: bool,
     /// The bucket holds documents.
     pub is_document: bool,
+    /// The request has other writes too, so the limit on requests does not bound the memory of such writes.
+    pub is_of_batch: bool,
     pub set: ReplicaSet,
     /// `None` once the client has its response.
     pub client: Option<oneshot::Sender<WriteOutcome>>,
@@ -151,6 +153,7 @@ impl WriteBundle {
     pub fn add(
         &mut self,
         mut write: Write,
+        is_of_batch: bool,
         client: oneshot::Sender<WriteOutcome>,
     ) -> Result<Level, OperationError> {
         let Self { coordinator, layout, .. } = &*self;
@@ -174,6 +177,7 @@ impl WriteBundle {
         }
         self.writes.push(Writing {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
+            is_of_batch,
             write,
             level,
             is_sloppy,

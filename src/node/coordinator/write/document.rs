@@ -16,11 +16,11 @@ use crate::replica::edit::{Next, Stored};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::{
-    Context, Liveness, New, Record, Summary, TokenRoom, token_cover_for_get,
+    Context, Dot, Liveness, New, Record, Summary, TokenRoom, token_cover_for_get,
 };
 use starling_protocol::document::{
-    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, Replay, WriteKind,
-    context_holds,
+    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, JsonRules, Replay,
+    WriteKind, context_holds, memory_for_record, memory_for_source,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Seen};
 use starling_protocol::quorum::{Places, RepairMode};
@@ -96,7 +96,20 @@ fn lacks(here: &Record, read: &Summary) -> bool {
     !read.versions().is_empty() && !here.context().covers(read.context())
 }
 
+impl Writing {
+    /// The memory for parsing and applying this write of a document.
+    pub(super) fn memory_to_parse(&self) -> usize {
+        let value = self.write.mutation.content.value().filter(|_| self.is_document);
+        value.map_or(0, |value| memory_for_source(&value.body))
+    }
+}
+
 impl WriteEdit<'_> {
+    /// The memory that [`Self::next_document`] takes.
+    pub(super) fn memory_for_document(&self, here: &Record) -> usize {
+        memory_for_record(here) + self.writings.iter().map(Writing::memory_to_parse).sum::<usize>()
+    }
+
     /// Merges the stored versions into one document, applies the writes to it, and records the outcome of each write.
     pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
         let (coordinator, here) = (&self.bundle.coordinator, &*now.record);
@@ -128,8 +141,14 @@ impl WriteEdit<'_> {
 
     /// Applies the writes to the document, and returns the new version. Fails if every write fails.
     fn draft(&mut self, here: &Record, writer: DocumentWriter) -> Result<New, OperationError> {
+        let rules = JsonRules::at(self.bundle.layout.state.features.level());
         let parse = |Writing { write, .. }: &Writing| {
-            let parsed = DocumentWrite::parse(write.kind, &write.mutation.content, write.lifespan)?;
+            let parsed = DocumentWrite::parse_by(
+                write.kind,
+                &write.mutation.content,
+                write.lifespan,
+                rules,
+            )?;
             Ok(parsed.named(write.intent, write.sender))
         };
         let writes: Vec<Result<DocumentWrite, DocumentError>> =

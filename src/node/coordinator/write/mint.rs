@@ -9,7 +9,7 @@ use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing
 use crate::coordinator::write::document::DocumentOutcome;
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
-use crate::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
+use crate::memory::{Growing, OPERATION_BYTES, PATIENCE, SMALL_BYTES, Share};
 use crate::peers::calls::PeerFailure;
 use crate::replica::edit::{ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote};
 use crate::replica::reading::warm;
@@ -17,7 +17,7 @@ use crate::replica::sending::SendGuard;
 use crate::runtime::instruments::MintedWrite;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
-    Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Version,
+    Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Value, Version,
     token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
@@ -284,6 +284,10 @@ impl Edit for WriteEdit<'_> {
         self.writing().is_document
     }
 
+    fn memory_to_parse(&self, now: &Stored) -> usize {
+        if self.writing().is_document { self.memory_for_document(&now.record) } else { 0 }
+    }
+
     fn next(mut self, now: &Stored) -> Result<Next, MintError> {
         let (coordinator, write) = (&self.bundle.coordinator, &self.writing().write);
         let is_whole = || {
@@ -327,14 +331,21 @@ impl<'a> WriteEdit<'a> {
     /// Reserves the memory for the copies of a large record. Returns the length of the new values.
     pub fn reserve_memory(&mut self, here: &Record) -> Result<usize, MintError> {
         let values = self.writings.iter().filter_map(|it| it.write.mutation.content.value());
-        let bytes = values.map(|value| value.body.len()).sum();
-        let (held, room) =
-            (here.value_bytes() + bytes, &self.bundle.coordinator.runtime.memory.writes);
+        let bytes = values.clone().map(|value| value.body.len()).sum();
+        let (held, room) = (
+            here.memory_bytes() + values.map(Value::memory_bytes).sum::<usize>(),
+            &self.bundle.coordinator.runtime.memory.writes,
+        );
         // Each write of a round holds a copy of the record, so only the first write may proceed if the record is large.
         let is_later =
             self.bundle.is_round && !std::ptr::eq(self.writing(), &self.bundle.writes[0]);
-        if held > SMALL_BYTES
-            && (is_later || !self.reserved.share.has_room(room, HELD_BY_WRITE * held))
+        let needed = HELD_BY_WRITE * (held + self.writing().path().key.as_bytes().len());
+        let is_free = if self.writing().is_of_batch {
+            needed <= OPERATION_BYTES
+        } else {
+            held <= SMALL_BYTES
+        };
+        if (is_later && held > SMALL_BYTES) || !(is_free || self.reserved.share.grow(room, needed))
         {
             return Err(MintError::NoRoom);
         }

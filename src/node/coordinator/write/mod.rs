@@ -112,11 +112,11 @@ impl Coordinator {
             is_round: false,
             writes: Vec::with_capacity(writes.len()),
         };
-        let mut awaited = Vec::with_capacity(writes.len());
+        let (mut awaited, is_batch) = (Vec::with_capacity(writes.len()), writes.len() > 1);
         for write in writes {
             let (client, outcome) = oneshot::channel();
             let path = write.mutation.path.clone();
-            awaited.push(bundle.add(write, client).map(|level| (path, level, outcome)));
+            awaited.push(bundle.add(write, is_batch, client).map(|level| (path, level, outcome)));
         }
         bundle.start();
         let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };

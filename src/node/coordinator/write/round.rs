@@ -32,6 +32,10 @@ const MOST_WRITES: usize = MOST_RECEIPTS / 2;
 /// memory reservation.
 const MOST_VALUE_BYTES: usize = SMALL_BYTES / 2;
 
+/// The most memory that the edits of a round may take when they are parsed. A round checks the limits of its document
+/// only after its last edit.
+const MOST_PARSING_BYTES: usize = 8 << 20;
+
 /// A write that has dropped out of this many rounds continues alone, so that other writes can't starve it.
 const MOST_LEFT_ROUNDS: u8 = 2;
 
@@ -49,6 +53,8 @@ pub(in crate::coordinator) struct WriteRound {
     /// By how much the deadline of a write may differ from the leader's.
     leeway: Duration,
     followers: Vec<Follower>,
+    /// The memory for parsing the round's edits.
+    parsing_bytes: usize,
 }
 
 /// The settings that determine which replicas a write asks, and when it is done.
@@ -80,7 +86,8 @@ impl Round for WriteRound {
 
     fn led_by(leader: &WriteBundle) -> Self {
         let (deadline, leeway) = (leader.terms.deadline, leader.time_left() / DEADLINES_WITHIN);
-        Self { kind: leader.round_kind(), deadline, leeway, followers: Vec::new() }
+        let parsing_bytes = leader.writes[0].memory_to_parse();
+        Self { kind: leader.round_kind(), deadline, leeway, followers: Vec::new(), parsing_bytes }
     }
 
     fn takes(&self, bundle: &WriteBundle) -> bool {
@@ -88,11 +95,13 @@ impl Round for WriteRound {
         self.followers.len() + 1 < MOST_WRITES
             && theirs.max(self.deadline) - theirs.min(self.deadline) <= self.leeway
             && bundle.round_kind() == self.kind
+            && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MOST_PARSING_BYTES
     }
 
     fn add(&mut self, bundle: WriteBundle) {
         let request =
             JoinedRequest { scope: Scope::present(), _step: Scope::begin_step("round", None) };
+        self.parsing_bytes += bundle.writes[0].memory_to_parse();
         self.followers.push(Follower { bundle, request });
     }
 }
@@ -103,7 +112,8 @@ impl WriteBundle {
     pub(super) fn enter_queue(self) -> Option<Self> {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
-        let is_large = mutation.content.value().is_some_and(|it| it.body.len() > MOST_VALUE_BYTES);
+        let is_large =
+            mutation.content.value().is_some_and(|it| it.memory_bytes() > MOST_VALUE_BYTES);
         // Of a document's writes, only edits without a context may join. A round creates a single version, so the
         // context returned to a PUT would also cover writes that its client has not seen.
         let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::rows::IndexedKey;
 use super::upkeep::IndexWork;
-use super::{BATCH_ROW_BYTES, FORMAT, rows_of};
+use super::{FORMAT, RowBudget};
 use crate::layout::Place;
+use crate::replica::edit::ChangeTerms;
 use crate::replica::holdings::resumed;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{DecodeError, Record};
@@ -37,10 +39,12 @@ impl IndexWork<'_> {
         let guard = self.lock(keys.iter()).await?;
         let is_planted = replica.runtime.instruments.has(PlantedBug::BuildOutsideTheLock);
         let second = if is_planted { first.clone() } else { scan().await? };
-        let (mut batch, mut bytes) = (Batch::default(), 0);
+        let (mut batch, mut bytes, mut budget) =
+            (Batch::default(), 0, RowBudget::new(AT_ONCE.entries));
+        let terms = ChangeTerms::default();
         let mut next = first.next.into_iter().chain(second.next).min();
         for (key, stored) in second.entries.into_iter().filter(|(key, _)| keys.contains(key)) {
-            if batch.bytes() >= BATCH_ROW_BYTES {
+            if budget.is_spent() {
                 next = next.into_iter().chain([key]).min();
                 break;
             }
@@ -49,8 +53,10 @@ impl IndexWork<'_> {
             bytes += stored.len() as u64;
             match Record::from_stored_bytes(stored) {
                 Ok(record) => {
-                    let rows = rows_of(self.layout, &place, &record, std::slice::from_ref(index));
-                    replica.put_rows(&mut batch, &place, &rows);
+                    let (layout, indexes) = (self.layout, std::slice::from_ref(index));
+                    let key = IndexedKey { replica, layout, place: &place, indexes };
+                    let values = [Vec::new(), key.values_of(&record).await];
+                    batch.append(key.change(values, &mut budget, &terms).await?.batch);
                 }
                 Err(newer @ DecodeError::NewerFormat { .. }) => return Err(newer.into()),
                 Err(_) => replica.put_into_quarantine(&place, &guard).await?,

@@ -1,9 +1,10 @@
 //! This node's rows of the indexes of ordinary buckets (correctness, section 16).
 //!
-//! Each change of a record changes its rows, in the same batch. `build` gives rows to the records that are older than their
+//! Each change of a record changes its rows (`rows`). `build` gives rows to the records that are older than their
 //! index, `sweep` removes rows whose records are gone, and `upkeep` runs both. `scan` reads rows for coordinators.
 
 mod build;
+mod rows;
 mod scan;
 mod sweep;
 mod upkeep;
@@ -15,23 +16,20 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::disk::Disk;
-use crate::layout::{Layout, Place};
+use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::BuildReport;
-use starling_protocol::causality::Record;
-use starling_protocol::index::{BuildState, DeclaredIndex, IndexId, RecordRows};
+use starling_protocol::index::{BuildState, DeclaredIndex, IndexId};
 use starling_storage::schema::{IndexRows, begin_with_vnode, parse_vnode_key};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing, frame};
 use starling_types::Bucket;
 
+pub(super) use rows::{ChangedRows, RowBudget};
 pub use upkeep::IndexUpkeep;
 
 /// The format of the values in `Space::Index`.
 const FORMAT: u8 = 1;
-
-/// A batch takes no further record once its rows have this many bytes. A small value can have megabytes of rows.
-pub(super) const BATCH_ROW_BYTES: usize = 1 << 20;
 
 /// The record key at which a build resumes; `None` once the build has finished.
 type NextRecord = Option<Bytes>;
@@ -99,10 +97,21 @@ impl Indexes {
     /// Requests a sweep, because `batch` removes records but leaves their index rows. The caller must block all record
     /// changes.
     pub fn sweep_after(&self, batch: &mut Batch) {
-        if self.sweep_soon() {
-            self.lock().has_sweep_mark = true;
-            batch.put(Space::Index, IndexRows::SWEEP_MARK, frame::encode(FORMAT, &()));
+        if self.sweep_marked() {
+            Self::mark_for_sweep(batch);
         }
+    }
+
+    /// Makes a start after this batch sweep the indexes.
+    pub(super) fn mark_for_sweep(batch: &mut Batch) {
+        batch.put(Space::Index, IndexRows::SWEEP_MARK, frame::encode(FORMAT, &()));
+    }
+
+    /// Requests the sweep for a batch with that mark. Returns false if there is no index.
+    pub(super) fn sweep_marked(&self) -> bool {
+        let is_asked = self.sweep_soon();
+        self.lock().has_sweep_mark |= is_asked;
+        is_asked
     }
 
     /// Requests a sweep. Returns false if there is no index.
@@ -164,55 +173,7 @@ fn percent_before(record_key: &[u8], layout: &Layout, bucket: &Bucket) -> u8 {
     }
 }
 
-/// The index rows of a record. A record that an earlier layout left in the wrong partition gets no rows, because they
-/// would collide with the rows of the key's real record.
-fn rows_of(
-    layout: &Layout,
-    place: &Place,
-    record: &Record,
-    indexes: &[DeclaredIndex],
-) -> RecordRows {
-    if record.versions().is_empty()
-        || layout.state.vnode_of(&place.path).partition != place.vnode.partition
-    {
-        return RecordRows::default();
-    }
-    let is_document = layout.state.features.has_documents(&place.path.bucket);
-    RecordRows::of(record, &place.path.key, indexes, is_document)
-}
-
 impl Replica {
-    /// The changes of rows when one record replaces another. Needs the key's lock.
-    ///
-    /// Unchanged rows are written again, because an earlier batch that was reported as failed may delete them. A
-    /// restart may replay that batch and then this one, which would leave the record without those rows.
-    pub(super) fn changed_rows(&self, place: &Place, before: &Record, after: &Record) -> Batch {
-        let mut batch = Batch::default();
-        let Some(layout) = self.layout.get() else { return batch };
-        let indexes = layout.state.features.indexes(&place.path.bucket);
-        let [old, mut new] = [before, after].map(|record| rows_of(&layout, place, record, indexes));
-        for (id, position) in old.expiries.keys().filter(|row| !new.expiries.contains_key(row)) {
-            batch.delete(Space::Index, IndexRows(*id).row(position, place.vnode.table));
-        }
-        if self.runtime.instruments.has(PlantedBug::UnchangedRowsSkipped) {
-            new.expiries.retain(|row, expires_ms| old.expiries.get(row) != Some(expires_ms));
-        }
-        self.put_rows(&mut batch, place, &new);
-        batch
-    }
-
-    fn put_rows(&self, batch: &mut Batch, place: &Place, rows: &RecordRows) {
-        if rows.is_skipped {
-            self.runtime.metrics.index_skipped(1);
-        }
-        for ((id, position), expires_ms) in &rows.expiries {
-            // Most values never expire, and 0 has the shortest encoding.
-            let value =
-                frame::encode(FORMAT, &if *expires_ms == u64::MAX { 0 } else { *expires_ms });
-            batch.put(Space::Index, IndexRows(*id).row(position, place.vnode.table), value);
-        }
-    }
-
     /// Empties all indexes, because some of their rows are damaged or lost. Then they are built again.
     pub async fn empty_indexes(&self) -> Result<(), CommitError> {
         const BEHIND_ALL: &[u8] = &[u8::MAX; 9];
@@ -220,6 +181,8 @@ impl Replica {
         let mut batch = Batch::default();
         batch.delete_range(Space::Index, Bytes::new(), BEHIND_ALL);
         self.disk.commit(batch, Syncing::Always).await?;
+        // A running change may have written its rows ahead of its record. The build has to find that record.
+        drop(self.locks.close_gate().await);
         let is_kept = self.runtime.instruments.has(PlantedBug::DamagedIndexKept);
         let mut state = self.indexes.lock();
         state.builds.values_mut().filter(|_| !is_kept).for_each(|next| *next = FIRST_RECORD);

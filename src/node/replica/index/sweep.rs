@@ -3,17 +3,17 @@
 //!
 //! Rows are sorted by term, so the rows of a dropped vnode can't be deleted by a range.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::rows_of;
+use super::rows::IndexedKey;
 use super::upkeep::IndexWork;
 use crate::layout::Place;
 use crate::replica::holdings::{PAGE, resumed};
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::Record;
-use starling_protocol::index::{DeclaredIndex, key_at};
+use starling_protocol::index::{DeclaredIndex, key_at, positions_of};
 use starling_storage::schema::IndexRows;
 use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Syncing};
 use starling_types::{Bucket, KeyPath, Order, VnodeId};
@@ -22,7 +22,7 @@ use starling_types::{Bucket, KeyPath, Order, VnodeId};
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
 
 /// For each record's storage key: its vnode and path (`Place`), and the index positions of its rows.
-type RowsByRecord = BTreeMap<Bytes, (Place, Vec<Bytes>)>;
+type RowsByRecord = BTreeMap<Bytes, (Place, BTreeSet<Bytes>)>;
 
 impl IndexWork<'_> {
     /// Checks the first rows of a range. Returns the row at which to resume, and the bytes of records read.
@@ -40,7 +40,7 @@ impl IndexWork<'_> {
                 replica.indexes.note_damage();
                 anyhow::bail!("a row of index {} is damaged", index.name);
             };
-            rows.entry(place.key().clone()).or_insert((place, Vec::new())).1.push(position);
+            rows.entry(place.key().clone()).or_insert((place, BTreeSet::new())).1.insert(position);
         }
         // Check without locks first: most rows are correct, and clients should not wait for that check.
         let bytes = self.keep_stale(index, &mut rows).await?;
@@ -81,14 +81,18 @@ impl IndexWork<'_> {
             for (key, stored) in page.entries {
                 let Some((place, positions)) = rows.get_mut(&key) else { continue };
                 bytes += stored.len() as u64;
-                // A record that can't be read keeps its rows.
-                let own = Record::from_stored_bytes(stored).map(|record| {
-                    rows_of(self.layout, place, &record, std::slice::from_ref(index))
-                });
-                positions.retain(|it| {
-                    own.as_ref()
-                        .is_ok_and(|own| !own.expiries.contains_key(&(index.id, it.clone())))
-                });
+                let Ok(record) = Record::from_stored_bytes(stored) else {
+                    // A record that can't be read keeps its rows.
+                    positions.clear();
+                    continue;
+                };
+                let (replica, layout, indexes) = (&**self.replica, self.layout, &[][..]);
+                let values =
+                    IndexedKey { replica, layout, place, indexes }.values_of(&record).await;
+                let values = values.iter().map(|indexed| &indexed.value);
+                for own in positions_of(values, &place.path.key, &index.definition) {
+                    positions.remove(&own);
+                }
             }
             left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
         }

@@ -22,6 +22,33 @@ fn json_is_canonical_and_numbers_stay_as_written() {
 }
 
 #[test]
+fn a_byte_order_mark_and_half_a_surrogate_pair_are_accepted_from_feature_level_4_on() {
+    let set = r#"{"set": {"/n": 1}}"#;
+    for (before, edit, after) in [
+        ("\u{feff}{}", set, r#"{"n":1}"#),
+        ("{}", &format!("\u{feff}{set}"), r#"{"n":1}"#),
+        (
+            r#"{"a":"é\uD83D\n\udc00\ud83d\ud83d\ude00"}"#,
+            set,
+            r#"{"a":"é\ud83d\n\udc00\ud83d😀","n":1}"#,
+        ),
+        (
+            r#"{"a":["\ud83d","\ud83e"]}"#,
+            r#"{"remove": {"/a": ["\uD83D"]}}"#,
+            r#"{"a":["\ud83e"]}"#,
+        ),
+        (r#"{"a\ud83d":1,"b\ud83d":2}"#, r#"{"delete": ["/a\ud83d"]}"#, "{\"b\u{fffd}\":2}"),
+    ] {
+        assert_eq!(edited(before, edit).as_deref(), Ok(after));
+        let [mut a] = replicas();
+        assert_eq!(a.write(put(before)).write(super::edit(edit)).shows(), after);
+        let strict = DocumentEdit::parse_by(edit.as_bytes(), JsonRules::Strict)
+            .and_then(|edit| edit_value(Some(value(before)), &edit, usize::MAX));
+        assert!(matches!(strict, Err(DocumentError::NoObject | DocumentError::Invalid(_))));
+    }
+}
+
+#[test]
 fn each_operation_does_what_the_manual_says() {
     for (before, edit, after) in [
         ("", r#"{"increment": {"/a/b": -5}}"#, r#"{"a":{"b":-5}}"#),
@@ -69,7 +96,6 @@ fn a_wrong_edit_is_refused_with_its_reason() {
         (r#"{"set": {"a": 1}}"#, "slash"),
         (r#"{"set": {"": {}}}"#, "slash"),
         (r#"{"set": {"/a~": 1}}"#, "bare ~"),
-        (r#"{"set": {"/a": "\ud800"}}"#, "surrogate"),
         (r#"{"increment": {"/a": 1.0}}"#, "64-bit integer"),
         (r#"{"increment": {"/a": 9223372036854775808}}"#, "64-bit integer"),
         (r#"{"add": {"/a": "x"}}"#, "a list of elements"),
@@ -92,6 +118,8 @@ fn an_edit_that_does_not_fit_the_value_names_the_path() {
     for (before, edit, reason) in [
         ("[]", r#"{"set": {"/a": 1}}"#, "not a JSON object"),
         ("text", r#"{"set": {"/a": 1}}"#, "not a JSON object"),
+        (r#"{"b":{"c":1,"c":1}}"#, r#"{"set": {"/a": 1}}"#, r#"the field "c" twice"#),
+        (r#"{"b":1,}"#, r#"{"set": {"/a": 1}}"#, "not valid JSON"),
         (
             r#"{"a":{"b":[1]}}"#,
             r#"{"set": {"/a/b/0": 1}}"#,

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use super::{StateMachine, stamp_after};
 use crate::causality::Value;
-use crate::document::{Counters, DocumentEdit, DocumentError, edit_value};
+use crate::document::{Counters, DocumentEdit, DocumentError, JsonRules, edit_value};
 use crate::exact::command::{
-    KeyAction, KeyHead, KeyOperation, KeyState, MOST_READ_BYTES, TransactionEnd,
+    KeyAction, KeyHead, KeyOperation, KeyState, MOST_READ_BYTES, MOST_READ_MEMORY, TransactionEnd,
+    TransactionTerms,
 };
 use crate::exact::rows::{RowName, StateRow};
-use starling_types::{Key, Lifespan, Ttl};
+use starling_types::{ACCOUNTS_SINCE, Key, Lifespan};
 
 /// The keys that a transaction has written so far, before it is known to succeed.
 pub(super) struct Draft<'a> {
     machine: &'a StateMachine,
     time_ms: u64,
-    ttl: Option<Ttl>,
+    terms: TransactionTerms,
     pub revision: u64,
     pub written: BTreeMap<Key, KeyState>,
     /// The total size of the values that edits have parsed. Limiting it bounds a transaction's run time on every
@@ -43,9 +44,9 @@ impl KeyOperation {
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(machine: &'a StateMachine, time_ms: u64, ttl: Option<Ttl>) -> Self {
+    pub fn new(machine: &'a StateMachine, time_ms: u64, terms: TransactionTerms) -> Self {
         let revision = machine.head.revision;
-        Self { machine, time_ms, ttl, revision, written: BTreeMap::new(), edited_bytes: 0 }
+        Self { machine, time_ms, terms, revision, written: BTreeMap::new(), edited_bytes: 0 }
     }
 
     /// Executes the operations and returns the outcome. `Err` means that nothing may be written.
@@ -54,11 +55,15 @@ impl<'a> Draft<'a> {
         operations: Vec<KeyOperation>,
     ) -> Result<TransactionEnd, TransactionEnd> {
         let mut results = Vec::with_capacity(operations.len());
-        let (mut counted, mut refused) = (Vec::new(), Vec::new());
+        let (mut counted, mut refused, mut memory) = (Vec::new(), Vec::new(), 0);
         for (place, operation) in (0..).zip(operations) {
             let before = self.machine.key(&operation.key);
             match self.perform(operation) {
                 Ok((result, counters)) => {
+                    memory += result.memory_bytes();
+                    if memory > MOST_READ_MEMORY && self.terms.level >= ACCOUNTS_SINCE {
+                        return Err(TransactionEnd::TooLarge);
+                    }
                     results.push(result);
                     counted.extend((!counters.is_empty()).then_some((place, counters)));
                 }
@@ -107,8 +112,8 @@ impl<'a> Draft<'a> {
                     return Err(OperationFailure::TooLarge);
                 }
                 let most_bytes = usize::try_from(most_bytes).unwrap_or(usize::MAX);
-                let edited =
-                    edit_value(self.value(&key), &DocumentEdit::parse(&source)?, most_bytes)?;
+                let edit = DocumentEdit::parse_by(&source, JsonRules::at(self.terms.level))?;
+                let edited = edit_value(self.value(&key), &edit, most_bytes)?;
                 let value;
                 (value, counters) = edited.ok_or(OperationFailure::Condition)?;
                 (Some(value), lifespan)
@@ -117,7 +122,7 @@ impl<'a> Draft<'a> {
         self.revision += 1;
         let expires_ms = match lifespan {
             Lifespan::Kept if before.is_live() => before.expires_ms,
-            lifespan => lifespan.first_end_ms(self.time_ms, self.ttl),
+            lifespan => lifespan.first_end_ms(self.time_ms, self.terms.ttl),
         };
         let head = KeyHead {
             revision: self.revision,

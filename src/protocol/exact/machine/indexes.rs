@@ -326,7 +326,7 @@ impl StateMachine {
         let writes =
             transaction.operations.iter().filter(|it| !matches!(it.action, KeyAction::Get));
         let writes = writes.map(|it| KeyOperation { conditions: Vec::new(), ..it.clone() });
-        let mut draft = Draft::new(self, time_ms, transaction.ttl);
+        let mut draft = Draft::new(self, time_ms, transaction.terms);
         if draft.perform_all(writes.collect()).is_err() {
             return NewPositions::default();
         }

@@ -1,15 +1,18 @@
 mod indexes;
+mod receipts;
 
 use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 
 use super::*;
-use crate::causality::Value;
+use crate::causality::Intent;
 use crate::exact::{MOST_FIRST_REVISION, NewEra};
 use crate::operation::{Condition, Seen};
-use starling_types::Lifespan;
+use starling_types::{Lifespan, Release};
 
 const GROUP: GroupId = GroupId::new(7);
+
+const MOST_RECEIPT_BYTES: u64 = 10_000;
 
 /// A bucket whose rows are stored after each command.
 #[derive(Clone, Default)]
@@ -71,7 +74,8 @@ impl TestBucket {
         self.requests += 1;
         let request =
             RequestNumber { session: 1, number: self.requests, lowest_open: self.requests };
-        Transaction { request, intent: None, ttl: None, operations }
+        let terms = TransactionTerms { level: Release::THIS.level, ..TransactionTerms::default() };
+        Transaction { request, intent: None, terms, operations }
     }
 
     fn send(&mut self, transaction: &Transaction) -> Option<TransactionEnd> {
@@ -88,7 +92,7 @@ impl TestBucket {
             salt,
             has_all_members: true,
             least_revision: 0,
-            most_receipt_bytes: 10,
+            most_receipt_bytes: MOST_RECEIPT_BYTES,
         }));
     }
 
@@ -213,27 +217,6 @@ fn a_clock_raises_revisions_within_a_limit_and_leaves_the_generation_alone() {
         bucket.begin_era(now_ms);
         assert_eq!((bucket.head.revision, bucket.head.generation()), (revision, 2));
     }
-}
-
-#[test]
-fn at_the_receipt_limit_new_values_are_rejected_and_old_ones_kept() {
-    let mut bucket = TestBucket::default();
-    bucket.begin_era(1);
-    let send = |bucket: &mut TestBucket, key, reads: bool| {
-        let mut operations = vec![put("a", "none")];
-        operations.extend(reads.then(|| operation("a", KeyAction::Get)));
-        let intent = Some(Intent { key, request: 0 });
-        let transaction = Transaction { intent, ..bucket.request(operations) };
-        bucket.send(&transaction).expect("it is not late")
-    };
-    let first = send(&mut bucket, 1, true);
-    send(&mut bucket, 2, true);
-    assert_eq!(send(&mut bucket, 3, true), TransactionEnd::ReceiptsFull);
-    assert_eq!(bucket.head.revision, 2, "nothing was written");
-    assert_eq!(send(&mut bucket, 1, true), first);
-    assert!(matches!(send(&mut bucket, 4, false), TransactionEnd::Done(_)));
-    bucket.apply(Work::Tidy(bucket.dated()));
-    assert!(matches!(send(&mut bucket, 3, true), TransactionEnd::Done(_)));
 }
 
 proptest! {

@@ -20,7 +20,14 @@ const INTENT: Option<Intent> = Some(Intent { key: 1, request: 1 });
 impl Stage {
     async fn atomic(&self, operations: Vec<AtomicOperation>) -> Result<AtomicAnswer, Violation> {
         let sending = self.through(0, async |node, bucket| {
-            node.atomic(Atomic { bucket, operations, intent: INTENT, terms: terms(None) }).await
+            node.atomic(Atomic {
+                bucket,
+                operations,
+                intent: INTENT,
+                account: None,
+                terms: terms(None),
+            })
+            .await
         });
         let sent = sending.await.ok_or_else(|| broken("the node does not serve"))?;
         sent.map_err(|error| broken(format!("a batch has failed: {error}")))
