@@ -34,6 +34,7 @@ go                 slow           the Go program of docs/clients.md, against rea
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
 s3                 slow           backups in S3
 instructions       slow           the instructions of a GET, a PUT and batches, in the release build
+limits             slow           the limits of docs/limits.md in pairs, on a node with 512 MiB, in the release build
 browser            slow           the web UI, and pages that use the TypeScript client
 processors         slow           the binary on old x86-64 processors
 packages           slow           the Debian package and the tarball, in a fresh Debian 12
@@ -281,6 +282,15 @@ step_instructions() {
     ensure_packages valgrind
     build release
     benches/instructions.py "$BINARY" --check
+}
+
+step_limits() {
+    unshare --map-root-user --mount true 2>/dev/null ||
+        die "this step needs a machine that allows containers: leave it out with --without"
+    ensure_build_tools
+    BINARY="${TEST_BINARY:-}"
+    [[ -n "$BINARY" ]] || build release
+    python3 "$CHECKS/check-limits.py" "$BINARY"
 }
 
 step_openapi() {
