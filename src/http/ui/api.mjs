@@ -72,13 +72,20 @@ import { credentials } from "./token.mjs";
 
 /** An error response. */
 export class Refusal extends Error {
-  /** @param {{status?: number, code?: string, detail?: string, maybe_applied?: boolean}} problem */
-  constructor({ status = 0, code = "", detail = `unexpected response with status ${status}`, maybe_applied }) {
+  /** @param {{status?: number, code?: string, detail?: string, maybe_applied?: boolean, retry_after?: number}} problem */
+  constructor({
+    status = 0,
+    code = "",
+    detail = `unexpected response with status ${status}`,
+    maybe_applied,
+    retry_after,
+  }) {
     super(detail);
     this.status = status;
     this.code = code;
     // A proxy's error does not say whether the node got the write.
     this.maybeApplied = maybe_applied ?? status >= 500;
+    this.retryMs = 1000 * (retry_after || 1);
   }
 }
 
@@ -86,6 +93,8 @@ export const RETRY_MS = 3000;
 const MAX_SILENCE_MS = 8000;
 /** `fetch` reports no progress of an upload, so the timeout assumes this rate. */
 const UPLOAD_BYTES_PER_MS = 50;
+/** The longest total wait for a rate limit. */
+const PATIENCE_MS = 10_000;
 
 let clockAheadMs = 0;
 
@@ -141,7 +150,8 @@ export async function send(url, { method, headers, body, signal, waitMs = 0 }, r
  */
 export async function accepted(response) {
   if (response.status < 400) return response;
-  throw new Refusal({ ...(await response.json().catch(() => ({}))), status: response.status });
+  const problem = await response.json().catch(() => ({}));
+  throw new Refusal({ ...problem, status: response.status, retry_after: Number(response.headers.get("Retry-After")) });
 }
 
 /**
@@ -153,6 +163,31 @@ export async function accepted(response) {
 export function ask(url, options = {}) {
   return send(url, options, async (response) => (await accepted(response)).json());
 }
+
+/**
+ * Repeats a request after each 429, at the time that the node names.
+ * @template T
+ * @param {() => Promise<T>} request
+ * @returns {Promise<T>}
+ */
+export async function patiently(request) {
+  for (let waitedMs = 0; ;) {
+    try {
+      return await request();
+    } catch (error) {
+      if (!isLimited(error)) throw error;
+      waitedMs += error.retryMs;
+      if (waitedMs > PATIENCE_MS) throw error;
+      await new Promise((resolve) => setTimeout(resolve, error.retryMs));
+    }
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @returns {error is Refusal}
+ */
+export const isLimited = (error) => error instanceof Refusal && error.status === 429;
 
 /**
  * Describes a failed request in a sentence.

@@ -1,8 +1,9 @@
 // Fetches pages of keys, and shows them as a table. Lists, queries, changes and searches share it.
 
-import { ask, describe, nodeTime } from "./api.mjs";
+import { Refusal, ask, describe, isLimited, nodeTime, patiently } from "./api.mjs";
 import { asText, encodeKey, fromBase64, keyText, parseKey, utf8 } from "./bytes.mjs";
-import { fill, make, sign } from "./dom.mjs";
+import { FieldColumns, cellsOf } from "./columns.mjs";
+import { fill, make, prose, sign } from "./dom.mjs";
 import { keyLink } from "./route.mjs";
 import { button, small, table } from "./widgets.mjs";
 import { clock, count, size, span } from "./words.mjs";
@@ -20,13 +21,15 @@ import { clock, count, size, span } from "./words.mjs";
  * @property {string | null} expires
  * @property {string | null} content_type
  * @property {string} [preview] added by the page
+ * @property {import("./columns.mjs").Cells | null} [cells] added by the page
  */
 
 const PAGE_KEYS = 100;
 /** A page may be empty although more follow. One click requests at most this many pages. */
 const MAX_PAGES = 10;
-const MAX_PREVIEWED_BYTES = 4096;
+const MAX_PREVIEWED_BYTES = 32 * 1024;
 const PREVIEW_CHARACTERS = 200;
+const PREVIEW_WAIT_MS = 1000;
 
 /** @param {Entry} entry */
 const keyOf = ({ key = "", key64 }) => (key64 ? fromBase64(key64) : utf8(key));
@@ -38,20 +41,29 @@ export const nameOf = (entry) => keyText(keyOf(entry));
 export const prefixQuery = (prefix) => `prefix=${encodeKey(parseKey(prefix))}`;
 
 /**
+ * Waits for a rate limit only until it has some keys, to leave the rest of the rate to applications. An error after the
+ * first keys is returned with them.
  * @param {string} url of a list or a query, with a query string
  * @param {{limit: number, cursor?: string | null, signal: AbortSignal}} options
  */
 export async function fetchKeys(url, { limit, cursor = null, signal }) {
   /** @type {Entry[]} */
   const entries = [];
-  for (let pages = 1; ; pages += 1) {
-    const from = cursor ? `&cursor=${encodeURIComponent(cursor)}` : "";
-    const { keys, next, sorted } = await ask(`${url}&limit=${limit - entries.length}${from}`, { signal });
-    entries.push(...keys);
-    cursor = next;
-    if (!cursor || entries.length >= limit || pages === MAX_PAGES)
-      return { entries, cursor, isSorted: Boolean(sorted) };
+  const found = { entries, cursor, isSorted: false, hint: "", problem: "" };
+  for (let pages = 0; pages < MAX_PAGES; pages += 1) {
+    const from = found.cursor ? `&cursor=${encodeURIComponent(found.cursor)}` : "";
+    const request = () => ask(`${url}&limit=${limit - entries.length}${from}`, { signal });
+    try {
+      const { keys, next, sorted, hint = "" } = await (entries.length > 0 ? request() : patiently(request));
+      entries.push(...keys);
+      Object.assign(found, { cursor: next, isSorted: Boolean(sorted), hint: found.hint || hint });
+    } catch (error) {
+      if (entries.length === 0) throw error;
+      return { ...found, problem: isLimited(error) ? "A limit on requests has cut the list short." : describe(error) };
+    }
+    if (!found.cursor || entries.length >= limit) break;
   }
+  return found;
 }
 
 /**
@@ -59,41 +71,68 @@ export async function fetchKeys(url, { limit, cursor = null, signal }) {
  * @param {string} bucket
  * @param {Entry[]} entries
  * @param {AbortSignal} signal
+ * @param {() => void} [onProgress] called after each batch. A rate limit may admit only a part of a batch
  */
-export async function addPreviews(bucket, entries, signal) {
-  const wanted = entries.filter(({ siblings, bytes }) => siblings === 1 && bytes <= MAX_PREVIEWED_BYTES);
-  if (wanted.length === 0) return;
-  const body = JSON.stringify({ operations: wanted.map(({ key, key64 }) => ({ method: "GET", bucket, key, key64 })) });
+export async function addPreviews(bucket, entries, signal, onProgress) {
+  let wanted = entries.filter(({ siblings, bytes }) => siblings === 1 && bytes <= MAX_PREVIEWED_BYTES);
   const headers = { "Content-Type": "application/json" };
-  const batch = await ask("v1/batch", { method: "POST", headers, body, signal }).catch(() => null);
-  wanted.forEach((entry, index) => {
-    const value = batch?.results[index].value;
-    if (value) entry.preview = asText(fromBase64(value))?.slice(0, PREVIEW_CHARACTERS);
-  });
+  async function readSome() {
+    const operations = wanted.map(({ key, key64 }) => ({ method: "GET", bucket, key, key64 }));
+    const { results } = await ask("v1/batch", {
+      method: "POST",
+      headers,
+      body: JSON.stringify({ operations }),
+      signal,
+    });
+    wanted.forEach((entry, index) => {
+      const text = asText(fromBase64(results[index].value ?? ""));
+      entry.preview = text?.slice(0, PREVIEW_CHARACTERS);
+      entry.cells = cellsOf(text?.replace(/^\ufeff/, ""));
+    });
+    wanted = wanted.filter((_, index) => results[index].status === 429);
+    if (wanted.length === operations.length) throw new Refusal(results[0]);
+  }
+  try {
+    while (wanted.length > 0) {
+      await patiently(readSome);
+      onProgress?.();
+    }
+  } catch {
+    // The keys are useful without their values.
+  }
 }
 
 /**
  * @param {string} bucket
  * @param {Entry[]} entries
+ * @param {string[]} [wanted] fields that get a column before all others
  */
-export function keyTable(bucket, entries) {
+export function keyTable(bucket, entries, wanted = []) {
   // A query returns a key once for each matching term.
-  const rows = [...new Map(entries.map((entry) => [nameOf(entry), entry]))].map(([name, entry]) => ({
-    key: name,
-    cells: [
+  const named = new Map(entries.map((entry) => [nameOf(entry), entry]));
+  const objects = [...named.values()].flatMap(({ cells }) => cells ?? []);
+  const fields = new FieldColumns(objects, wanted);
+  const colspan = fields.headers.length;
+  const hasExpiry = entries.some(({ expires }) => expires);
+  const rows = [...named].map(([name, entry]) => {
+    const whole = () => make("td", { role: "cell", "data-label": "Value", colspan }, valueCell(entry));
+    const values = colspan ? (entry.cells && fields.row(entry.cells)) || [whole()] : [valueCell(entry)];
+    const cells = [
       make("a", { href: keyLink({ bucket, key: keyOf(entry) }) }, name),
-      valueCell(entry),
+      ...values,
       typeof entry.bytes === "number" && size(entry.bytes),
       entry.modified && clock(entry.modified),
-      entry.expires &&
-        make("span", { title: clock(entry.expires) }, `in ${span((Date.parse(entry.expires) - nodeTime()) / 1000)}`),
-    ],
-  }));
-  return make(
-    "div",
-    { class: "keys" },
-    table(`Keys of ${bucket}`, ["Key", "Value", "Size", "Written", "Expires"], rows),
-  );
+    ];
+    return { key: name, cells: hasExpiry ? [...cells, expiryCell(entry)] : cells };
+  });
+  const columns = ["Key", ...(colspan ? fields.headers : ["Value"]), "Size", "Written"];
+  const label = `Keys of ${bucket}`;
+  return make("div", { class: "keys" }, table(label, hasExpiry ? [...columns, "Expires"] : columns, rows));
+}
+
+/** @param {Entry} entry */
+function expiryCell({ expires }) {
+  return expires && make("span", { title: clock(expires) }, `in ${span((Date.parse(expires) - nodeTime()) / 1000)}`);
 }
 
 /** @param {Entry} entry */
@@ -108,40 +147,45 @@ function valueCell({ deleted, siblings, preview, content_type: type }) {
  * @param {string} bucket
  * @param {string} url
  * @param {AbortSignal} signal
+ * @param {string[]} [wanted] fields that get a column before all others
  */
-export function listView(bucket, url, signal) {
+export function listView(bucket, url, signal, wanted) {
   const summary = make("p", { id: "summary", class: "about", role: "status" }, "Loading …");
+  const hint = make("p", { id: "hint", class: "problem", role: "status" });
   const results = make("div");
   /** @type {Map<string, Entry>} */
   const found = new Map();
   /** @type {string | null} */
   let cursor = null;
   let isLoading = false;
-  const draw = (/** @type {string | null} */ action) =>
-    fill(results, keyTable(bucket, [...found.values()]), action && button(action, load, { class: "more" }));
+  let action = "";
+  const draw = () =>
+    fill(results, keyTable(bucket, [...found.values()], wanted), action && button(action, load, { class: "more" }));
 
   async function load() {
     if (isLoading) return;
     isLoading = true;
     try {
       const page = await fetchKeys(url, { limit: PAGE_KEYS, cursor, signal });
-      await addPreviews(bucket, page.entries, signal);
+      const previews = addPreviews(bucket, page.entries, signal, draw);
+      // The columns would jump if the keys came first. But under a rate limit, the values take seconds.
+      await Promise.race([previews, new Promise((resolve) => setTimeout(resolve, PREVIEW_WAIT_MS))]);
       const isWhole = !cursor && !page.cursor;
       if (isWhole && !page.isSorted) page.entries.sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
       for (const entry of page.entries) found.set(nameOf(entry), entry);
       cursor = page.cursor;
       const order = page.isSorted || isWhole ? "" : ", in no particular order";
-      fill(
-        summary,
-        found.size || cursor ? `${count(found.size, "key")}${cursor ? " so far" : ""}${order}.` : "No keys found.",
-      );
-      draw(cursor && "Show more");
+      const total = `${count(found.size, "key")}${cursor ? " so far" : ""}${order}.`;
+      fill(summary, found.size || cursor ? `${total} ${page.problem}`.trim() : "No keys found.");
+      if (page.hint) fill(hint, prose(`Hint: ${page.hint}`));
+      action = cursor ? "Show more" : "";
     } catch (error) {
       fill(summary, describe(error));
-      draw("Try again");
+      action = "Try again";
     }
+    draw();
     isLoading = false;
   }
   load();
-  return [summary, results];
+  return [summary, hint, results];
 }

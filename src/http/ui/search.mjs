@@ -127,15 +127,19 @@ async function searchBucket(bucket, text, signal) {
       signal,
     });
     let unshown = 0;
+    let problem = "";
     if (entries.length === 0 && !isNamed) {
       const scanned = await fetchKeys(`v1/keys/${bucket}?${prefixQuery(granted)}`, { limit: SCANNED_KEYS, signal });
       entries.push(...scanned.entries.filter((entry) => hasInName(nameOf(entry), text)));
       unshown = entries.splice(KEYS_PER_BUCKET).length;
-      if (entries.length === 0 && !cursor) return null;
+      if (scanned.problem)
+        problem = `Only ${count(scanned.entries.length, "key")} could be checked. ${scanned.problem}`;
+      if (entries.length === 0 && !cursor && !problem) return null;
     }
     await addPreviews(bucket, entries, signal);
     const more = cursor && make("a", { href: bucketLink(bucket, { prefix }) }, `Search further in ${bucket}`);
-    return make("div", {}, title, keyTable(bucket, entries), unshown > 0 && small(`and ${unshown} more`), more);
+    const notes = [unshown > 0 && small(`and ${unshown} more`), problem && make("p", {}, problem)];
+    return make("div", {}, title, keyTable(bucket, entries), notes, more);
   } catch (error) {
     return make("div", {}, title, make("p", {}, describe(error)));
   }

@@ -28,7 +28,7 @@ export function jsonError(text) {
 export const isJson = (text) => !jsonError(text);
 
 /** @param {string} json */
-const tokensOf = (json) => [...(json.match(TOKEN) ?? [])];
+export const tokensOf = (json) => [...(json.match(TOKEN) ?? [])];
 
 /** @param {string} text */
 export const canIndent = (text) => isJson(text) && tokensOf(text).length <= MAX_TOKENS;

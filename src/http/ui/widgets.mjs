@@ -25,21 +25,27 @@ export function small(text) {
 
 /**
  * Makes a table, unless there are no rows. The roles are explicit, because the layout for phones would remove them.
+ * A `th` among the columns and a `td` among the cells are used as they are. Other cells take the labels in their order.
  * @param {string} label
- * @param {string[]} columns
+ * @param {(string | Element)[]} columns
  * @param {{key: string, cells: (Child | Child[])[]}[]} rows
  */
 export function table(label, columns, rows) {
   if (rows.length === 0) return null;
-  const headers = columns.map((name) => make("th", { role: "columnheader", scope: "col", "data-label": name }, name));
-  const body = rows.map(({ key, cells: [first, ...rest] }) =>
-    make(
+  const headers = columns.map((name) =>
+    name instanceof Element ? name : make("th", { role: "columnheader", scope: "col", "data-label": name }, name),
+  );
+  const body = rows.map(({ key, cells: [first, ...rest] }) => {
+    const labels = columns.filter((name) => typeof name === "string").slice(1);
+    return make(
       "tr",
       { role: "row", "data-key": key },
       make("th", { role: "rowheader", scope: "row" }, first),
-      rest.map((cell, index) => make("td", { role: "cell", "data-label": columns[index + 1] }, cell)),
-    ),
-  );
+      rest.map((cell) =>
+        cell instanceof HTMLTableCellElement ? cell : make("td", { role: "cell", "data-label": labels.shift() }, cell),
+      ),
+    );
+  });
   return make(
     "table",
     { role: "table", class: "data", "aria-label": label },
