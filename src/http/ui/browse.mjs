@@ -1,11 +1,12 @@
-// The view of one bucket, with tabs for its keys, each of its indexes, and its changes.
+// The view of one bucket, with tabs for its keys, each of its indexes, its changes, and a new key.
 
 import { bucketKind, propertyTags } from "./buckets.mjs";
-import { catalog } from "./catalog.mjs";
+import { parseKey } from "./bytes.mjs";
+import { catalog, may } from "./catalog.mjs";
 import { make } from "./dom.mjs";
 import { listView, prefixQuery } from "./listing.mjs";
 import { liveView } from "./live.mjs";
-import { bucketLink, go } from "./route.mjs";
+import { bucketLink, go, keyLink } from "./route.mjs";
 import { isJson } from "./text.mjs";
 import { VERBATIM, heading } from "./widgets.mjs";
 
@@ -17,6 +18,7 @@ export function bucketView(tab) {
   const properties = catalog.buckets.get(bucket) ?? {};
   const index = options.get("index");
   const isLive = !index && options.get("view") === "live";
+  const isNew = !index && options.get("view") === "new";
   const prefix = (!index && options.get("prefix")) || catalog.grant?.prefix?.replaceAll("%", "%25") || "";
   /** @type {(text: string, target: Record<string, string>, isCurrent: boolean) => Element} */
   const link = (text, target, isCurrent) =>
@@ -29,11 +31,12 @@ export function bucketView(tab) {
     make(
       "nav",
       { class: "tabs", "aria-label": "Views of the bucket" },
-      link("Keys", { prefix }, !index && !isLive),
+      link("Keys", { prefix }, !index && !isLive && !isNew),
       Object.keys(properties.indexes ?? {}).map((name) => link(`Index ${name}`, { index: name }, name === index)),
       link("Live changes", { view: "live", prefix }, isLive),
+      may("write", bucket) && link("New key", { view: "new", prefix }, isNew),
     ),
-    index ? queryTab(tab, index) : isLive ? liveTab(tab, prefix) : keysTab(tab, prefix),
+    index ? queryTab(tab, index) : isLive ? liveTab(tab, prefix) : isNew ? newTab(tab, prefix) : keysTab(tab, prefix),
   );
 }
 
@@ -56,6 +59,24 @@ function keysTab({ bucket, options, signal }, prefix) {
 function liveTab({ bucket, signal }, prefix) {
   const fields = [field("Key begins with", "prefix", prefix)];
   return [form(bucket, { view: "live" }, "Follow", fields), ...liveView(bucket, prefix, signal)];
+}
+
+/**
+ * Asks for the name of a new key. The view of that key then takes the value.
+ * @param {Tab} tab
+ * @param {string} prefix
+ */
+function newTab({ bucket }, prefix) {
+  const input = /** @type {HTMLInputElement} */ (
+    make("input", { id: "name", value: prefix, required: true, ...VERBATIM })
+  );
+  const label = make("label", {}, "Name of the key", input);
+  const element = make("form", { class: "filter" }, label, make("button", {}, "Continue"));
+  element.addEventListener("submit", (event) => {
+    event.preventDefault();
+    go(`${keyLink({ bucket, key: parseKey(input.value) })}?new`);
+  });
+  return [element];
 }
 
 /**
@@ -83,13 +104,16 @@ function queryTab({ bucket, options, signal }, index) {
           `Fill in ${pointers[values.indexOf("")]} too: an index is searched from its first field on.`,
         ),
       ]
-    : listView(bucket, `v1/index/${bucket}/${encodeURIComponent(index)}?${query}`, signal);
+    : listView(bucket, `v1/index/${bucket}/${encodeURIComponent(index)}?${query}`, signal, pointers.map(topField));
   return [
     form(bucket, { index }, "Query", [...fields, reverseBox(options)]),
     make("p", { class: "help" }, help),
     ...results,
   ];
 }
+
+/** @param {string} pointer */
+const topField = (pointer) => (pointer.split("/")[1] ?? "").replaceAll("~1", "/").replaceAll("~0", "~");
 
 /**
  * Turns input into JSON, as `starling find` does. Numbers keep their digits.

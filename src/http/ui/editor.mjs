@@ -1,17 +1,22 @@
-// Edits the text of a value. An editor outlives its view, so a draft survives updates and navigation.
+// Edits the text of a value, or of a new key. An editor outlives its view, so a draft survives updates and navigation.
 
+import { catalog } from "./catalog.mjs";
 import { fill, make, notice } from "./dom.mjs";
+import { saveFields, storedFields } from "./fields.mjs";
+import { parseObject } from "./json.mjs";
 import { keyLink } from "./route.mjs";
-import { jsonError } from "./text.mjs";
+import { isJson, jsonError } from "./text.mjs";
 import { preview } from "./value.mjs";
 import { VERBATIM, button, isConfirmed, small } from "./widgets.mjs";
-import { prepareWrite } from "./write.mjs";
+import { prepareCreation, prepareWrite } from "./write.mjs";
 
 /** @typedef {import("./read.mjs").KeyState} KeyState */
 
 const CONFLICT =
   "The key has changed since you began, and your text is not saved. Compare it with the current value below.";
 const GONE = "The key was deleted or has expired, and your text is not saved. Saving creates the key again.";
+const EXISTS = "Somebody else has created this key, and your text is not saved. To change the value below, cancel.";
+const OVERTAKEN = "The key has changed, perhaps by your earlier attempt. Compare your text with the current value.";
 
 /** @type {Map<string, Editor>} the open editors, by the link of their key */
 export const editors = new Map();
@@ -24,9 +29,12 @@ export class Editor {
   #area = /** @type {HTMLTextAreaElement} */ (make("textarea", { id: "draft", "aria-label": "Value", ...VERBATIM }));
   #problem = make("p", { class: "problem", role: "alert" });
   #actions = make("div", { class: "actions" });
-  /** @type {{text: string, write: import("./write.mjs").Write} | null} a write whose outcome is unknown */
+  /** @type {{text: string, retry?: import("./write.mjs").Write} | null} the last save, if its outcome is unknown */
   #pending = null;
-  #message = "";
+  /** @type {Set<string>} the texts of all saves that may have been applied */
+  #inDoubt = new Set();
+  /** @type {() => string} says why the last save has failed. A conflict is described from the latest state */
+  #failure = () => "";
   element = make("div", { id: "editor" }, this.#area, this.#problem, this.#actions);
   /** Tells the view to read the key again. */
   onSettled = () => {};
@@ -34,7 +42,7 @@ export class Editor {
   /**
    * @param {import("./route.mjs").Path} path
    * @param {KeyState} base the state that a save replaces
-   * @param {import("./read.mjs").Version} version
+   * @param {import("./read.mjs").Version | null} version `null` for a new key
    * @param {import("./text.mjs").Editable} source
    */
   constructor(path, base, version, source) {
@@ -53,59 +61,101 @@ export class Editor {
   }
 
   isChanged() {
-    return this.#area.value !== this.source.text || this.#pending !== null;
+    return this.#area.value !== this.source.text || this.#inDoubt.size > 0;
   }
 
   isOutdated() {
     return this.latest.etag !== this.base.etag;
   }
 
+  /** Whether a save sends only the changed fields. An unchanged key of an exact bucket gets the text as it is typed. */
+  #savesFields() {
+    const { bucket } = this.path;
+    if (!this.version || !(this.isOutdated() || catalog.buckets.get(bucket)?.documents)) return false;
+    return Boolean(storedFields(bucket, this.latest) && parseObject(this.source.text));
+  }
+
   /** @param {KeyState} latest */
   update(latest) {
     this.latest = latest;
     const isSaving = this.#area.readOnly;
-    const hasConflict = this.isOutdated() && !isSaving && !this.#pending;
-    const siblings = this.base.versions.length;
-    fill(this.#problem, this.#message || (hasConflict && (latest.versions.length > 0 ? CONFLICT : GONE)));
+    const savesFields = this.#savesFields();
+    const hasConflict = this.isOutdated() && !savesFields && !isSaving && !this.#pending;
+    const action = !this.version ? "Create" : hasConflict ? "Save anyway" : "Save";
+    fill(this.#problem, this.#failure() || (hasConflict && this.#conflict()));
     fill(
       this.#actions,
-      button(isSaving ? "Saving …" : hasConflict ? "Save anyway" : "Save", () => this.#save(), { class: "primary" }),
+      button(isSaving ? "Saving …" : action, () => this.#save(), { class: "primary" }),
       button("Cancel", () => this.#cancel()),
-      small(siblings > 1 ? `Saving replaces all ${siblings} siblings.` : "Saving keeps the type, metadata and expiry."),
+      small(savesFields ? "Only the fields that you change are saved." : this.#effect()),
     );
+  }
+
+  #conflict() {
+    if (this.version && this.latest.versions.length === 0) return GONE;
+    if (this.#inDoubt.size > 0) return OVERTAKEN;
+    return this.version ? CONFLICT : EXISTS;
+  }
+
+  #effect() {
+    if (!this.version) return "JSON is stored as application/json, and other text as text/plain.";
+    const siblings = this.base.versions.length;
+    return siblings > 1 ? `Saving replaces all ${siblings} siblings.` : "Saving keeps the type, metadata and expiry.";
   }
 
   async #save() {
     if (this.#area.readOnly) return;
-    if (!this.isChanged() && !this.isOutdated() && this.base.versions.length === 1) return this.#close("No changes.");
+    const isCurrent = !this.isOutdated() || this.#savesFields();
+    if (!this.isChanged() && isCurrent && this.base.versions.length === 1) return this.#close("No changes.");
     const text = this.#area.value;
-    const write = this.#pending?.text === text ? this.#pending.write : await this.#prepare(text);
-    if (!write) return;
     this.#area.readOnly = true;
-    this.#message = "";
+    this.#failure = () => "";
     this.update(this.latest);
-    const { kind, reason } = await write();
+    const outcome = await this.#write(text);
     this.#area.readOnly = false;
-    if (kind === "done") return this.#close("Saved.");
-    this.#pending = kind === "unknown" ? { text, write } : null;
-    this.#message = {
-      conflict: CONFLICT,
-      unknown: `Your text may or may not be saved. Press Save again: it will not be written twice. ${reason}`,
-      refused: `Your text is not saved. ${reason}`,
+    if (!outcome) return this.update(this.latest);
+    if (outcome.kind === "done") return this.#close(this.version ? "Saved." : "Created.");
+    const { reason, retry } = outcome;
+    const kind = outcome.kind === "refused" && this.#inDoubt.has(text) ? "unknown" : outcome.kind;
+    if (kind === "unknown") this.#inDoubt.add(text);
+    this.#pending = kind === "unknown" ? { text, retry } : null;
+    this.#failure = {
+      conflict: () => this.#conflict(),
+      unknown: () => `Your text may or may not be saved. Try again: it will not be written twice. ${reason}`,
+      refused: () => `Your text is not saved. ${reason}`,
     }[kind];
-    if (!this.element.isConnected) notice(`${keyLink(this.path).slice(1)}: ${this.#message}`);
+    if (!this.element.isConnected) notice(`${keyLink(this.path).slice(1)}: ${this.#failure()}`);
     this.update(this.latest);
     this.onSettled();
   }
 
   /**
-   * Asks the questions that this save needs. Returns `null` if the user declines.
+   * Returns `null` if the user declines.
+   * @param {string} text
+   */
+  async #write(text) {
+    const [mine, base] = [text, this.source.text].map(parseObject);
+    const retry = this.#pending?.text === text && this.#pending.retry;
+    if (retry || !mine || !this.#savesFields()) {
+      const write = retry || (await this.#prepare(text));
+      const outcome = write && (await write());
+      // The change that has caused a conflict may concern other fields.
+      if (outcome?.kind !== "conflict" || !mine || !base) return outcome;
+    }
+    const bases = [this.source.text, ...this.#inDoubt].flatMap((text) => parseObject(text) ?? []);
+    return saveFields(this.path, bases, mine);
+  }
+
+  /**
+   * Prepares a write of the whole text, and asks the questions that it needs. Returns `null` if the user declines.
    * @param {string} text
    */
   async #prepare(text) {
-    const error = this.source.isJson && jsonError(text);
-    const question = "The text is no longer valid JSON. Save it anyway?";
-    if (error && !(await isConfirmed(question, "Save it", error))) return null;
+    const error = (this.version ? this.source.isJson : /^\s*[{[]/.test(text)) && jsonError(text);
+    if (error && !(await isConfirmed("The text is not valid JSON. Save it anyway?", "Save it", error))) return null;
+    if (!this.version) {
+      return prepareCreation(this.path, isJson(text) ? "application/json" : "text/plain; charset=utf-8", text);
+    }
     // The key may change again while the dialog is open. Only the quoted state may be replaced.
     const seen = this.latest;
     if (this.isOutdated()) {

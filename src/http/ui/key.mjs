@@ -1,7 +1,7 @@
 // The view of one key: its value or siblings, and the actions on them.
 
 import { RETRY_MS, Refusal, accepted, describe, isTemporary, pause, send } from "./api.mjs";
-import { keyText } from "./bytes.mjs";
+import { keyText, utf8 } from "./bytes.mjs";
 import { may } from "./catalog.mjs";
 import { at, fill, make, notice } from "./dom.mjs";
 import { Editor, editors } from "./editor.mjs";
@@ -25,12 +25,18 @@ export class KeyView {
   #reading = new AbortController();
   /** Set when the user accepts a read from one replica. Such a value may be old, so it can't be changed. */
   #isFromOne = false;
+  /** Set until the first read, if the user has come to create the key. */
+  #isNew;
 
   /**
    * @param {import("./route.mjs").Path} path
    * @param {AbortSignal} signal ends the view
+   * @param {boolean} isNew
    */
-  constructor(path, signal) {
+  constructor(path, signal, isNew) {
+    this.#isNew = isNew;
+    // A reload must not begin another creation.
+    if (isNew) history.replaceState(null, "", keyLink(path));
     this.path = path;
     this.name = `${path.bucket}/${keyText(path.key)}`;
     this.signal = signal;
@@ -61,9 +67,11 @@ export class KeyView {
         fill(
           this.#versions,
           state.versions.map((version, index) => this.#card(state, version, values[index])),
+          this.#createButton(state),
         );
         this.#showEditor(state);
         if (this.#isFromOne) return;
+        if (this.#isNew) this.#create(state);
         await waitForChange(this.path, state, signal);
       } catch (error) {
         if (signal.aborted) return;
@@ -97,7 +105,8 @@ export class KeyView {
       if (state && !this.#isFromOne) editor.update(state);
       if (!this.element.contains(editor.element)) this.#versions.before(editor.element);
     }
-    this.#versions.toggleAttribute("hidden", editor?.base.versions.length === 1 && !editor.isOutdated());
+    const isRepeated = editor && editor.base.versions.length <= 1 && !editor.isOutdated();
+    this.#versions.toggleAttribute("hidden", Boolean(isRepeated));
   }
 
   /** @param {KeyState} state */
@@ -111,6 +120,21 @@ export class KeyView {
       return `The key has ${length} siblings from concurrent writes.${rights || " Keep one, or edit one to merge them."}`;
     const href = bucketLink(this.path.bucket, { prefix: keyText(this.path.key) });
     return ["The key has no value. ", make("a", { href }, "List the keys that begin with it")];
+  }
+
+  /** @param {KeyState} state */
+  #createButton(state) {
+    if (state.versions.length > 0 || this.#isFromOne || !may("write", this.path.bucket)) return null;
+    const create = button("Create this key", () => this.#create(state), { class: "primary" });
+    return make("li", { "data-key": "none" }, make("div", { class: "actions" }, create));
+  }
+
+  /** @param {KeyState} state */
+  #create(state) {
+    this.#isNew = false;
+    if (editors.has(keyLink(this.path))) return;
+    if (state.versions.length > 0) return fill(this.#problem, "This key exists already. Edit it, or use another name.");
+    this.#open(state, null, { text: "", isJson: false, encode: utf8 });
   }
 
   /**
@@ -180,6 +204,15 @@ export class KeyView {
         `The page can't edit this value safely: it ${why}. Download it, and use starling put.`,
       );
     }
+    this.#open(state, version, source);
+  }
+
+  /**
+   * @param {KeyState} state
+   * @param {Version | null} version
+   * @param {import("./text.mjs").Editable} source
+   */
+  #open(state, version, source) {
     new Editor(this.path, state, version, source);
     fill(this.#problem);
     this.#showEditor(state);
@@ -207,18 +240,21 @@ export class KeyView {
    * @param {import("./write.mjs").Write} write
    * @param {string} success
    */
-  async #send(write, success) {
+  async #send(write, success, isRetry = false) {
     fill(this.#problem);
     at("view-title").focus();
     const { kind, reason } = await write();
     const message = {
       done: success,
-      conflict: "Nothing was written, because the key has changed. Check its current value, and decide again.",
+      conflict: isRetry
+        ? "The key has changed, perhaps by your earlier attempt. Check its current value."
+        : "Nothing was written, because the key has changed. Check its current value, and decide again.",
       unknown: `The write may or may not be done. It is safe to try again. ${reason} `,
       refused: `Nothing was written. ${reason}`,
     }[kind];
     if (kind === "done" || this.signal.aborted) notice(message);
-    else fill(this.#problem, message, kind === "unknown" && button("Try again", () => this.#send(write, success)));
+    else
+      fill(this.#problem, message, kind === "unknown" && button("Try again", () => this.#send(write, success, true)));
     this.#follow();
   }
 

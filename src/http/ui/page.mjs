@@ -110,7 +110,7 @@ async function openView() {
  */
 function viewOfRoute(signal) {
   const { path, options } = currentRoute();
-  if (path?.key.length) return new KeyView(path, signal).element;
+  if (path?.key.length) return new KeyView(path, signal, options.has("new")).element;
   if (path) return bucketView({ bucket: path.bucket, options, signal });
   const text = options.get("find");
   return text ? searchView(text, signal) : null;

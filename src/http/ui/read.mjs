@@ -42,7 +42,7 @@ export const isPicture = (type) => /^image\/(?!svg)/i.test(type ?? "");
 
 /**
  * @param {string} url
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  * @returns {Promise<KeyState>}
  */
 export async function readKey(url, signal) {
@@ -124,7 +124,7 @@ async function readStart(body, maxBytes) {
  */
 export async function waitForChange(path, { etag }, signal) {
   const options = { method: "HEAD", headers: etag ? { "If-None-Match": etag } : undefined, waitMs: WAIT_MS, signal };
-  for (let pauseMs = PAUSE_MS; await pause(pauseMs, signal); ) {
+  for (let pauseMs = PAUSE_MS; await pause(pauseMs, signal);) {
     const status = await send(`${keyUrl(path)}?wait=${WAIT_MS}ms`, options, async ({ status }) => status);
     if (status <= 300 || (status === 404 && etag)) return;
     pauseMs = status === 304 || status === 404 ? PAUSE_MS : 10 * PAUSE_MS;

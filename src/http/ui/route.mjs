@@ -3,6 +3,7 @@
 //   #users/ada           a key           #users/?index=by-mail&equal0=…  a query
 //   #users/?prefix=a     a list          #users/?view=live               changes
 //   #?find=ada           a search        #                               the overview
+//   #users/?view=new     asks for a name #users/ada?new                   creates the key
 
 import { encodeKey, parseKey } from "./bytes.mjs";
 
