@@ -14,6 +14,7 @@ from pathlib import Path
 from browser import Browser
 from data_check import DataCheck
 from gate import PREFIX, Gate
+from object_check import ObjectCheck
 from selenium.webdriver.common.keys import Keys
 from token_check import TokenCheck
 from ui_cluster import Cluster
@@ -273,6 +274,7 @@ def check_data(browser: Browser, cluster: Cluster, pictures: Path | None) -> Non
     try:
         cluster.start_with_tokens()
         DataCheck(browser, cluster, pictures).all()
+        ObjectCheck(browser, cluster, pictures).all()
     finally:
         browser.driver.get("about:blank")
         cluster.run("down")

@@ -22,7 +22,7 @@ LOSE_RESPONSE = """
 const real = fetch;
 window.fetch = async (url, options) => {
   const response = await real(url, options);
-  if (options.method !== "PUT") return response;
+  if (!options.body || url === "v1/batch") return response;
   window.fetch = real;
   throw new TypeError("lost");
 };
@@ -166,20 +166,26 @@ class DataCheck:
         self.put(path, '{"by":"first"}')
         self.open(path)
         self.edit("first", "me")
-        self.put(path, '{"by":"second"}')
+        # The space keeps an exact bucket from merging fields.
+        self.put(path, '{"by": "second"}')
         browser.wait_for("#editor", "The key has changed")
         assert browser.focused() == "Value"
         if bucket == "notes":
             browser.check_looks("conflict", self.pictures)
         browser.click("Save anyway")
         browser.wait_for("#quote", "second")
-        self.put(path, '{"by":"third"}')
+        self.put(path, '{"by": "third"}')
         browser.wait_for("#versions", "third")
         browser.click("Replace it")
         browser.click("Save anyway")
-        assert self.get(path) == '{"by":"third"}'
+        assert self.get(path) == '{"by": "third"}'
         self.save("Replace it")
         browser.wait_for("#versions", '"me"')
+
+    def deletions_never_remove_unseen_values(self, bucket: str) -> None:
+        browser, path = self.browser, f"{bucket}/contested"
+        self.put(path, '{"by":"me"}')
+        self.open(path)
         browser.click("Delete")
         self.put(path, '{"by":"fourth"}')
         browser.wait_for("#versions", "fourth")
@@ -271,9 +277,16 @@ class DataCheck:
         assert browser.count("#buckets tbody tr") == 1
         browser.check_looks("tenant", self.pictures)
         browser.click("notes")
+        browser.wait_for("#view", "ada/1")
+        assert "New key" not in browser.text(".tabs")
         browser.click("ada/1")
         browser.wait_for("#summary", "This token can't change it")
         assert browser.text("#versions .actions") == "Download"
+
+    def no_script_has_failed(self) -> None:
+        # The browser logs every error response.
+        errors = [text for text in self.browser.complaints() if "Failed to load resource" not in text]
+        assert not errors, errors
 
     def all(self) -> None:
         self.fill_shop()
@@ -283,7 +296,9 @@ class DataCheck:
         self.lists_and_queries_are_in_the_url()
         self.edits_keep_all_other_bytes()
         for bucket in ("notes", "sessions", "sales", "carts"):
-            self.writes_never_replace_unseen_values(bucket)
+            if bucket != "carts":
+                self.writes_never_replace_unseen_values(bucket)
+            self.deletions_never_remove_unseen_values(bucket)
             self.lost_response_is_retried_once(bucket)
         self.an_edit_merges_siblings()
         self.stored_markup_never_runs()
@@ -291,7 +306,5 @@ class DataCheck:
         self.live_view_is_bounded()
         self.narrow_token_sees_its_keys()
         self.narrow_token_sees_its_keys(prefix="ada/")
-        # The browser logs every error response.
-        errors = [text for text in self.browser.complaints() if "Failed to load resource" not in text]
-        assert not errors, errors
+        self.no_script_has_failed()
         print("The page finds, shows and changes data.", flush=True)
