@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 MIB = 1 << 20
 MEMORY = 512 * MIB
@@ -88,9 +89,10 @@ class Node:
         """Returns the status, and the start of the body."""
         connection = HTTPConnection("127.0.0.1", self.port, timeout=120)
         try:
+            connection.connect()
             with suppress(OSError):
                 headers = {"Content-Type": "application/json", **request.headers}
-                connection.request(request.method, f"/v1/{request.path}", request.body or None, headers)
+                connection.request(request.method, urljoin("/v1/", request.path), request.body or None, headers)
             response = connection.getresponse()
             start = response.read(1000)
             while response.read(MIB):
@@ -134,10 +136,11 @@ def small_node(binary: Path) -> Iterator[Node]:
         command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(binary)]
         node = Node(subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL), port)
         try:
-            while node.send(Request("PUT", "kv/other/key", b"value"))[0] != 204:
+            while node.send(Request("GET", "/readyz"))[0] != 200:
                 if node.process.poll() is not None:
                     sys.exit("the node has not started")
                 time.sleep(0.05)
+            node.must(Request("PUT", "kv/other/key", b"value"))
             yield node
         finally:
             node.process.kill()
