@@ -14,6 +14,7 @@ use crate::Error;
 const BUSY: [&str; 3] = ["overloaded", "not-ready", "too-many-connections"];
 
 pub(crate) const NOT_UNIQUE: &str = "not-unique";
+pub(crate) const HAS_SIBLINGS: &str = "has-siblings";
 pub(crate) const INDEX_BUILDING: &str = "index-building";
 
 /// Caps `Retry-After`. Nodes only ever send a few seconds.
@@ -84,6 +85,13 @@ impl Answer {
         let is_done =
             [StatusCode::MULTIPLE_CHOICES, StatusCode::NOT_MODIFIED].contains(&self.status);
         self.status.is_success() || is_done || self.is_missing()
+    }
+
+    /// Whether stored data kept a write from being applied. Programs act on that, or write again.
+    pub(crate) fn is_about_stored_data(&self) -> bool {
+        self.status == StatusCode::PRECONDITION_FAILED
+            || self.is_missing()
+            || matches!(self.header("starling-error"), Some(NOT_UNIQUE | HAS_SIBLINGS))
     }
 
     /// Whether the node is overloaded or not ready, so that the client should prefer other nodes for a while.

@@ -22,7 +22,8 @@ pub enum Error {
     /// No node completed the request in time. A write was certainly not applied, and can be retried.
     #[error("{0}")]
     Unavailable(Failure),
-    /// The call timed out, and the outcome of the write is unknown. The write may still be applied later.
+    /// The outcome of the write is unknown, and it may still be applied later. Either the call timed out, or a retry
+    /// failed its condition, which proves nothing about the earlier try.
     #[error("{0}")]
     MaybeWritten(Failure),
     /// The key holds several values that were written at the same time, and the bucket can't merge them.

@@ -51,7 +51,10 @@ export declare class NotUnique extends Refused {
 export declare class Unavailable extends StarlingError {
     name: string;
 }
-/** Time is up, and the write may have been done, or may still be. */
+/**
+ * The write may have been done, or may still be. Either time is up, or a retry failed its condition, which proves nothing
+ * about the earlier try.
+ */
 export declare class MaybeWritten extends StarlingError {
     name: string;
 }

@@ -50,7 +50,10 @@ export class NotUnique extends Refused {
 export class Unavailable extends StarlingError {
     name = "Unavailable";
 }
-/** Time is up, and the write may have been done, or may still be. */
+/**
+ * The write may have been done, or may still be. Either time is up, or a retry failed its condition, which proves nothing
+ * about the earlier try.
+ */
 export class MaybeWritten extends StarlingError {
     name = "MaybeWritten";
 }

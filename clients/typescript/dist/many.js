@@ -139,9 +139,13 @@ function levelOf({ defaults }, { call, options }) {
 /** Throws if any operation has failed. `done` are the entries that were read all the same. */
 export function check(all, done = []) {
     const errors = new Map();
-    for (const { operation, error } of all)
-        if (error)
+    for (const { operation, error } of all) {
+        // A key can come twice. Its later error must not hide that its earlier write may count.
+        const earlier = errors.get(operation.key);
+        const isInDoubt = earlier instanceof StarlingError && earlier.maybeApplied;
+        if (error && !isInDoubt)
             errors.set(operation.key, error);
+    }
     if (errors.size === 0)
         return;
     const names = [...errors.keys()].slice(0, NAMED_KEYS).map((key) => JSON.stringify(key));

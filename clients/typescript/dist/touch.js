@@ -1,5 +1,6 @@
 // A new time to live for a value that stays as it is.
 import { toStore } from "./attributes.js";
+import { HAS_SIBLINGS } from "./core/answer.js";
 import { read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { get } from "./reading.js";
@@ -13,7 +14,7 @@ export async function touch(scope, task, what) {
             return (await write(scope, task, { ...what, method: "PATCH" })).status !== 404;
         }
         catch (error) {
-            if (!(error instanceof Refused && error.code === "has-siblings"))
+            if (!(error instanceof Refused && error.code === HAS_SIBLINGS))
                 throw error;
         }
         try {

@@ -59,7 +59,15 @@ export declare class Transport {
     private ask;
     /** The client's headers and the write's id, except headers that the request sets itself, ignoring case. */
     private headersBeside;
-    /** Returns the response, throws its error, or returns `undefined` for a retry. */
+    /** Returns a final response, or throws its error. It may send a request, so the call must hold no connection. */
+    private finish;
+    /**
+     * Whether a response proves that no try of a write was applied, and that none will be. Only an exact bucket gives that
+     * proof: it looks up the `Idempotency-Key` first, and stores the refusal under it. In other buckets, an earlier try may be
+     * on a replica that is out of reach.
+     */
+    private endsDoubt;
+    /** Returns the response if it is final, and `undefined` for a retry. */
     private conclude;
     /** Skips a node until the next round. Throws if the request must not be retried. */
     private passOver;

@@ -1,12 +1,13 @@
 // Sends requests as `core` decides: to which node, for how long, and whether again.
-import { judge, retryAfterMs } from "./core/answer.js";
+import { isAboutStoredData, judge, judgeError, NOT_UNIQUE, retryAfterMs, } from "./core/answer.js";
 import { Connections } from "./core/connections.js";
 import { Node, Nodes } from "./core/nodes.js";
 import { Tries } from "./core/tries.js";
 import { Turns } from "./core/turns.js";
-import { Conflict, NotUnique, Refused } from "./errors.js";
+import { Conflict, MaybeWritten, NotUnique, Refused, StarlingError } from "./errors.js";
 import { exchange } from "./exchange.js";
 import { percentEncode } from "./keys.js";
+import { parseJson } from "./seen.js";
 import { SharedConnections } from "./tabs.js";
 import { Cancelled, sleep, TimeUp, within } from "./world.js";
 const PROBE_MS = 250;
@@ -21,6 +22,9 @@ const BUSY_MS = 1_000;
 const TABS_MS = 250;
 /** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
+const KEY_PATH = /^\/v1\/kv(?:64)?\/([^/]+)\//;
+/** The refusals that an exact bucket stores under the `Idempotency-Key`. */
+const STORED_REFUSALS = new Set(["precondition-failed", "not-found", NOT_UNIQUE]);
 /** The nodes of a client, and its connections to them. */
 export class Transport {
     urls;
@@ -65,7 +69,7 @@ export class Transport {
                 else {
                     const answer = await this.askOneOf(step.nodes, call);
                     if (answer)
-                        return answer;
+                        return await this.finish(answer, call);
                 }
             }
         }
@@ -216,27 +220,64 @@ export class Transport {
         const named = new Set(Object.keys(own).map((name) => name.toLowerCase()));
         return Object.fromEntries(Object.entries({ ...this.headers, ...idHeader(id) }).filter(([name]) => !named.has(name.toLowerCase())));
     }
-    /** Returns the response, throws its error, or returns `undefined` for a retry. */
+    /** Returns a final response, or throws its error. It may send a request, so the call must hold no connection. */
+    async finish(answer, call) {
+        const { request, task } = call;
+        const isWrite = request.id !== undefined;
+        if (task.isInDoubt && (await this.endsDoubt(answer, call)))
+            task.isInDoubt = false;
+        const isUnknown = isWrite && task.isInDoubt && isAboutStoredData(answer);
+        if (!isUnknown && judge(answer).kind === "done")
+            return answer;
+        const verdict = judgeError(answer);
+        const maybeApplied = (isWrite && verdict.failure.maybeApplied) || task.isInDoubt;
+        const failure = { ...verdict.failure, maybeApplied };
+        const doubt = task.isInDoubt
+            ? "; but an earlier try may have been applied, or may still be"
+            : "";
+        const message = `${task.label}: ${verdict.text}${doubt}`;
+        if (isUnknown)
+            throw new MaybeWritten(message, failure);
+        if (verdict.kind === "not-unique")
+            throw new NotUnique(message, verdict.index, failure);
+        if (verdict.kind !== "conflict")
+            throw new Refused(message, failure);
+        throw new Conflict(message, failure, request.changedKeys?.(answer));
+    }
+    /**
+     * Whether a response proves that no try of a write was applied, and that none will be. Only an exact bucket gives that
+     * proof: it looks up the `Idempotency-Key` first, and stores the refusal under it. In other buckets, an earlier try may be
+     * on a replica that is out of reach.
+     */
+    async endsDoubt(answer, { request, task }) {
+        const code = answer.headers.get("Starling-Error") ?? "";
+        const hasKey = Object.keys(request.headers ?? {}).some((name) => /^idempotency-key$/i.test(name));
+        if (!hasKey || !STORED_REFUSALS.has(code))
+            return false;
+        // Only exact buckets have unique indexes and atomic batches. Other responses look alike everywhere.
+        if (code === NOT_UNIQUE || request.path === "/v1/batch")
+            return true;
+        const bucket = KEY_PATH.exec(request.path)?.[1];
+        if (bucket === undefined)
+            return false;
+        const question = { method: "GET", path: `/v1/buckets/${bucket}`, parameters: {} };
+        try {
+            return parseJson(await this.send(question, task))?.exact === true;
+        }
+        catch (error) {
+            if (error instanceof StarlingError)
+                return false;
+            throw error;
+        }
+    }
+    /** Returns the response if it is final, and `undefined` for a retry. */
     conclude(node, answer, call) {
         const { request, task, tries } = call;
         node.answered();
         const verdict = judge(answer);
-        if (verdict.kind === "done")
+        if (verdict.kind !== "refusal")
             return answer;
-        const { text, failure } = verdict;
-        if (verdict.kind !== "refusal") {
-            // Nodes check for an earlier attempt's write before they check conditions.
-            if (verdict.kind !== "refused")
-                task.isInDoubt = false;
-            const isWrite = request.id !== undefined;
-            const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
-            const message = `${task.label}: ${text}`;
-            if (verdict.kind === "not-unique")
-                throw new NotUnique(message, verdict.index, failure);
-            if (verdict.kind === "refused")
-                throw new Refused(message, { ...failure, maybeApplied });
-            throw new Conflict(message, { ...failure, maybeApplied }, request.changedKeys?.(answer));
-        }
+        const { text } = verdict;
         task.isInDoubt ||= request.id !== undefined && verdict.isInDoubt;
         if (verdict.isBusy)
             node.refused(this.world.now(), verdict.retryAfterMs ?? BUSY_MS, text);

@@ -171,7 +171,12 @@ function levelOf({ defaults }: Origin, { call, options }: Many): Freshness {
 /** Throws if any operation has failed. `done` are the entries that were read all the same. */
 export function check<T>(all: readonly Progress[], done: readonly Entry<T>[] = []): void {
   const errors = new Map<string, Error>();
-  for (const { operation, error } of all) if (error) errors.set(operation.key, error);
+  for (const { operation, error } of all) {
+    // A key can come twice. Its later error must not hide that its earlier write may count.
+    const earlier = errors.get(operation.key);
+    const isInDoubt = earlier instanceof StarlingError && earlier.maybeApplied;
+    if (error && !isInDoubt) errors.set(operation.key, error);
+  }
   if (errors.size === 0) return;
   const names = [...errors.keys()].slice(0, NAMED_KEYS).map((key) => JSON.stringify(key));
   const more = errors.size > NAMED_KEYS ? ` and ${errors.size - NAMED_KEYS} more` : "";

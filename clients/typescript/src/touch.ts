@@ -1,6 +1,7 @@
 // A new time to live for a value that stays as it is.
 
 import { toStore } from "./attributes.js";
+import { HAS_SIBLINGS } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
@@ -28,7 +29,7 @@ export async function touch<T extends V, V>(
     try {
       return (await write(scope, task, { ...what, method: "PATCH" })).status !== 404;
     } catch (error) {
-      if (!(error instanceof Refused && error.code === "has-siblings")) throw error;
+      if (!(error instanceof Refused && error.code === HAS_SIBLINGS)) throw error;
     }
     try {
       return await merge(scope, task, what);

@@ -1,14 +1,22 @@
 // Sends requests as `core` decides: to which node, for how long, and whether again.
 
-import { type Answer, judge, retryAfterMs } from "./core/answer.js";
+import {
+  type Answer,
+  isAboutStoredData,
+  judge,
+  judgeError,
+  NOT_UNIQUE,
+  retryAfterMs,
+} from "./core/answer.js";
 import { Connections } from "./core/connections.js";
 import { type Log, Node, Nodes } from "./core/nodes.js";
 import type { Task } from "./core/task.js";
 import { Tries } from "./core/tries.js";
 import { Turns } from "./core/turns.js";
-import { Conflict, NotUnique, Refused } from "./errors.js";
+import { Conflict, MaybeWritten, NotUnique, Refused, StarlingError } from "./errors.js";
 import { exchange, type Outcome } from "./exchange.js";
 import { percentEncode } from "./keys.js";
+import { parseJson } from "./seen.js";
 import { SharedConnections } from "./tabs.js";
 import type { Encoded } from "./values/codec.js";
 import { Cancelled, sleep, TimeUp, type World, within } from "./world.js";
@@ -26,6 +34,10 @@ const BUSY_MS = 1_000;
 const TABS_MS = 250;
 /** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
+
+const KEY_PATH = /^\/v1\/kv(?:64)?\/([^/]+)\//;
+/** The refusals that an exact bucket stores under the `Idempotency-Key`. */
+const STORED_REFUSALS = new Set(["precondition-failed", "not-found", NOT_UNIQUE]);
 
 /** Text or bytes to encode. `true` is a placeholder for each attempt's timeout. */
 export type Parameter = string | Uint8Array | true;
@@ -96,7 +108,7 @@ export class Transport {
         if (step.kind === "wait") await sleep(this.world, step.ms, task.signal);
         else {
           const answer = await this.askOneOf(step.nodes, call);
-          if (answer) return answer;
+          if (answer) return await this.finish(answer, call);
         }
       }
     } catch (error) {
@@ -249,23 +261,57 @@ export class Transport {
     );
   }
 
-  /** Returns the response, throws its error, or returns `undefined` for a retry. */
+  /** Returns a final response, or throws its error. It may send a request, so the call must hold no connection. */
+  private async finish(answer: Answer, call: Call): Promise<Answer> {
+    const { request, task } = call;
+    const isWrite = request.id !== undefined;
+    if (task.isInDoubt && (await this.endsDoubt(answer, call))) task.isInDoubt = false;
+    const isUnknown = isWrite && task.isInDoubt && isAboutStoredData(answer);
+    if (!isUnknown && judge(answer).kind === "done") return answer;
+    const verdict = judgeError(answer);
+    const maybeApplied = (isWrite && verdict.failure.maybeApplied) || task.isInDoubt;
+    const failure = { ...verdict.failure, maybeApplied };
+    const doubt = task.isInDoubt
+      ? "; but an earlier try may have been applied, or may still be"
+      : "";
+    const message = `${task.label}: ${verdict.text}${doubt}`;
+    if (isUnknown) throw new MaybeWritten(message, failure);
+    if (verdict.kind === "not-unique") throw new NotUnique(message, verdict.index, failure);
+    if (verdict.kind !== "conflict") throw new Refused(message, failure);
+    throw new Conflict(message, failure, request.changedKeys?.(answer));
+  }
+
+  /**
+   * Whether a response proves that no try of a write was applied, and that none will be. Only an exact bucket gives that
+   * proof: it looks up the `Idempotency-Key` first, and stores the refusal under it. In other buckets, an earlier try may be
+   * on a replica that is out of reach.
+   */
+  private async endsDoubt(answer: Answer, { request, task }: Call): Promise<boolean> {
+    const code = answer.headers.get("Starling-Error") ?? "";
+    const hasKey = Object.keys(request.headers ?? {}).some((name) =>
+      /^idempotency-key$/i.test(name),
+    );
+    if (!hasKey || !STORED_REFUSALS.has(code)) return false;
+    // Only exact buckets have unique indexes and atomic batches. Other responses look alike everywhere.
+    if (code === NOT_UNIQUE || request.path === "/v1/batch") return true;
+    const bucket = KEY_PATH.exec(request.path)?.[1];
+    if (bucket === undefined) return false;
+    const question = { method: "GET", path: `/v1/buckets/${bucket}`, parameters: {} };
+    try {
+      return parseJson<{ exact?: boolean } | null>(await this.send(question, task))?.exact === true;
+    } catch (error) {
+      if (error instanceof StarlingError) return false;
+      throw error;
+    }
+  }
+
+  /** Returns the response if it is final, and `undefined` for a retry. */
   private conclude(node: Node, answer: Answer, call: Call): Answer | undefined {
     const { request, task, tries } = call;
     node.answered();
     const verdict = judge(answer);
-    if (verdict.kind === "done") return answer;
-    const { text, failure } = verdict;
-    if (verdict.kind !== "refusal") {
-      // Nodes check for an earlier attempt's write before they check conditions.
-      if (verdict.kind !== "refused") task.isInDoubt = false;
-      const isWrite = request.id !== undefined;
-      const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
-      const message = `${task.label}: ${text}`;
-      if (verdict.kind === "not-unique") throw new NotUnique(message, verdict.index, failure);
-      if (verdict.kind === "refused") throw new Refused(message, { ...failure, maybeApplied });
-      throw new Conflict(message, { ...failure, maybeApplied }, request.changedKeys?.(answer));
-    }
+    if (verdict.kind !== "refusal") return answer;
+    const { text } = verdict;
     task.isInDoubt ||= request.id !== undefined && verdict.isInDoubt;
     if (verdict.isBusy) node.refused(this.world.now(), verdict.retryAfterMs ?? BUSY_MS, text);
     tries.refused(verdict);

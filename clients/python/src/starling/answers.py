@@ -12,6 +12,7 @@ from .errors import Refused
 RETRIED = frozenset([408, 429, 500, 502, 503, 504, 507])
 
 NOT_UNIQUE = "not-unique"
+HAS_SIBLINGS = "has-siblings"
 INDEX_BUILDING = "index-building"
 
 # Error codes after which the client pauses the node.
@@ -105,6 +106,11 @@ class Answer:
     def is_success(self) -> bool:
         """Whether the request succeeded. Siblings and a missing key count as success."""
         return self.status <= 300 or self.status == 304 or self.is_missing
+
+    @property
+    def is_about_stored_data(self) -> bool:
+        """Whether stored data kept a write from being applied. Programs act on that, or write again."""
+        return self.status == 412 or self.is_missing or self.code in (NOT_UNIQUE, HAS_SIBLINGS)
 
     @property
     def is_busy(self) -> bool:

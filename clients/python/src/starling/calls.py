@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Generic, TypeVar
 
-from .answers import Answer
+from .answers import HAS_SIBLINGS, Answer
 from .attributes import check_attributes
 from .edits import Counters, Edit, SenderName, encode_edit
 from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
@@ -165,7 +165,7 @@ class Calls(Generic[T]):
                 answer = yield from self._write("PATCH", key, None, bound, options, deadline)
                 return not answer.is_missing
             except Refused as error:
-                if error.code != "has-siblings":
+                if error.code != HAS_SIBLINGS:
                     raise
             # Siblings must be merged to get one expiry, and only the client can merge them.
             entry = yield from self._read_to_replace(key, options, deadline)

@@ -80,7 +80,10 @@ class Unavailable(Error):
 
 
 class MaybeWritten(Error):
-    """The call timed out, and the outcome of the write is unknown. It may still be applied later."""
+    """The outcome of the write is unknown. It may still be applied later.
+
+    Either the call timed out, or a retry failed its condition, which proves nothing about the earlier try.
+    """
 
 
 class Siblings(Error):

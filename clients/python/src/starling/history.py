@@ -29,13 +29,13 @@ class History:
     def settle(self, node: Node, outcome: Outcome) -> Answer | None:
         """Returns the answer if it settles the request, and `None` if another try is needed.
 
-        Raises `Conflict` or `Refused` if no other try would help.
+        Raises an error if no other try would help.
         """
         if isinstance(outcome, NoConnection):
             raise self.give_up("all connections of the client were busy")
         refusal = refusal_of(outcome)
         if refusal is None and isinstance(outcome, Answer):
-            if not outcome.is_success:
+            if not outcome.is_success or (outcome.is_missing and self._request.in_doubt):
                 raise self._refused(outcome)
             refusal = self._request.settle(outcome)
             if refusal is None:
@@ -101,10 +101,13 @@ class History:
     def _refused(self, answer: Answer) -> Error:
         said = f"{self._request.method} {self._request.path}: {answer}"
         code, request_id = answer.code, answer.request_id or self._request.write_id
+        if self._request.in_doubt:
+            said += "; but an earlier try may have been applied, or may still be"
+            if answer.is_about_stored_data:
+                return MaybeWritten(said, code=code, request_id=request_id, maybe_applied=True)
         if code == NOT_UNIQUE:
             return NotUnique(said, index=answer.problem.get("index", ""), request_id=request_id)
         if answer.status == 412:
-            # Nodes check for an earlier attempt's write before they check conditions.
             conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
             conflict.keys = self._request.changed_keys(answer)
             return conflict

@@ -99,7 +99,11 @@ class BucketCalls(Calls[T]):
                     operation.error = given_up
             if not writes:
                 done += yield from self._collect(chunk, options)
-            failed.update((operation.key, operation.error) for operation in chunk if operation.error)
+            for operation in chunk:
+                # A key can come twice. Its later error must not hide that its earlier write may count.
+                earlier = failed.get(operation.key)
+                if operation.error and not (earlier and earlier.maybe_applied):
+                    failed[operation.key] = operation.error
         if failed:
             names = ", ".join(map(repr, list(failed)[:_NAMED_KEYS]))
             more = f" and {len(failed) - _NAMED_KEYS} more" if len(failed) > _NAMED_KEYS else ""

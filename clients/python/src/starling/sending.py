@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+import re
 from typing import Callable
 
-from .answers import Answer, Lost, Outcome, refusal_of
+from .answers import NOT_UNIQUE, Answer, Lost, Outcome, refusal_of
 from .edits import SenderNames
+from .errors import Error
 from .history import History
 from .nodes import PROBE_SECONDS, Node, Nodes, Route, Standing
 from .requests import Deadline, Headers, Request
@@ -15,6 +17,8 @@ from .turns import Turns
 
 # The pause for a busy node that sends no `Retry-After`.
 _BUSY_SECONDS = 1.0
+
+_KEY_PATH = re.compile(r"/v1/kv(?:64)?/([^/]+)/")
 
 
 class Sender:
@@ -41,13 +45,38 @@ class Sender:
                     history.check_trust()
                     break
                 request.tries += 1
-                answer = history.settle(node, (yield from self._try(node, request, deadline)))
+                outcome = yield from self._try(node, request, deadline)
+                if request.in_doubt and (yield from self._ends_doubt(request, outcome, deadline)):
+                    request.in_doubt = False
+                answer = history.settle(node, outcome)
                 if answer is not None:
                     return answer
             seconds = history.next_wait()
             if deadline.has_passed(self.now() + seconds):
                 raise history.give_up()
             yield Wait(seconds)
+
+    def _ends_doubt(self, request: Request, outcome: Outcome, deadline: Deadline) -> Steps[bool]:
+        """Whether a response proves that no try of a write was applied, and that none will be.
+
+        Only an exact bucket gives that proof: it looks up the `Idempotency-Key` first, and stores the refusal
+        under it. In other buckets, an earlier try may be on a replica that is out of reach.
+        """
+        if not isinstance(outcome, Answer) or "idempotency-key" not in request.named:
+            return False
+        if outcome.code not in ("precondition-failed", "not-found", NOT_UNIQUE):
+            return False
+        # Only exact buckets have unique indexes and atomic batches. Other responses look alike everywhere.
+        if outcome.code == NOT_UNIQUE or request.path == "/v1/batch":
+            return True
+        if not (key_path := _KEY_PATH.match(request.path)):
+            return False
+        question = Request("GET", f"/v1/buckets/{key_path[1]}", takes_timeout=False)
+        try:
+            properties = (yield from self.send(question, deadline)).json()
+        except Error:
+            return False
+        return isinstance(properties, dict) and properties.get("exact") is True
 
     def _next_node(self, route: Route, deadline: Deadline) -> Steps[Node | None]:
         """The next node to try, or `None` after the last. Paused nodes come last."""

@@ -145,7 +145,9 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
         match &given_up {
             None => given_up = run_chunk(scope, action, chunk, &mut ended).await?,
             Some(error) => {
-                errors.extend(chunk.into_iter().map(|open| (open.key, Error::clone(error))));
+                for open in chunk {
+                    note_error(&mut errors, open.key, Error::clone(error));
+                }
             }
         }
         for operation in ended {
@@ -153,13 +155,18 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
                 Some(_) if action == Action::Get && operation.is_too_large() => {
                     done.push(operation)
                 }
-                Some(error) => {
-                    errors.insert(operation.key, error);
-                }
+                Some(error) => note_error(&mut errors, operation.key, error),
                 None if action == Action::Get => done.push(operation),
                 None => {}
             }
         }
+    }
+}
+
+/// A key can come twice. Its later error must not hide that its earlier write may count.
+fn note_error(errors: &mut BTreeMap<Key, Error>, key: Key, error: Error) {
+    if !errors.get(&key).is_some_and(Error::maybe_applied) {
+        errors.insert(key, error);
     }
 }
 

@@ -8,13 +8,11 @@ use super::awaited;
 use super::scope::{Change, Condition, Scope};
 use super::update::beaten;
 use super::write::condition;
+use crate::answer::HAS_SIBLINGS;
 use crate::content::Content;
 use crate::options::call_options;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key, Ttl};
-
-/// The error code for a touch of a key with siblings.
-const HAS_SIBLINGS: &str = "has-siblings";
 
 /// A new `ttl` for a value; see [`Bucket::touch`](crate::Bucket::touch).
 #[must_use = "it begins with `.await`"]
@@ -39,7 +37,7 @@ impl<F: Format> Touch<F> {
         let (change, deadline) = (change?, scope.options.deadline()?);
         loop {
             match scope.touch(&key, &change, deadline).await {
-                Err(error) if error.code() == Some(HAS_SIBLINGS) => {}
+                Err(Error::Refused(refusal)) if refusal.code.as_deref() == Some(HAS_SIBLINGS) => {}
                 touched => return touched,
             }
             let entry = values.read(scope.read(&key, deadline).await?)?;

@@ -178,15 +178,19 @@ pub(crate) fn refusal_of(answer: &Answer) -> Option<Refusal> {
 /// Builds the error for a response that is not retryable.
 pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let problem = answer.problem();
-    let message =
+    let mut message =
         format!("{} {}: {}", request.method, request.path, describe(&answer, problem.as_ref()));
-    let may_be = maybe_applied(&answer, problem.as_ref());
+    if request.is_in_doubt {
+        message += "; but an earlier try may have been applied, or may still be";
+    }
     let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
-    // A conflict proves that no earlier attempt was applied, because nodes detect a retried write before they check its
-    // condition.
-    let was_before = request.is_in_doubt && !is_conflict;
-    let maybe_applied = request.write_id.is_some() && (may_be || was_before);
+    let is_unknown = request.is_in_doubt && answer.is_about_stored_data();
+    let maybe_applied = request.is_in_doubt
+        || (request.write_id.is_some() && maybe_applied(&answer, problem.as_ref()));
     let failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };
+    if is_unknown {
+        return Error::MaybeWritten(failure);
+    }
     if failure.code.as_deref() == Some(NOT_UNIQUE) {
         return Error::not_unique(problem.and_then(|problem| problem.index), failure);
     }

@@ -12,6 +12,7 @@ use super::names::SenderNames;
 use super::nodes::{Node, Nodes, PROBE_TIME, Route, Standing};
 use super::request::Outgoing;
 use super::turns::Turns;
+use crate::answer::NOT_UNIQUE;
 use crate::network::connection::Broken;
 use crate::network::connector::Connector;
 use crate::network::pool::Pool;
@@ -77,6 +78,47 @@ impl Sender {
         deadline: Deadline,
         judge: Judge<'_>,
     ) -> Result<Answer, Error> {
+        let answer = self.final_answer(request, deadline, judge).await?;
+        if request.is_in_doubt && Box::pin(self.ends_doubt(request, &answer, deadline)).await {
+            request.is_in_doubt = false;
+        }
+        if !answer.is_success() || (answer.is_missing() && request.is_in_doubt) {
+            return Err(refused(request, answer));
+        }
+        Ok(answer)
+    }
+
+    /// Whether a response proves that no try of a write was applied, and that none will be.
+    ///
+    /// Only an exact bucket gives that proof: it looks up the `Idempotency-Key` first, and stores the refusal under it.
+    /// In other buckets, an earlier try may be on a replica that is out of reach.
+    async fn ends_doubt(&self, request: &Outgoing, answer: &Answer, deadline: Deadline) -> bool {
+        let code = answer.header("starling-error");
+        if !request.headers.contains_key("idempotency-key")
+            || !matches!(code, Some("precondition-failed" | "not-found" | NOT_UNIQUE))
+        {
+            return false;
+        }
+        // Only exact buckets have unique indexes and atomic batches. Other responses look alike everywhere.
+        if code == Some(NOT_UNIQUE) || request.path == "/v1/batch" {
+            return true;
+        }
+        let parts: Vec<&str> = request.path.splitn(5, '/').collect();
+        let ["", "v1", "kv" | "kv64", bucket, _] = parts[..] else { return false };
+        let path = format!("/v1/buckets/{bucket}");
+        let mut question = Outgoing::new(http::Method::GET, path, String::new());
+        (question.takes_timeout, question.goes_once) = (false, request.goes_once);
+        let answer = self.final_answer(&mut question, deadline, &mut |_, _| None).await;
+        answer.and_then(|it| it.json::<serde_json::Value>()).is_ok_and(|it| it["exact"] == true)
+    }
+
+    /// Retries until a response is final. That response may be an error.
+    async fn final_answer(
+        &self,
+        request: &mut Outgoing,
+        deadline: Deadline,
+        judge: Judge<'_>,
+    ) -> Result<Answer, Error> {
         let mut history = History::new(deadline);
         loop {
             let mut route = self.nodes.route(Instant::now());
@@ -96,7 +138,7 @@ impl Sender {
                     },
                     Outcome::Answer(answer) => match refusal_of(&answer) {
                         Some(refusal) => refusal,
-                        None if !answer.is_success() => return Err(refused(request, answer)),
+                        None if !answer.is_success() => return Ok(answer),
                         None => match judge(&answer, request.is_in_doubt) {
                             Some(refusal) => refusal,
                             None => return Ok(answer),

@@ -40,13 +40,20 @@ export type Verdict = {
     readonly failure: Failure;
 };
 export declare const NOT_UNIQUE = "not-unique";
+export declare const HAS_SIBLINGS = "has-siblings";
 export declare const INDEX_BUILDING = "index-building";
 /** Whether the same request may succeed later, or at another node. */
 export declare function isForNow(status: number): boolean;
 /** Classifies a response. */
 export declare function judge(answer: Answer): Verdict;
+/** Classifies a response that is not a success. */
+export declare function judgeError(answer: Answer): Exclude<Verdict, {
+    kind: "done";
+}>;
 /** Whether the key has no value. Any other 404 comes from a proxy or a wrong address. */
 export declare function isMissing({ status, headers }: Answer): boolean;
+/** Whether stored data kept a write from being applied. Programs act on that, or write again. */
+export declare function isAboutStoredData(answer: Answer): boolean;
 /** Parses `Retry-After`, if it is a number of seconds. */
 export declare function retryAfterMs({ headers }: Answer): number | undefined;
 /** Describes a response that does not come from Starling's API. */

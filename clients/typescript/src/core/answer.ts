@@ -45,6 +45,7 @@ export type Verdict =
   | { readonly kind: "conflict" | "refused"; readonly text: string; readonly failure: Failure };
 
 export const NOT_UNIQUE = "not-unique";
+export const HAS_SIBLINGS = "has-siblings";
 export const INDEX_BUILDING = "index-building";
 
 const TRIED_AGAIN = new Set([408, 429, 500, 502, 503, 504, 507]);
@@ -64,6 +65,12 @@ export function judge(answer: Answer): Verdict {
   if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
     return { kind: "done" };
   }
+  return judgeError(answer);
+}
+
+/** Classifies a response that is not a success. */
+export function judgeError(answer: Answer): Exclude<Verdict, { kind: "done" }> {
+  const { status } = answer;
   const problem = problemOf(answer);
   // An error without a problem document may come from a proxy, after a node has applied the write.
   const isInDoubt = problem ? problem.maybe_applied === true : status >= 500;
@@ -94,19 +101,25 @@ export function isMissing({ status, headers }: Answer): boolean {
   return status === 404 && headers.get("Starling-Error") === "not-found";
 }
 
+/** Whether stored data kept a write from being applied. Programs act on that, or write again. */
+export function isAboutStoredData(answer: Answer): boolean {
+  const code = answer.headers.get("Starling-Error");
+  return answer.status === 412 || isMissing(answer) || code === NOT_UNIQUE || code === HAS_SIBLINGS;
+}
+
 /** Parses `Retry-After`, if it is a number of seconds. */
 export function retryAfterMs({ headers }: Answer): number | undefined {
   const text = headers.get("Retry-After")?.trim() ?? "";
   return /^\d+$/.test(text) ? Number(text) * 1_000 : undefined;
 }
 
-function problemOf({ headers, body }: Answer): Problem | undefined {
+function problemOf({ status, headers, body }: Answer): Problem | undefined {
   // Ignore a proxy's problem document, because a proxy does not know the outcome of a write.
   const code = headers.get("Starling-Error");
   if (code === null) return undefined;
   const isProblem = headers.get("Content-Type")?.startsWith("application/problem+json") === true;
-  // The answer to a HEAD has no body.
-  if (!isProblem || body.length === 0) return { code };
+  // The response to a HEAD has no body, and a proxy may have replaced the body.
+  if (!isProblem || body.length === 0) return { code, maybe_applied: status >= 500 };
   try {
     const problem: unknown = JSON.parse(new TextDecoder().decode(body));
     return typeof problem === "object" && problem !== null ? problem : undefined;
