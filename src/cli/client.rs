@@ -273,6 +273,12 @@ pub(super) async fn send_write(request: Request, in_doubt: &str) -> anyhow::Resu
     }
 }
 
+/// Adds advice to the error of a write that may have been applied. The node's text may say that nothing was written,
+/// which is true only of the last try.
+pub(super) fn doubted(last_try: anyhow::Error, advice: &str) -> anyhow::Error {
+    anyhow!("the last try failed: {last_try}; {advice}")
+}
+
 /// Why no node has answered, and what to do.
 fn describe(error: &Error, in_doubt: &str) -> String {
     let is_strange = |silence: &Silence| {

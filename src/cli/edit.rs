@@ -128,7 +128,7 @@ pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
     let key = args.idempotency_key.unwrap_or_else(|| format!("{drawn:032x}"));
     let in_doubt = format!(
         "it may have been applied all the same: repeat it with --idempotency-key {key}. In a document bucket, it is then applied only once \
-         if the key has had fewer than 128 writes since"
+         if the key has had fewer than 128 writes since. If the repeat fails, this edit may still count"
     );
     let add_edit = |mut request: Request| {
         if let Some(ttl) = args.ttl {

@@ -10,7 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 use starling_client::{Answer, Request};
 
-use super::client::{Client, LONGEST, json, problem, read, send};
+use super::client::{Client, LONGEST, MAYBE_DONE, doubted, json, problem, read, send_write};
 use super::exit::Unanswered;
 use super::limits::{self, RATE_LIMITED};
 use starling_api::batch::{BatchResults, OperationResult};
@@ -105,16 +105,27 @@ impl Pages {
 pub(super) async fn send_again(
     request: impl Fn() -> anyhow::Result<Request>,
 ) -> anyhow::Result<Answer> {
-    let mut waits = WAITS.iter();
+    Ok(send_write_again(request).await?.0)
+}
+
+/// Like [`send_again`], but also returns whether a failed try may have been applied.
+pub(super) async fn send_write_again(
+    request: impl Fn() -> anyhow::Result<Request>,
+) -> anyhow::Result<(Answer, bool)> {
+    let (mut waits, mut is_in_doubt) = (WAITS.iter(), false);
     loop {
-        let answer = send(request()?).await?;
+        let (answer, may_be_applied) = send_write(request()?, MAYBE_DONE).await?;
+        is_in_doubt |= may_be_applied;
         if answer.header("starling-error") == Some(RATE_LIMITED) {
             limits::wait(answer.header("retry-after")).await;
         } else if PASSING.contains(&answer.status) {
-            let wait = *waits.next().ok_or_else(|| problem(&answer))?;
-            tokio::time::sleep(wait).await;
+            let Some(wait) = waits.next() else {
+                let why = problem(&answer);
+                return Err(if is_in_doubt { doubted(why, MAYBE_DONE) } else { why });
+            };
+            tokio::time::sleep(*wait).await;
         } else {
-            return Ok(answer);
+            return Ok((answer, is_in_doubt));
         }
     }
 }

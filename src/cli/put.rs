@@ -11,7 +11,7 @@ use serde_json::json;
 use starling_client::{Answer, Request};
 
 use super::client::{
-    KeyName, NodeArgs, USUAL_DEADLINE, problem, send_write, show_context, show_etag,
+    KeyName, NodeArgs, USUAL_DEADLINE, doubted, problem, send_write, show_context, show_etag,
 };
 use super::exit::{NotUnique, Outcome};
 use super::{level, output};
@@ -145,6 +145,9 @@ impl WriteArgs {
         if self.show_etag {
             show_etag(&answer);
         }
+        if is_in_doubt {
+            return Err(doubted(problem(&answer), in_doubt));
+        }
         // If the request had no precondition, a 412 means that an edit violated its `at_least` or `at_most` bound.
         let has_condition =
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
@@ -155,8 +158,7 @@ impl WriteArgs {
             return Err(problem(&answer).context(NotUnique(name.quoted())));
         }
         if !answer.status.is_success() {
-            let why = problem(&answer);
-            return Err(if is_in_doubt { anyhow!("{why}; {in_doubt}") } else { why });
+            return Err(problem(&answer));
         }
         let edited: Option<Edited> = serde_json::from_slice(&answer.body).ok();
         if self.json {
@@ -182,4 +184,59 @@ fn describe(answer: &Answer) -> serde_json::Value {
         "expires": answer.header("starling-expires"),
         "acks": answer.header("starling-acks"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use axum::Router;
+    use axum::routing::{any, get};
+    use clap::Parser;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        write: WriteArgs,
+    }
+
+    /// The message of a conditional write that times out, and whose retry gets this error.
+    async fn message(method: &str, status: u16, code: &'static str, is_exact: bool) -> String {
+        let is_retry = Arc::new(AtomicBool::new(false));
+        let write = move || async move {
+            let is_retry = is_retry.swap(true, Ordering::Relaxed);
+            let (status, code) = if is_retry { (status, code) } else { (504, "timeout") };
+            let problem = json!({"code": code, "detail": "no", "maybe_applied": !is_retry});
+            let status = StatusCode::from_u16(status).expect("a status");
+            (status, [("starling-error", code)], problem.to_string())
+        };
+        let properties = move || async move { json!({"exact": is_exact}).to_string() };
+        let app = Router::new().route("/v1/buckets/b", get(properties)).fallback(any(write));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound").to_string();
+        tokio::spawn(async { axum::serve(listener, app).await });
+        let flags = Flags::parse_from(["put", "--if-match", "e", "--node", &address]);
+        let name = KeyName::parse("b", "k".as_ref()).expect("valid");
+        let sent = flags.write.send(method, &name, IN_DOUBT, |request| request).await;
+        sent.expect_err("it fails").to_string()
+    }
+
+    #[tokio::test]
+    async fn a_refused_retry_leaves_a_write_in_doubt_except_in_an_exact_bucket() {
+        let methods = ["PUT", "DELETE", "POST", "PATCH"];
+        let refusals = methods.map(|method| (method, 412, "precondition-failed"));
+        for (method, status, code) in refusals.into_iter().chain([("PATCH", 404, "not-found")]) {
+            let said = message(method, status, code, false).await;
+            assert_eq!(said, format!("the last try failed: no ({code}); {IN_DOUBT}"));
+            let said = message(method, status, code, true).await;
+            assert!(
+                said.starts_with(&format!("no ({code})")) && !said.contains(IN_DOUBT),
+                "{said}"
+            );
+        }
+    }
 }

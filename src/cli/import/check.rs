@@ -25,7 +25,7 @@ pub(crate) struct Limits {
     /// Each entry must say when it was modified.
     needs_dates: bool,
     /// The bucket is exact, so a key can have no siblings.
-    is_exact: bool,
+    pub is_exact: bool,
     /// Each value has to be a document.
     has_documents: bool,
     /// The bucket uses `lww`, so a key shows only one of its versions.

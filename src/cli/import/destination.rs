@@ -10,7 +10,7 @@ use super::place::Place;
 use super::present::Replacing;
 use super::reading::FoundEntry;
 use super::write::Write;
-use super::writer::Writer;
+use super::writer::{Conflicts, Writer};
 use crate::client::Client;
 use crate::node_clock::NodeClock;
 use starling_types::{Bucket, Level};
@@ -25,6 +25,7 @@ pub(crate) struct Destination {
     pub replacing: Replacing,
     /// The bucket uses `lww`.
     pub is_lww: bool,
+    pub is_exact: bool,
     pub clock: NodeClock,
 }
 
@@ -36,6 +37,8 @@ pub(crate) struct WrittenBatch {
     pub expired: u64,
     /// How many entries were skipped in favour of the bucket's existing values.
     pub left_alone: u64,
+    /// How many entries met another value after a try whose outcome is unknown.
+    pub in_doubt: u64,
     /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
 }
@@ -58,7 +61,13 @@ impl Destination {
         let before_batch = |error| Stopped { error, is_within_batch: false };
         let (ended, has_ended) = watch::channel(0);
         let batches = Batches::new(found, done, has_ended.clone(), self.clock);
-        let writer = Writer::new(self.client.clone(), self.bucket.clone(), self.level, has_ended);
+        let writer = Writer::new(
+            self.client.clone(),
+            self.bucket.clone(),
+            self.is_exact,
+            self.level,
+            has_ended,
+        );
         let writer = writer.map_err(before_batch)?;
         writer.look_at_node().await;
         let batches =
@@ -77,13 +86,16 @@ impl Destination {
                     writer.wait_for_turn(&batch).await?;
                     let place = (&this.client, &this.bucket, this.level);
                     let left_out = this.replacing.select(place, before, &mut batch).await?;
-                    Ok(left_out + writer.write(batch).await?)
+                    Ok((left_out, writer.write(batch).await?))
                 };
                 let stopped = |error| Stopped { error, is_within_batch: true };
+                let (left_out, Conflicts { left_alone, in_doubt }) =
+                    writing.await.map_err(stopped)?;
                 Ok(WrittenBatch {
                     entries,
                     expired,
-                    left_alone: writing.await.map_err(stopped)?,
+                    left_alone: left_out + left_alone,
+                    in_doubt,
                     last,
                 })
             }

@@ -122,7 +122,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let replacing = if keep_newer { Replacing::Older } else { Replacing::Everything };
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
-    let mut last_written = None;
+    let (mut last_written, mut in_doubt) = (None, 0);
     let destination = Destination {
         client: client.clone(),
         bucket: bucket.clone(),
@@ -130,12 +130,14 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         jobs,
         replacing,
         is_lww: limits.is_lww,
+        is_exact: limits.is_exact,
         clock,
     };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
         expired += batch.expired;
         older += batch.left_alone;
+        in_doubt += batch.in_doubt;
         last_written = batch.last;
         progress.keep_now_and_then(count);
         bar.inc(batch.entries);
@@ -160,9 +162,21 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     for warning in tally.warnings() {
         tell!("starling: {warning}");
     }
-    tell!("starling: {}", sum_up(count, done, expired, older));
+    tell!("starling: {}", sum_up(count - in_doubt, done, expired, older));
     tally.check_end()?;
+    check_doubt(in_doubt)?;
     Ok(Outcome::Done)
+}
+
+/// Fails if it is unknown for some keys whether they were written.
+pub(super) fn check_doubt(keys: u64) -> anyhow::Result<()> {
+    ensure!(
+        keys == 0,
+        "{}, named above, may have been written beside another value; all others are done. Check them with `starling get` \
+         when all nodes are up",
+        counted(keys, "key", "keys")
+    );
+    Ok(())
 }
 
 /// Loads the progress of an interrupted import, unless the bucket was cleared since.

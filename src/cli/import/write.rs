@@ -37,6 +37,8 @@ pub(super) struct Write {
     /// When its entry was modified, if the entry says so.
     pub(super) modified: Option<OffsetDateTime>,
     pub(super) condition: Option<WriteCondition>,
+    /// Whether a failed try may have been applied.
+    pub(super) is_in_doubt: bool,
 }
 
 /// The precondition of a write.
@@ -99,6 +101,7 @@ impl Write {
                     ttl,
                     modified,
                     condition: None,
+                    is_in_doubt: false,
                 });
             }
         }
@@ -142,8 +145,21 @@ impl Write {
             && version.meta == found.meta
     }
 
+    pub(super) fn quoted_key(&self) -> String {
+        client::quoted_key(&self.key)
+    }
+
     pub(super) fn not_unique(&self) -> NotUnique {
-        NotUnique(client::quoted_key(&self.key))
+        NotUnique(self.quoted_key())
+    }
+
+    /// Adds to the error of the last try that the write may have been applied, if that is so.
+    pub(super) fn failure(&self, why: anyhow::Error) -> anyhow::Error {
+        if self.is_in_doubt {
+            client::doubted(why, "it may have been written all the same")
+        } else {
+            why
+        }
     }
 
     fn context(&self) -> Option<&'static str> {

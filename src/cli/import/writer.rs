@@ -13,19 +13,30 @@ use tokio::sync::watch;
 
 use super::batches::Batch;
 use super::write::Write;
-use crate::client::{Client, problem, send};
+use crate::client::{Client, MAYBE_DONE, doubted, problem, send};
 use crate::exit::NotUnique;
 use crate::limits::{self, RATE_LIMITED};
-use crate::pages::{PASSING, WAITS, send_again};
+use crate::output::tell;
+use crate::pages::{PASSING, WAITS, send_write_again};
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_types::{Bucket, Level};
 
 /// The number of concurrent requests if a batch's keys are written one by one.
 const AT_ONCE: usize = 8;
 
+/// Counts the keys whose conditions have failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Conflicts {
+    /// Certainly not written.
+    pub(super) left_alone: u64,
+    /// An earlier try may have been applied.
+    pub(super) in_doubt: u64,
+}
+
 pub(super) struct Writer {
     client: Client,
     bucket: Bucket,
+    is_exact: bool,
     parameters: String,
     /// Distinguishes the idempotency keys of this import from those of others.
     import: u128,
@@ -39,6 +50,7 @@ impl Writer {
     pub(super) fn new(
         client: Client,
         bucket: Bucket,
+        is_exact: bool,
         level: Option<Level>,
         ended: watch::Receiver<u64>,
     ) -> anyhow::Result<Self> {
@@ -46,6 +58,7 @@ impl Writer {
         Ok(Self {
             client,
             bucket,
+            is_exact,
             parameters: format!("timeout=30s{level}"),
             import: StdRng::try_from_rng(&mut SysRng)?.random(),
             takes_batches: AtomicBool::new(true),
@@ -67,26 +80,26 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a batch, after any earlier batches that share keys with it. Returns how many keys were skipped because
-    /// their conditions failed.
+    /// Writes a batch, after any earlier batches that share keys with it.
     ///
     /// # Errors
     /// Names the position of the entry that failed. Other entries may be written by then.
-    pub(super) async fn write(&self, batch: Batch) -> anyhow::Result<u64> {
+    pub(super) async fn write(&self, batch: Batch) -> anyhow::Result<Conflicts> {
         self.wait_for_turn(&batch).await?;
         let is_large = batch.is_large();
         let mut left: Vec<VecDeque<Write>> = batch.writes.into_values().collect();
-        let (mut waits, mut left_alone) = (WAITS.iter(), 0);
+        let (mut waits, mut conflicting) = (WAITS.iter(), Vec::new());
         while !left.is_empty() {
             if is_large || !self.takes_batches.load(Ordering::Relaxed) {
-                return Ok(left_alone + self.write_one_by_one(left).await?);
+                conflicting.extend(self.write_one_by_one(left).await?);
+                break;
             }
-            let Some(results) = self.send(&left).await? else {
+            let Some(results) = self.send(&mut left).await? else {
                 self.takes_batches.store(false, Ordering::Relaxed);
                 continue;
             };
             let is_limited = results.results.iter().any(|result| matches!(result, OperationResult::Failed(failed) if failed.code == RATE_LIMITED));
-            let (done, refused) = settle(&mut left, results, &mut left_alone)?;
+            let (done, refused) = settle(&mut left, results, &mut conflicting)?;
             if done > 0 {
                 waits = WAITS.iter();
             }
@@ -96,14 +109,33 @@ impl Writer {
                 limits::wait(None).await;
             }
         }
-        Ok(left_alone)
+        Ok(self.count(&conflicting))
+    }
+
+    /// Counts the writes whose conditions have failed, and names those that may count all the same.
+    fn count(&self, conflicting: &[Write]) -> Conflicts {
+        let mut conflicts = Conflicts::default();
+        for write in conflicting {
+            // An exact bucket would have replayed an earlier try. In other buckets, that try may be on a replica that is
+            // out of reach.
+            if write.is_in_doubt && !self.is_exact {
+                let (key, bucket) = (write.quoted_key(), &self.bucket);
+                tell!(
+                    "starling: key {key} of {bucket} has another value, but an earlier try may have written it too"
+                );
+                conflicts.in_doubt += 1;
+            } else {
+                conflicts.left_alone += 1;
+            }
+        }
+        conflicts
     }
 
     /// Sends the next write of each key. A key's writes go one at a time, because a late retry of an earlier write
     /// would replace a later one. Returns `None` if the node does not support batches.
     async fn send(
         &self,
-        left: &[VecDeque<Write>],
+        left: &mut [VecDeque<Write>],
     ) -> anyhow::Result<Option<BatchResults<'static>>> {
         let mut lines = Vec::new();
         for write in left.iter().filter_map(VecDeque::front) {
@@ -115,12 +147,17 @@ impl Writer {
             let request = self.client.request("POST", &path).repeatable();
             Ok(request.header("content-type", "application/x-ndjson").body(lines.clone()))
         };
-        let answer = send_again(request).await?;
+        let (answer, is_in_doubt) = send_write_again(request).await?;
+        left.iter_mut()
+            .filter_map(VecDeque::front_mut)
+            .for_each(|it| it.is_in_doubt |= is_in_doubt);
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
         if !answer.status.is_success() {
-            return Err(problem(&answer));
+            let is_in_doubt = left.iter().filter_map(VecDeque::front).any(|it| it.is_in_doubt);
+            let why = problem(&answer);
+            return Err(if is_in_doubt { doubted(why, MAYBE_DONE) } else { why });
         }
         let results: BatchResults<'static> =
             serde_json::from_slice(&answer.body).context("the response can't be read")?;
@@ -128,43 +165,48 @@ impl Writer {
         Ok(Some(results))
     }
 
-    async fn write_one_by_one(&self, left: Vec<VecDeque<Write>>) -> anyhow::Result<u64> {
+    /// Returns the writes whose conditions have failed.
+    async fn write_one_by_one(&self, left: Vec<VecDeque<Write>>) -> anyhow::Result<Vec<Write>> {
         let keys = stream::iter(left).map(|writes| async move {
-            for write in writes {
-                if !self.write_one(&write).await.with_context(|| write.place.to_string())? {
-                    return Ok(1);
+            for mut write in writes {
+                if !self.write_one(&mut write).await.with_context(|| write.place.to_string())? {
+                    return Ok(Some(write));
                 }
             }
-            anyhow::Ok(0)
+            anyhow::Ok(None)
         });
-        keys.buffer_unordered(AT_ONCE).try_fold(0, async |sum, one| Ok(sum + one)).await
+        let ended: Vec<Option<Write>> = keys.buffer_unordered(AT_ONCE).try_collect().await?;
+        Ok(ended.into_iter().flatten().collect())
     }
 
     /// Returns false if the write's condition has failed.
-    async fn write_one(&self, write: &Write) -> anyhow::Result<bool> {
+    async fn write_one(&self, write: &mut Write) -> anyhow::Result<bool> {
         let place = (&self.bucket, &*self.parameters);
         let import = (self.import, self.takes_batches.load(Ordering::Relaxed));
-        let answer = send_again(|| write.request(&self.client, place, import)).await?;
+        let (answer, is_in_doubt) =
+            send_write_again(|| write.request(&self.client, place, import)).await?;
+        write.is_in_doubt |= is_in_doubt;
         match answer.status {
             StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
             status if status.is_success() => Ok(true),
             _ if answer.header("starling-error") == Some(NotUnique::CODE) => {
                 Err(problem(&answer).context(write.not_unique()))
             }
-            _ => Err(problem(&answer)),
+            _ => Err(write.failure(problem(&answer))),
         }
     }
 }
 
 /// Removes the finished writes from `left`. Returns how many succeeded, and the error of a write that needs a retry, if
-/// any. Rate-limited writes also stay in `left`, but produce no error.
+/// any. Rate-limited writes also stay in `left`, but produce no error. Writes whose conditions have failed move to
+/// `conflicting`.
 ///
 /// # Errors
 /// Names the position of an entry that has failed permanently.
 fn settle(
     left: &mut Vec<VecDeque<Write>>,
     results: BatchResults<'_>,
-    left_alone: &mut u64,
+    conflicting: &mut Vec<Write>,
 ) -> anyhow::Result<(usize, Option<anyhow::Error>)> {
     let (mut done, mut refused) = (0, None);
     for (writes, result) in left.iter_mut().zip(results.results) {
@@ -173,21 +215,22 @@ fn settle(
             done += 1;
             continue;
         };
+        let Some(write) = writes.front_mut() else { continue };
+        write.is_in_doubt |= failed.maybe_applied;
         if failed.code == RATE_LIMITED {
             continue;
         }
-        if failed.status == 412 && writes.front().is_some_and(|write| write.condition.is_some()) {
+        if failed.status == 412 && write.condition.is_some() {
+            conflicting.extend(writes.pop_front());
             writes.clear();
-            *left_alone += 1;
             continue;
         }
-        let place = writes.front().map_or_else(String::new, |write| write.place.to_string());
-        if let Some(write) = writes.front().filter(|_| failed.code == NotUnique::CODE) {
-            let why = anyhow!("{} ({})", failed.detail, failed.code);
+        let place = write.place.to_string();
+        let why = anyhow!("{} ({}){}", failed.detail, failed.code, limits::advice(&failed.code));
+        if failed.code == NotUnique::CODE {
             return Err(why.context(write.not_unique()).context(place));
         }
-        let why =
-            anyhow!("{place}: {} ({}){}", failed.detail, failed.code, limits::advice(&failed.code));
+        let why = anyhow!("{place}: {}", write.failure(why));
         if !PASSING.iter().any(|status| status.as_u16() == failed.status) {
             return Err(why);
         }

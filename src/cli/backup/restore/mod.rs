@@ -275,6 +275,7 @@ impl Restoring<'_> {
             jobs: self.args.jobs,
             clock: self.clock,
             is_lww: limits.is_lww,
+            is_exact: limits.is_exact,
             replacing: match self.args.only_missing {
                 true => Replacing::Nothing,
                 false => Replacing::Differing { among_first: workspace.progress_of(source) },
@@ -283,7 +284,8 @@ impl Restoring<'_> {
         let mut read = 0;
         let written = writing.write_all(found, 0, |batch| {
             read += batch.entries;
-            counts.keys += batch.entries - batch.expired - batch.left_alone;
+            counts.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;
+            counts.in_doubt += batch.in_doubt;
             (counts.expired, counts.present) =
                 (counts.expired + batch.expired, counts.present + batch.left_alone);
             workspace.advance(source, read);

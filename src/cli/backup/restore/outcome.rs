@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::RestoreArgs;
-use crate::import::counted;
+use crate::import::{check_doubt, counted};
 use crate::output::{self, tell};
 use starling_types::Bucket;
 
@@ -22,6 +22,9 @@ pub(super) struct RestoredKeys {
     pub expired: u64,
     /// The cluster's limits or the bucket don't allow them.
     pub refused: u64,
+    /// They have another value, but a try whose outcome is unknown may have written them too.
+    #[serde(skip)]
+    pub in_doubt: u64,
 }
 
 /// The outcome of a restore.
@@ -71,6 +74,7 @@ pub(super) fn report(
         names.join(", ")
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
+    check_doubt(sum(|it| it.in_doubt))?;
     if keys == 0 && (present == 0 || args.only_missing) {
         let why = match (present, expired, &args.part.prefix) {
             (1.., ..) => "All its keys have a value in the cluster",

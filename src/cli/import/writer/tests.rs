@@ -12,12 +12,15 @@ use super::*;
 use crate::dump::Entry;
 use crate::import::place::Place;
 use crate::import::reading::FoundEntry;
+use crate::import::write::WriteCondition;
 
 /// The path and body of each request that a node received.
 type Asked = Arc<Mutex<Vec<(String, String)>>>;
 
+type Respond = fn(usize, &str) -> (StatusCode, Value);
+
 /// Starts a mock node. `answer` computes each response from the request's number and body.
-async fn node(answer: fn(usize, &str) -> (StatusCode, Value)) -> (Client, Asked) {
+async fn node(answer: Respond) -> (Client, Asked) {
     let asked = Asked::default();
     let noted = Arc::clone(&asked);
     let app = Router::new().fallback(move |request: Request<axum::body::Body>| async move {
@@ -35,9 +38,22 @@ async fn node(answer: fn(usize, &str) -> (StatusCode, Value)) -> (Client, Asked)
     (client, asked)
 }
 
+fn writer(client: Client, is_exact: bool) -> anyhow::Result<Writer> {
+    Writer::new(client, Bucket::new("b")?, is_exact, None, watch::channel(0).1)
+}
+
 async fn write(client: Client, entries: &[&str]) -> anyhow::Result<()> {
-    let (_ended, ended) = watch::channel(0);
-    let writer = Writer::new(client, Bucket::new("b")?, None, ended)?;
+    writer(client, false)?.write(batch(entries)?).await.map(drop)
+}
+
+/// Writes a key on the condition that it has no value.
+async fn create(client: Client, is_exact: bool) -> anyhow::Result<Conflicts> {
+    let mut batch = batch(&[r#"{"key":"a","text":""}"#])?;
+    batch.writes.values_mut().for_each(|it| it[0].condition = Some(WriteCondition::NoValue));
+    writer(client, is_exact)?.write(batch).await
+}
+
+fn batch(entries: &[&str]) -> anyhow::Result<Batch> {
     let mut writes = HashMap::new();
     for (line, entry) in (1..).zip(entries) {
         let entry: Entry = serde_json::from_str(entry)?;
@@ -46,7 +62,7 @@ async fn write(client: Client, entries: &[&str]) -> anyhow::Result<()> {
             FoundEntry { entry, place: Place::Line(line), sent_bytes: 0, is_trimmed: false };
         writes.insert(key, Write::all_of(found, line, OffsetDateTime::UNIX_EPOCH)?);
     }
-    writer.write(Batch { writes, ..Batch::default() }).await.map(drop)
+    Ok(Batch { writes, ..Batch::default() })
 }
 
 fn operations(body: &str) -> Vec<Value> {
@@ -58,7 +74,44 @@ fn done() -> Value {
 }
 
 fn failed(status: u16) -> Value {
-    json!({"status": status, "code": "c", "detail": "no", "maybe_applied": true})
+    json!({"status": status, "code": "c", "detail": "no", "maybe_applied": status >= 500})
+}
+
+fn only(result: Value) -> (StatusCode, Value) {
+    (StatusCode::OK, json!({"failed": 1, "results": [result]}))
+}
+
+#[tokio::test]
+async fn a_failed_condition_after_an_unknown_outcome_is_certain_only_in_an_exact_bucket() {
+    let certain = Conflicts { left_alone: 1, in_doubt: 0 };
+    let nodes: [Respond; 3] = [
+        // The operation times out.
+        |number, _| only(failed(if number == 0 { 504 } else { 412 })),
+        // The whole batch times out, as often as one round of the library tries.
+        |number, _| {
+            if number < 3 { (StatusCode::GATEWAY_TIMEOUT, json!({})) } else { only(failed(412)) }
+        },
+        // The node takes no batches.
+        |number, _| match number {
+            0 => (StatusCode::NOT_FOUND, json!({})),
+            1 => (StatusCode::GATEWAY_TIMEOUT, json!({})),
+            _ => (StatusCode::PRECONDITION_FAILED, json!({})),
+        },
+    ];
+    for answer in nodes {
+        let conflicts = create(node(answer).await.0, false).await.expect("it goes on");
+        assert_eq!(conflicts, Conflicts { left_alone: 0, in_doubt: 1 });
+        assert_eq!(create(node(answer).await.0, true).await.expect("it goes on"), certain);
+    }
+    let (client, _) = node(|_, _| only(failed(412))).await;
+    assert_eq!(create(client, false).await.expect("it goes on"), certain);
+}
+
+#[tokio::test]
+async fn a_refusal_after_an_unknown_outcome_says_that_the_entry_may_be_written() {
+    let (client, _) = node(|number, _| only(failed(if number == 0 { 504 } else { 403 }))).await;
+    let error = create(client, false).await.expect_err("refused").to_string();
+    assert_eq!(error, "line 1: the last try failed: no (c); it may have been written all the same");
 }
 
 #[tokio::test]
