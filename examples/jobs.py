@@ -2,9 +2,9 @@
 
 A worker claims a job by writing a key that must not exist yet (`If-None-Match: *`). All such writes of a key
 meet in one place, so one worker wins. If the answer to a claim is lost, the worker sends it again with the
-same `Idempotency-Key` and learns whether the job is its own.
+same `Idempotency-Key`. A 412 then does not prove that the first claim has failed, so the worker runs the job.
 
-During a failure two workers may both win a claim, so jobs must tolerate running twice.
+During a failure two workers may both run a job, so jobs must tolerate running twice.
 
     python3 examples/jobs.py http://127.0.0.1:7070 http://127.0.0.1:7080 http://127.0.0.1:7090
 """
@@ -26,25 +26,27 @@ JOBS = [f"{RUN}-{number:03}" for number in range(100)]
 WORKERS = 8
 
 
-def put(node: str, path: str, body: bytes, headers: dict[str, str]) -> int:
-    """Stores a value and returns the status. Repeats the write while it is unknown whether it was done."""
+def put(node: str, path: str, body: bytes, headers: dict[str, str]) -> bool:
+    """Stores a value, with retries. Returns false only if it was certainly not stored."""
+    is_in_doubt = False
     for attempt in range(5):
         time.sleep(0.2 * attempt)
         try:
-            with urlopen(Request(node + path, body, headers, method="PUT"), timeout=10) as answer:
-                return int(answer.status)
+            with urlopen(Request(node + path, body, headers, method="PUT"), timeout=10):
+                return True
         except HTTPError as error:
             if error.code not in (429, 503, 504):
-                return error.code
+                return is_in_doubt
+            is_in_doubt |= json.load(error).get("maybe_applied", True)
         except (OSError, HTTPException):
             # No answer, or only a part of one.
-            pass
+            is_in_doubt = True
     sys.exit(f"{node} does not store {path}")
 
 
 def claim(worker: int, job: str) -> bool:
     headers = {"If-None-Match": "*", "Idempotency-Key": f"{job}-by-{worker}", "Content-Type": "text/plain"}
-    return put(NODES[worker % len(NODES)], f"/v1/kv/claims/{job}", str(worker).encode(), headers) == 204
+    return put(NODES[worker % len(NODES)], f"/v1/kv/claims/{job}", str(worker).encode(), headers)
 
 
 def work(worker: int) -> list[str]:

@@ -77,10 +77,11 @@ func (c *Client) replace(ctx context.Context, bucket, key string, old Entry, val
 
 	res, inDoubt, err := c.do(ctx, request{http.MethodPut, keyPath(bucket, key), header, value})
 	if err == nil {
-		switch res.status {
-		case http.StatusNoContent:
+		switch {
+		case res.status == http.StatusNoContent:
 			return nil
-		case http.StatusPreconditionFailed:
+		// Only an exact bucket knows for sure that an earlier send was not applied.
+		case res.status == http.StatusPreconditionFailed && (!inDoubt || c.isExact(ctx, bucket)):
 			return ErrConflict
 		}
 		err = res.problem()
@@ -89,6 +90,13 @@ func (c *Client) replace(ctx context.Context, bucket, key string, old Entry, val
 		return fmt.Errorf("%w: %v", ErrMaybeWritten, err)
 	}
 	return err
+}
+
+// isExact reports whether a bucket is known to be exact.
+func (c *Client) isExact(ctx context.Context, bucket string) bool {
+	res, _, err := c.do(ctx, request{http.MethodGet, "/v1/buckets/" + url.PathEscape(bucket), http.Header{}, nil})
+	var properties struct{ Exact bool }
+	return err == nil && json.Unmarshal(res.body, &properties) == nil && properties.Exact
 }
 
 // Get reads a key with all its siblings.
@@ -196,6 +204,8 @@ func (c *Client) send(ctx context.Context, node string, req request) (response, 
 	if err != nil {
 		return response{}, err
 	}
+	// Otherwise net/http resends a request with an Idempotency-Key by itself, and hides the lost response.
+	out.GetBody = nil
 	out.Header = req.header.Clone()
 	if c.Token != "" {
 		out.Header.Set("Authorization", "Bearer "+c.Token)

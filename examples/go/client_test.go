@@ -134,6 +134,31 @@ func TestAnUnknownOutcomeIsReported(t *testing.T) {
 	f.expect("1")
 }
 
+func TestAConflictAfterALostResponseStartsANewAttemptOnlyInAnExactBucket(t *testing.T) {
+	for exact, want := range map[bool]error{false: ErrMaybeWritten, true: nil} {
+		var puts atomic.Int32
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet { // serves as the value and as the properties
+				fmt.Fprintf(w, `{"exact": %t}`, exact)
+				return
+			}
+			switch puts.Add(1) {
+			case 1:
+				panic(http.ErrAbortHandler)
+			case 2:
+				w.WriteHeader(http.StatusPreconditionFailed)
+			default:
+				w.WriteHeader(http.StatusNoContent)
+			}
+		}))
+		defer node.Close()
+		client := &Client{Nodes: []string{node.URL}}
+		if err := client.Update(context.Background(), "b", "k", tally); !errors.Is(err, want) {
+			t.Errorf("exact is %t: got %v, want %v", exact, err, want)
+		}
+	}
+}
+
 func TestFailingNodesAreSkipped(t *testing.T) {
 	f := newFixture(t, "guests")
 	client := &Client{Nodes: []string{
