@@ -4,8 +4,6 @@ import { MOST_KEYS, pageOf } from "./lists.js";
 import { checkOptions, TAKEN, } from "./options.js";
 import { begin } from "./scope.js";
 import { keyOf, parseJson } from "./seen.js";
-const LEAST_INTEGER = -(2n ** 63n);
-const GREATEST_INTEGER = 2n ** 64n - 1n;
 /** One page of a query. */
 export async function findPage(scope, query) {
     return pageOf(scope, await ask(scope, query, "true"));
@@ -62,11 +60,8 @@ function equalJson(equal) {
     return texts.length > 0 ? `[${texts.join(",")}]` : undefined;
 }
 function scalarJson(name, value) {
-    if (typeof value === "bigint") {
-        if (value >= LEAST_INTEGER && value <= GREATEST_INTEGER)
-            return String(value);
-        throw new TypeError(`${name} has more than 64 bits, and an index would round it`);
-    }
+    if (typeof value === "bigint")
+        return String(value);
     if (typeof value === "number") {
         if (!Number.isFinite(value))
             throw new TypeError(`${name} is ${value}, which JSON can't hold`);

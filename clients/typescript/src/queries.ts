@@ -13,9 +13,6 @@ import {
 import { begin, type Scope } from "./scope.js";
 import { keyOf, parseJson } from "./seen.js";
 
-const LEAST_INTEGER = -(2n ** 63n);
-const GREATEST_INTEGER = 2n ** 64n - 1n;
-
 /** An index, the values of its first fields, and the options of a call. */
 export interface Query<Options> {
   readonly index: string;
@@ -102,10 +99,7 @@ function equalJson(equal: readonly Scalar[]): string | undefined {
 }
 
 function scalarJson(name: string, value: unknown): string {
-  if (typeof value === "bigint") {
-    if (value >= LEAST_INTEGER && value <= GREATEST_INTEGER) return String(value);
-    throw new TypeError(`${name} has more than 64 bits, and an index would round it`);
-  }
+  if (typeof value === "bigint") return String(value);
   if (typeof value === "number") {
     if (!Number.isFinite(value)) throw new TypeError(`${name} is ${value}, which JSON can't hold`);
     // All parsers read a number with an exponent as a float, as in a stored value.

@@ -18,7 +18,6 @@ from .steps import Steps
 T = TypeVar("T")
 
 _MOST_KEYS = 1_000
-_EXACT_INTEGERS = range(-(2**63), 2**64)
 
 
 class Query(Generic[T]):
@@ -65,6 +64,4 @@ def _scalar_json(name: str, value: Any) -> str:
         raise TypeError(f"{name} is a string, a number, a boolean or None, not a {type(value).__name__}")
     if isinstance(value, float) and not math.isfinite(value):
         raise ValueError(f"{name} is {value}, which JSON can't hold")
-    if isinstance(value, int) and int(value) not in _EXACT_INTEGERS:
-        raise ValueError(f"{name} has more than 64 bits, and an index would round it")
     return json.dumps(value, ensure_ascii=False)

@@ -64,10 +64,6 @@ fn scalar_json(value: &impl Serialize) -> Result<String, String> {
     if json.starts_with(['[', '{']) {
         return Err("use a string, a number, a boolean or null, not an array or an object".into());
     }
-    let is_integer = json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
-    if is_integer && json.parse::<i64>().is_err() && json.parse::<u64>().is_err() {
-        return Err(format!("{json} has more than 64 bits, and an index would round it"));
-    }
     Ok(json)
 }
 
@@ -219,6 +215,7 @@ mod tests {
     #[test]
     fn scalars_are_written_as_in_stored_values() {
         assert_eq!(scalar_json(&0.1_f32).unwrap(), "0.1");
+        assert_eq!(scalar_json(&u128::MAX).unwrap(), u128::MAX.to_string());
         assert_eq!(scalar_json(&()).unwrap(), "null");
         assert_eq!(scalar_json(&Some("[")).unwrap(), "\"[\"");
         assert!(scalar_json(&Some(f32::NAN)).is_err());
