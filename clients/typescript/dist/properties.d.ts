@@ -34,6 +34,8 @@ export interface Properties {
     readonly used_bytes?: number;
     /** All other sites that share the bucket. `configure` replaces the list, and a dropped site can't return. */
     readonly sites?: readonly string[] | null;
+    /** A warning, such as why a new index may never match. Only in results. */
+    readonly hint?: string;
     readonly [other: string]: unknown;
 }
 /** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */

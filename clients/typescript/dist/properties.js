@@ -51,6 +51,7 @@ export async function configure(scope, properties, options) {
         if (!changesNothing(patch, current))
             throw error;
     }
+    transport.logHint(current);
     return untilBuilt(scope, patch, current, task);
 }
 /** Takes seconds and `"none"` too. Seconds get the largest unit that needs no fraction. */

@@ -50,7 +50,9 @@ async function ask(scope, { index, equal, options }, values) {
             timeout: true,
         },
     };
-    return parseJson(await transport.send(request, task));
+    const page = parseJson(await transport.send(request, task));
+    transport.logHint(page);
+    return page;
 }
 function equalJson(equal) {
     if (!Array.isArray(equal)) {

@@ -35,6 +35,7 @@ export declare class Transport {
     private readonly waits;
     private readonly shared;
     private readonly turns;
+    private readonly loggedHints;
     /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
     readonly freeSenders: string[];
     constructor(urls: readonly string[], 
@@ -47,6 +48,10 @@ export declare class Transport {
      * a function that ends the turn.
      */
     turn(key: string, task: Task): Promise<() => void>;
+    /** Logs the hint in the JSON of a response, if it has a new one. */
+    logHint({ hint }: {
+        readonly hint?: unknown;
+    }): void;
     /** Lets time pass between two requests of a task. */
     pause(ms: number, task: Task): Promise<void>;
     /** Returns `undefined` if a retry is needed. */

@@ -22,6 +22,8 @@ const BUSY_MS = 1_000;
 const TABS_MS = 250;
 /** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
+/** A hint may quote its query, so there can be any number of different ones. */
+const MOST_HINTS = 100;
 const KEY_PATH = /^\/v1\/kv(?:64)?\/([^/]+)\//;
 /** The refusals that an exact bucket stores under the `Idempotency-Key`. */
 const STORED_REFUSALS = new Set(["precondition-failed", "not-found", NOT_UNIQUE]);
@@ -36,6 +38,7 @@ export class Transport {
     waits;
     shared;
     turns = new Turns();
+    loggedHints = new Set();
     /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
     freeSenders = [];
     constructor(urls, 
@@ -101,6 +104,14 @@ export class Transport {
             stopTimer();
             leave();
         };
+    }
+    /** Logs the hint in the JSON of a response, if it has a new one. */
+    logHint({ hint }) {
+        const logged = this.loggedHints;
+        if (typeof hint !== "string" || logged.has(hint) || logged.size === MOST_HINTS)
+            return;
+        logged.add(hint);
+        this.log.warn?.(`starling: ${hint}`);
     }
     /** Lets time pass between two requests of a task. */
     async pause(ms, task) {

@@ -18,7 +18,7 @@ export interface ClientOptions extends Defaults {
   readonly token?: string | undefined;
   /** In place of the global `fetch`: for proxies, and for certificates of your own. */
   readonly fetch?: Fetch | undefined;
-  /** Logs paused nodes, recovered nodes and retries. By default, warnings go to `console`. */
+  /** Logs paused nodes, recovered nodes, retries and hints. By default, warnings go to `console`. */
   readonly log?: Log | undefined;
 }
 

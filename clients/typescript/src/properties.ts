@@ -58,6 +58,8 @@ export interface Properties {
   readonly used_bytes?: number;
   /** All other sites that share the bucket. `configure` replaces the list, and a dropped site can't return. */
   readonly sites?: readonly string[] | null;
+  /** A warning, such as why a new index may never match. Only in results. */
+  readonly hint?: string;
   readonly [other: string]: unknown;
 }
 
@@ -96,6 +98,7 @@ export async function configure<T, V>(
     }
     if (!changesNothing(patch, current)) throw error;
   }
+  transport.logHint(current);
   return untilBuilt(scope, patch, current, task);
 }
 

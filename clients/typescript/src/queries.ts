@@ -85,7 +85,9 @@ async function ask<T, V>(
       timeout: true,
     } as const,
   };
-  return parseJson<SentPage>(await transport.send(request, task));
+  const page = parseJson<SentPage & { hint?: string }>(await transport.send(request, task));
+  transport.logHint(page);
+  return page;
 }
 
 function equalJson(equal: readonly Scalar[]): string | undefined {

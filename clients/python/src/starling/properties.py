@@ -53,6 +53,7 @@ def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[st
             raise
         if not _changes_nothing(patch, current):
             raise
+    calls.sender.hints.log_once(current)
     return (yield from until_built(calls, patch, current, deadline))
 
 

@@ -43,7 +43,9 @@ class Query(Generic[T]):
         query += self._conditions + (f"&cursor={encode(cursor)}" if cursor else "")
         request = Request("GET", self._path, query)
         answer = yield from self._calls.sender.send(request, self._calls.deadline(self._options))
-        return answer.json()
+        page = answer.json()
+        self._calls.sender.hints.log_once(page)
+        return page
 
 
 def _conditions(equal: Sequence[Any], given: Mapping[str, Any]) -> str:

@@ -9,6 +9,7 @@ from typing import Callable
 from .answers import NOT_UNIQUE, Answer, Lost, Outcome, refusal_of
 from .edits import SenderNames
 from .errors import Error
+from .hints import Hints
 from .history import History
 from .nodes import PROBE_SECONDS, Node, Nodes, Route, Standing
 from .requests import Deadline, Headers, Request
@@ -30,6 +31,7 @@ class Sender:
         self.now = now
         self.turns = Turns(now)
         self.names = SenderNames()
+        self.hints = Hints()
 
     def send(self, request: Request, deadline: Deadline) -> Steps[Answer]:
         """Retries until the request succeeds or reports a missing key, and returns that response.

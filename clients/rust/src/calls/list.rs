@@ -59,6 +59,7 @@ pub(super) struct Selection {
 struct Found {
     keys: Vec<Listed>,
     next: Option<String>,
+    hint: Option<String>,
 }
 
 impl<F: Format> PageOf<F> {
@@ -105,7 +106,7 @@ impl<F: Format> PageOf<F> {
     }
 
     pub(super) async fn fetch(&self) -> Result<Page<F::Value>, Error> {
-        let Found { keys, next } = self.ask("&values=true").await?;
+        let Found { keys, next, .. } = self.ask("&values=true").await?;
         let entries = keys.into_iter().filter_map(|listed| self.read(listed).transpose());
         Ok(Page { entries: entries.collect(), next })
     }
@@ -124,7 +125,9 @@ impl<F: Format> PageOf<F> {
             Some(session) => session.send_list(&self.scope.bucket, &mut request, deadline).await?,
             None => self.scope.sender.send(&mut request, deadline).await?,
         };
-        answer.json()
+        let found: Found = answer.json()?;
+        self.scope.sender.hints.log_once(found.hint.as_deref());
+        Ok(found)
     }
 
     /// Returns the session if this request lists the keys of an exact bucket. Nodes reject session tokens in index
@@ -228,7 +231,7 @@ impl<F: Format> Keys<F> {
     /// [`Error::Refused`], or [`Error::Unavailable`]. The next call requests the same page again.
     pub async fn next(&mut self) -> Result<Option<Key>, Error> {
         while self.listed.is_empty() && !self.is_done {
-            let Found { keys, next } = self.page.ask("").await?;
+            let Found { keys, next, .. } = self.page.ask("").await?;
             self.listed = keys.into();
             self.is_done = next.is_none();
             self.page.cursor = next;

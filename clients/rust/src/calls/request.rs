@@ -118,6 +118,8 @@ impl Request {
             }
             sent => sent?,
         };
+        let properties: Value = answer.json().unwrap_or_default();
+        self.scope.sender.hints.log_once(properties["hint"].as_str());
         until_built(&self.scope, &patch, answer, deadline).await
     }
 }

@@ -1,6 +1,7 @@
 //! Sends a request to one node after another, until it gets a final response or times out.
 
 pub(crate) mod deadline;
+mod hints;
 mod history;
 mod names;
 pub(crate) mod nodes;

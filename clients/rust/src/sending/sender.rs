@@ -7,6 +7,7 @@ use http::HeaderMap;
 use tokio::time::{Instant, sleep};
 
 use super::deadline::Deadline;
+use super::hints::Hints;
 use super::history::{History, refusal_of, refused};
 use super::names::SenderNames;
 use super::nodes::{Node, Nodes, PROBE_TIME, Route, Standing};
@@ -46,6 +47,7 @@ pub(crate) struct Sender {
     headers: HeaderMap,
     pub(crate) turns: Turns,
     pub(crate) names: SenderNames,
+    pub(crate) hints: Hints,
 }
 
 impl Sender {
@@ -59,6 +61,7 @@ impl Sender {
             headers,
             turns: Turns::default(),
             names: SenderNames::default(),
+            hints: Hints::default(),
         }
     }
 

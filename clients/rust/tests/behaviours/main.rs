@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "all of this is for tests")]
 
 mod cluster;
+mod hints;
 mod matching;
 mod network;
 mod player;

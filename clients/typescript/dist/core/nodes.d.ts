@@ -1,6 +1,6 @@
 /** A logger, such as `console`. */
 export interface Log {
-    /** A node is paused. */
+    /** A node is paused, or a response has a hint. */
     warn?(message: string): void;
     /** A node is back. */
     info?(message: string): void;
