@@ -51,7 +51,7 @@ export function unchanged(entry) {
         return { "If-None-Match": "*" };
     if (entry.etag !== undefined)
         return { "If-Match": entry.etag };
-    throw new Conflict(`${entry.key} has changed: the write of this entry created a sibling`);
+    throw new Conflict(`${entry.key} has changed: the write of this entry met another write`);
 }
 /** Converts `replaces` to a condition. */
 export function conditionOf(key, options) {

@@ -100,7 +100,7 @@ export async function wait<T extends V, V>(
   const { world } = transport;
   const end = world.now() + milliseconds("the time to wait", time);
   const { key, exists, etag } = entry;
-  // A missing ETag means that the write created a sibling.
+  // A missing ETag means that the write met another write.
   const hasChanged = exists && etag === undefined;
   for (;;) {
     const task = begin(scope, "wait", `wait for ${nameOf(kind.bucket, key)}`, options);

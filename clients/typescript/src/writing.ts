@@ -79,7 +79,7 @@ export function written<T>(
 export function unchanged(entry: Entry<unknown>): Condition {
   if (!entry.exists) return { "If-None-Match": "*" };
   if (entry.etag !== undefined) return { "If-Match": entry.etag };
-  throw new Conflict(`${entry.key} has changed: the write of this entry created a sibling`);
+  throw new Conflict(`${entry.key} has changed: the write of this entry met another write`);
 }
 
 /** Converts `replaces` to a condition. */

@@ -38,7 +38,7 @@ def unchanged(entry: Entry[Any]) -> Condition:
     if not entry.exists:
         return IF_ABSENT
     if entry.seen.etag is None:
-        raise Conflict(f"{entry.key!r} has changed: the write of this entry created a sibling")
+        raise Conflict(f"{entry.key!r} has changed: the write of this entry met another write")
     return ("If-Match", entry.seen.etag)
 
 

@@ -96,7 +96,7 @@ def wait_for_change(
     """Returns the key's new entry, or `entry` itself if the key has not changed in time."""
     options = calls.options.having(given, "entry", "seconds", *OF_READS)
     _check_wait(entry, seconds)
-    if entry.exists and entry.seen.etag is None:  # The write created a sibling.
+    if entry.exists and entry.seen.etag is None:  # Its write met another write.
         return (yield from calls.get(entry.key, given))
     headers = [("If-None-Match", entry.seen.etag)] if entry.exists and entry.seen.etag else []
     end = calls.sender.now() + seconds

@@ -165,7 +165,7 @@ impl<F: Format> Wait<F> {
         if let Some(etag) = &etag {
             request.set("if-none-match", etag)?;
         }
-        // An existing entry lacks an ETag if it came from a write that created a sibling. The key then already differs
+        // An existing entry lacks an ETag if it came from a write that met another write. The key then already differs
         // from the entry, so don't wait.
         let time = if exists && etag.is_none() { Duration::ZERO } else { time };
         let begun = Instant::now();

@@ -46,7 +46,7 @@ impl Condition {
             return Ok(Self::IfAbsent);
         }
         entry.seen.etag.clone().map(Self::IfMatch).ok_or_else(|| {
-            let why = "the write of this entry created a sibling";
+            let why = "the write of this entry met another write";
             let message = format!("{:?} has changed: {why}", entry.key);
             Error::Conflict(Failure { message, ..Failure::default() })
         })
