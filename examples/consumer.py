@@ -10,6 +10,7 @@ tens of thousands, such as each month: `ada/2026-12`.
     ./scripts/example.sh consumer
 """
 
+import contextlib
 import secrets
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -38,7 +39,10 @@ class Accounts:
         def book(account: starling.Draft[Booked]) -> None:
             account.value[payment.id] = payment.cents  # If it is there already, nothing is written.
 
-        self.bucket.update(payment.account, book)
+        while True:
+            with contextlib.suppress(starling.MaybeWritten):  # The id makes another try harmless.
+                self.bucket.update(payment.account, book)
+                return
 
     def balance(self, account: str) -> int:
         return sum(self.bucket.get(account).value.values())
