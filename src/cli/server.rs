@@ -118,7 +118,9 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
         loaded = args.load(flags)?;
     }
     if let Some(limit) = MemoryLimit::of_this_process() {
-        info!("{}", loaded.fit_into(limit));
+        // A log macro does not evaluate its arguments if its level is off.
+        let plan = loaded.fit_into(limit);
+        info!("{plan}");
         return_freed_memory(limit.bytes);
     }
     let Loaded { settings, warnings, .. } = loaded;
