@@ -29,7 +29,7 @@ impl RocksStore {
     /// # Errors
     /// The store is closed, or the disk fails. A part of the folder may be left.
     pub async fn checkpoint(&self, folder: PathBuf) -> Result<(), EngineError> {
-        let made = self.read(move |database| {
+        let made = self.inner.read(move |database| {
             let made = Checkpoint::new(database.db()).and_then(|it| it.create_checkpoint(&folder));
             Ok(made.map_err(failed).and_then(|()| trim(&folder)))
         });

@@ -47,7 +47,7 @@ impl RocksStore {
             sleep(LOOK_EVERY).await;
             let Some(broken) = self.met() else { continue };
             let Some(number) = broken.damaged else { continue };
-            let needed = self.read(move |database| {
+            let needed = self.inner.read(move |database| {
                 let needed = salvage::room_to_replace(database, number);
                 Ok(needed.map(|bytes| bytes + statistics::memtable_bytes(database) + ROOM_TO_OPEN))
             });

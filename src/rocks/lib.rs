@@ -11,6 +11,7 @@
 mod checkpoint;
 mod closing;
 mod damage;
+mod large_reads;
 mod log_format;
 mod manifest;
 mod many;
@@ -45,9 +46,9 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
 use starling_storage::{
-    Batch, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries, Health,
-    KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics,
-    Syncing,
+    Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
+    Health, KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store,
+    StoreStatistics, Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
@@ -55,6 +56,7 @@ pub use open::Recovery;
 pub use options::RocksOptions;
 
 use closing::{blocking, flush};
+use large_reads::LargeReads;
 use monitor::Monitor;
 use open::Database;
 use options::SharedOptions;
@@ -92,6 +94,8 @@ struct Inner {
     slots: Arc<Semaphore>,
     concurrent_reads: u32,
     readers: Arc<Readers>,
+    /// Of the records, and of the exact buckets.
+    large_reads: [Arc<LargeReads>; 2],
     shared: SharedOptions,
     writes: Arc<WriteCounters>,
     reads: ReadCounters,
@@ -153,6 +157,7 @@ impl RocksStore {
             slots: Arc::new(Semaphore::new(options.concurrent_reads as usize)),
             concurrent_reads: options.concurrent_reads,
             readers: Arc::default(),
+            large_reads: [(); 2].map(|()| Arc::new(LargeReads::new(options))),
             shared,
             writes,
             reads: ReadCounters::default(),
@@ -203,23 +208,52 @@ impl RocksStore {
     pub fn forget_doubts(&self) -> io::Result<()> {
         open::forget(&self.inner.dir, salvage::DOUBTS_FILE)
     }
+}
 
+impl Inner {
     /// Runs a read on a thread that may block.
     fn read<T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         read: impl FnOnce(&Database) -> Result<T, ReadError> + Send + 'static,
-    ) -> BoxFuture<'_, Result<T, ReadError>> {
-        let inner = Arc::clone(&self.inner);
-        Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
+    ) -> BoxFuture<'static, Result<T, ReadError>> {
+        let inner = Arc::clone(self);
+        Box::pin(read::blocking(Arc::clone(&self.slots), move || {
             // Take the database only while holding a permit of `slots`. `close` acquires all permits to be sure that no
             // read still uses the database.
             let database = inner.database.load_full().ok_or(ReadError::Closed)?;
             read(&database)
         }))
     }
-}
 
-impl Inner {
+    /// Like [`Inner::read`], for values that may be large. The read begins at `key`.
+    fn read_values<T: Send + 'static>(
+        self: &Arc<Self>,
+        space: Space,
+        key: &[u8],
+        read: impl FnOnce(&Self, &Database) -> Result<T, ReadError> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, ReadError>> {
+        let inner = Arc::clone(self);
+        let reading = self.read(move |database| read(&inner, database));
+        match self.large_reads(space).filter(|reads| reads.take_turns()) {
+            Some(reads) => reads.in_turn(key, reading),
+            None => reading,
+        }
+    }
+
+    /// `None` for the spaces in which no client's request reads a value.
+    const fn large_reads(&self, space: Space) -> Option<&Arc<LargeReads>> {
+        match space {
+            Space::Records => Some(&self.large_reads[0]),
+            Space::Exact => Some(&self.large_reads[1]),
+            _ => None,
+        }
+    }
+
+    fn note_page(&self, space: Space, page: &Page) {
+        let largest = || page.entries.iter().map(|(_, value)| value.len()).max().unwrap_or(0);
+        self.large_reads(space).inspect(|reads| reads.note_read(largest()));
+    }
+
     /// Drains the queue, flushes the memtables so that the next start replays nothing, and detaches the database.
     /// Blocks. Returns the database, which running reads may still use.
     fn shut_down(&self) -> (Option<Arc<Database>>, Result<(), CommitError>) {
@@ -296,6 +330,7 @@ impl Inner {
             None => None,
         };
         let found = read::get(database, space, key)?;
+        self.large_reads(space).inspect(|it| it.note_read(found.as_ref().map_or(0, Bytes::len)));
         if let Some(since) = since {
             self.records.keep(&since, key, found.as_ref());
         }
@@ -326,7 +361,10 @@ impl Store for RocksStore {
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
         let database = self.inner.database.load();
         let database = database.as_ref().ok_or(ReadError::Closed)?;
-        let read = || read::get_cached(database, space, key, &self.inner.memory_only);
+        let read = || match self.inner.large_reads(space) {
+            Some(reads) if reads.are_likely() => Ok(Cached::Miss),
+            _ => read::get_cached(database, space, key, &self.inner.memory_only),
+        };
         let cached = match space {
             Space::Records => match self.inner.records.get(key) {
                 Known::Value(value) => Cached::Hit(value),
@@ -363,9 +401,11 @@ impl Store for RocksStore {
     fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, ValueRead> {
         // Callers on a background runtime bypass the shared read queue and use their own threads. So client reads never
         // wait for a low-priority thread, and background reads never occupy the clients' threads.
-        let Some(runtime) = self.inner.at_home() else {
-            let inner = Arc::clone(&self.inner);
-            return self.read(move |database| inner.read_one(database, space, &key));
+        let take_turns = self.inner.large_reads(space).is_some_and(|reads| reads.take_turns());
+        let Some(runtime) = self.inner.at_home().filter(|_| !take_turns) else {
+            return self.inner.read_values(space, &key.clone(), move |inner, database| {
+                inner.read_one(database, space, &key)
+            });
         };
         let (done, mut found) = oneshot::channel();
         if let Some(shift) = self.inner.readers.push(Wanted { space, key, done }) {
@@ -393,14 +433,14 @@ impl Store for RocksStore {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        let records = Arc::clone(&self.inner.records);
-        self.read(move |database| {
+        let start = ranges.first().map(|range| range.start.clone()).unwrap_or_default();
+        self.inner.read_values(space, &start, move |inner, database| {
             let page = read::walk(database, space, &ranges, order, limit);
             if matches!(page, Err(ReadError::Corrupt { space: Space::Records, .. })) {
                 // Records cached before the damage must not be served as if the disk still held them.
-                records.forget(None);
+                inner.records.forget(None);
             }
-            page
+            page.inspect(|page| inner.note_page(space, page))
         })
     }
 
@@ -414,7 +454,7 @@ impl Store for RocksStore {
         ranges: Vec<KeyRange>,
         enough: usize,
     ) -> BoxFuture<'_, Result<Vec<Entries>, ReadError>> {
-        self.read(move |database| {
+        self.inner.read(move |database| {
             read::scan_each(database, space, &ranges, enough, read::checked())
         })
     }
@@ -443,6 +483,11 @@ impl Store for RocksStore {
         batch: Batch,
         syncing: Syncing,
     ) -> BoxFuture<'static, Result<(), CommitError>> {
+        for change in batch.changes() {
+            if let BatchEntry::Put { space, value, .. } = change {
+                self.inner.large_reads(*space).inspect(|reads| reads.note_written(value.len()));
+            }
+        }
         let (done, outcome) = oneshot::channel();
         match self.inner.queue.push(Waiting { batch, syncing, done }) {
             Ok(true) => self.inner.ring_once_others_ran(),

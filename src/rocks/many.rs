@@ -1,7 +1,5 @@
 //! Multi-key reads, which share one trip to the disk.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use starling_storage::{BoxFuture, Cached, Space, Store, bytes_of};
@@ -37,8 +35,7 @@ impl RocksStore {
         if places.is_empty() {
             return Box::pin(std::future::ready(found));
         }
-        let inner = Arc::clone(&self.inner);
-        let reading = self.read(move |database| {
+        let reading = self.inner.read_values(space, &keys[places[0]], move |inner, database| {
             let mut read = Vec::with_capacity(missed.len());
             for (_, key) in missed {
                 let value = inner.read_one(database, space, &key);
@@ -64,12 +61,13 @@ impl RocksStore {
 
     /// See [`Store::warm`].
     pub(super) fn load(&self, space: Space, mut keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
-        keys.retain(|key| matches!(self.get_cached(space, key), Ok(Cached::Miss)));
+        // No cache would keep a large value.
+        let are_large = self.inner.large_reads(space).is_some_and(|reads| reads.are_likely());
+        keys.retain(|key| !are_large && matches!(self.get_cached(space, key), Ok(Cached::Miss)));
         if keys.is_empty() {
             return Box::pin(std::future::ready(()));
         }
-        let inner = Arc::clone(&self.inner);
-        let warmed = self.read(move |database| {
+        let warmed = self.inner.read_values(space, &keys[0].clone(), move |inner, database| {
             // Read in disk order.
             keys.sort_unstable();
             for key in &keys {

@@ -43,7 +43,7 @@ pub(super) fn highest(database: &Database) -> FeatureLevel {
 /// Locks out releases that do not support this level, and then creates the level's spaces.
 pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
     let shared = store.inner.shared.clone();
-    let made = store.read(move |database| {
+    let made = store.inner.read(move |database| {
         let db = database.db();
         let mut lacking =
             level.up_to().filter_map(name).filter(|name| db.cf_handle(name).is_none());

@@ -52,6 +52,10 @@ pub struct RocksOptions {
     pub min_free_bytes: u64,
     /// The maximum number of concurrent disk reads.
     pub concurrent_reads: u32,
+    /// Memory for the reads of records that are under way, in bytes. Reads of exact buckets have as much again.
+    pub read_bytes: usize,
+    /// The size that a value is assumed to have, until reads have shown that values are smaller.
+    pub largest_value_bytes: usize,
 }
 
 impl Default for RocksOptions {
@@ -65,6 +69,8 @@ impl Default for RocksOptions {
             background_jobs: 2,
             min_free_bytes: 0,
             concurrent_reads: 32,
+            read_bytes: 512 * MIB,
+            largest_value_bytes: 0,
         }
     }
 }
@@ -179,8 +185,12 @@ pub(super) const MOST_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
 pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
-    let mut family = Options::default();
-    family.set_block_based_table_factory(&table(shared));
+    // A compaction holds the index of its new file in memory. With long keys that compress well, that index is a hundred
+    // times as large as the file, unless it counts towards the file's size. The Rust crate has no method for this option.
+    let mut family = Options::default()
+        .get_options_from_string("target_file_size_is_upper_bound=true")
+        .expect("RocksDB has this option");
+    family.set_block_based_table_factory(&table(space, shared));
     family.set_write_buffer_size(shared.memtable_bytes);
     family.set_max_write_buffer_number(3);
     if is_seldom_read(space) {
@@ -226,23 +236,28 @@ pub(super) fn begin_with_bucket(key: &[u8]) -> Option<&[u8]> {
     Some(&key[..=VNODE_PREFIX_BYTES + bucket])
 }
 
-fn table(shared: &SharedOptions) -> BlockBasedOptions {
+fn table(space: Space, shared: &SharedOptions) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&shared.block_cache);
     // The format of release 0.1.0, which treats newer formats as corruption.
     table.set_format_version(7);
-    table.set_block_size(4 * KIB);
+    // The row of an index can have a key of 5 KiB. If a block holds only one key, a file's index repeats all its keys.
+    let has_index_rows = matches!(space, Space::Index | Space::Exact);
+    table.set_block_size(if space == Space::Index { 16 * KIB } else { 4 * KIB });
+    // Store the prefix that neighbouring keys share only once in a file's index, as in its data.
+    table.set_index_block_restart_interval(16);
     table.set_bloom_filter(10.0, false);
     table.set_whole_key_filtering(true);
     table.set_optimize_filters_for_memory(true);
     // Partition indexes and filters, and keep them in the block cache, so that memory stays bounded for any number of
-    // keys. Only their small top levels, and the indexes and filters of fresh files, are pinned.
+    // keys. Only their small top levels, and the indexes and filters of fresh files, are pinned. With index rows,
+    // those may not be small.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
-    table.set_metadata_block_size(4 * KIB);
+    table.set_metadata_block_size(if has_index_rows { 16 * KIB } else { 4 * KIB });
     table.set_cache_index_and_filter_blocks(true);
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
-    table.set_pin_top_level_index_and_filter(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    table.set_pin_top_level_index_and_filter(!has_index_rows);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(!has_index_rows);
     table
 }

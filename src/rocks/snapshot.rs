@@ -36,12 +36,12 @@ impl Snapshot for RocksSnapshot {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        let (inner, number) = (Arc::clone(&self.inner), self.number);
-        Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
-            let database = inner.database.load_full().ok_or(ReadError::Closed)?;
+        let number = self.number;
+        self.inner.read_values(space, &range.start.clone(), move |inner, database| {
             let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;
-            read::walk_at(&database, Some(&snapshot), space, &[range], order, limit)
-        }))
+            let page = read::walk_at(database, Some(&snapshot), space, &[range], order, limit);
+            page.inspect(|page| inner.note_page(space, page))
+        })
     }
 }
 

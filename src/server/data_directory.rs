@@ -114,6 +114,8 @@ pub(super) async fn open_store(
         block_cache_bytes: settings.storage.block_cache_bytes,
         memtable_bytes: settings.storage.memtable_bytes,
         min_free_bytes: settings.storage.min_free_bytes,
+        read_bytes: settings.max_in_flight_bytes,
+        largest_value_bytes: settings.max_siblings_bytes(),
         ..RocksOptions::default()
     };
     let open =

@@ -1,7 +1,7 @@
 """Takes the limits of docs/limits.md to their maxima in pairs, on a node with 512 MiB of memory.
 
 Each request is sent alone, and then a hundred times at once. Alone, it has to get its expected status. In the crowd it may
-also get 429 or 504. The node has to stay within its memory, and has to answer another client's GET meanwhile.
+also get 429, 503 or 504. The node has to stay within its memory, and has to answer another client's GET meanwhile.
 
 The node runs in a mount namespace in which /proc/meminfo shows 512 MiB, so it plans its memory as on such a machine. Nothing
 ends the node beyond that size, so this check can report how much it took.
@@ -27,7 +27,7 @@ from urllib.parse import urljoin
 MIB = 1 << 20
 MEMORY = 512 * MIB
 CROWD = 100
-BUSY = {429, 504}
+BUSY = {429, 503, 504}
 # The node refuses a large body before it has read it, and then closes the connection.
 CLOSED = 0
 
@@ -104,7 +104,7 @@ class Node:
             connection.close()
 
     def must(self, request: Request) -> bytes:
-        """Sends a request alone. The work of an earlier crowd may still delay it."""
+        """Sends a request alone. The work of an earlier crowd, or the build of an index, may still delay it."""
         deadline = time.monotonic() + 60
         while (response := self.send(request))[0] in BUSY and time.monotonic() < deadline:
             time.sleep(0.1)
@@ -114,8 +114,7 @@ class Node:
 
     def configure(self, bucket: str, **properties: Any) -> None:
         self.must(Request("PATCH", f"buckets/{bucket}", encoded(properties), expected=(200, 202)))
-        while self.must(Request("GET", f"index/{bucket}/i0?limit=1", expected=(200, 404, 503))).count(b"index-building"):
-            time.sleep(0.1)
+        self.must(Request("GET", f"index/{bucket}/i0?limit=1", expected=(200, 404)))
 
     def peak_bytes(self) -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
