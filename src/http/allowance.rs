@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::limits::HttpLimits;
 use starling_node::memory::{Room, SMALL_BYTES};
 
-/// How often an overdue transfer checks whether other requests are waiting for memory.
+/// How often an overdue transfer checks whether other requests need its memory or its place.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The time limit of one upload or download.
@@ -45,9 +45,15 @@ impl Allowance {
 
     /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
     pub fn look_at(self, room: &Room) -> Instant {
-        let now = Instant::now();
-        if now < self.until || room.is_wanted() { self.until } else { now + LOOK_EVERY }
+        next_look(self.until, || room.is_wanted())
     }
+}
+
+/// The time of the next check of a transfer that is overdue from `until`. It is in the past only if the transfer is
+/// overdue and others need what it holds.
+pub fn next_look(until: Instant, is_wanted: impl FnOnce() -> bool) -> Instant {
+    let now = Instant::now();
+    if now < until || is_wanted() { until } else { now + LOOK_EVERY }
 }
 
 #[cfg(test)]

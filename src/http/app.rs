@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
@@ -27,6 +28,7 @@ use super::kv::IDEMPOTENCY_KEY;
 use super::limits::HttpLimits;
 use super::line_limit::LineLimit;
 use super::origin::Origins;
+use super::parameters::DEFAULT_TIMEOUT;
 use super::refusal::{Signature, refusal};
 use super::router::{self, Route, RouteKind};
 use super::shedding::Refusals;
@@ -171,6 +173,8 @@ pub struct Call<'a> {
     pub request_id: RequestId,
     /// When the headers had arrived.
     pub started: Instant,
+    /// The parameter `timeout`, once it is parsed.
+    pub timeout: Duration,
     /// The requested consistency level, as a metrics label.
     pub level: &'static str,
     /// When the whole request had arrived.
@@ -213,6 +217,7 @@ impl<'a> Call<'a> {
             route,
             request_id,
             started,
+            timeout: DEFAULT_TIMEOUT,
             level: "",
             complete: started,
             others: 0,
@@ -333,7 +338,7 @@ impl App {
             started.elapsed().as_secs_f64(),
         );
         if let Some(metered) = call.metered.get_mut().ok().filter(|it| it.is_limited()) {
-            Box::pin(std::mem::take(metered).finish(answer.body_mut())).await;
+            Box::pin(std::mem::take(metered).finish(&mut answer, call.timeout)).await;
         }
         if !body.skip().await || self.is_closing.load(Ordering::Relaxed) {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -17,9 +17,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::admission::{Admission, Permit};
 use super::allowance::Allowance;
-use super::app::App;
+use super::app::{App, Call};
 use super::error::{Code, Failure};
 use super::limits::HttpLimits;
+use super::tenants::TransferMeter;
 use starling_node::memory::{Memory, PATIENCE, SMALL_BYTES, Share};
 use starling_node::operation::OperationError;
 
@@ -48,6 +49,8 @@ pub struct RequestBody<'a> {
     share: Option<Share>,
     /// How long the upload may keep its memory reservation while other requests wait for memory.
     allowance: Option<Allowance>,
+    /// Set if the request's token or bucket has limits.
+    meter: Option<TransferMeter>,
 }
 
 /// How far a body was read.
@@ -79,7 +82,13 @@ impl<'a> RequestBody<'a> {
             slow_at: begun + SLOW,
             share: None,
             allowance: None,
+            meter: None,
         }
+    }
+
+    /// Subjects the body to the limits of the request's token and bucket. Call this once `timeout` is parsed.
+    pub(super) fn meter(&mut self, call: &Call<'_>) {
+        self.meter = call.upload_meter();
     }
 
     /// Holds the request's admission permit. A slow body releases it early, so that slow clients can't block others.
@@ -188,6 +197,7 @@ impl<'a> RequestBody<'a> {
             };
             // Trailers are ignored.
             let Ok(data) = frame.into_data() else { continue };
+            self.meter.iter().for_each(|meter| meter.charge(data.len()));
             if data.len() > max_bytes.saturating_sub(self.read_bytes) {
                 self.state = BodyState::Broken;
                 return Err(too_large(max_bytes));
@@ -198,8 +208,8 @@ impl<'a> RequestBody<'a> {
         }
     }
 
-    /// The next frame. Fails if none comes for too long, or if the body is slow while others wait
-    /// for its memory.
+    /// The next frame. Fails if none comes for too long, or if the body is slow while others need its memory or its
+    /// place in `requests_at_once`.
     async fn frame(&mut self) -> Result<Option<Result<Frame<Bytes>, axum::Error>>, Failure> {
         let stalled_at = Instant::now() + self.limits.body_timeout;
         loop {
@@ -209,6 +219,9 @@ impl<'a> RequestBody<'a> {
             }
             if let Some(allowance) = self.allowance {
                 until = until.min(allowance.look_at(&self.memory.clients));
+            }
+            if let Some(meter) = &self.meter {
+                until = until.min(meter.look_at());
             }
             match timeout_at(until, self.incoming.frame()).await {
                 Ok(frame) => return Ok(frame),
@@ -220,6 +233,11 @@ impl<'a> RequestBody<'a> {
                 Err(_) if self.has_to_give_way() => {
                     let detail = "the body came too slowly while other requests waited for the memory \
                                   that it takes; retry after a pause, or send it faster";
+                    return Err(self.timed_out(detail));
+                }
+                Err(_) if self.meter.as_ref().is_some_and(|it| it.look_at() <= Instant::now()) => {
+                    let detail = "the body took longer than the request's timeout while requests_at_once \
+                                  refused other requests; send it faster, or raise the timeout";
                     return Err(self.timed_out(detail));
                 }
                 Err(_) => {}

@@ -181,7 +181,8 @@ async fn exchange(
         None => Extent::Connection,
     };
     let pause = answer.extensions().get().map_or(Duration::ZERO, |LongPauses(pause)| *pause);
-    exchanges.announce(body, answer.extensions().get::<HoldsMemory>().is_some(), pause);
+    let meter = answer.extensions().get().cloned();
+    exchanges.announce(body, answer.extensions().get::<HoldsMemory>().is_some(), pause, meter);
     Ok(answer)
 }
 

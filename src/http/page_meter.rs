@@ -26,6 +26,8 @@ pub struct PageMeter {
     /// The caller at the start of the request.
     caller: Option<Caller>,
     bucket: Bucket,
+    /// A HEAD returns no values, so it is charged none.
+    is_head: bool,
     /// True until the first page is charged. Each key costs one request of the rate limit, but the first key was
     /// already paid for at admission.
     is_first: AtomicBool,
@@ -39,6 +41,7 @@ impl PageMeter {
             reader: Reader::of(app, call, bucket),
             caller: call.caller.clone(),
             bucket: bucket.clone(),
+            is_head: call.is_head(),
             is_first: AtomicBool::new(true),
         }
     }
@@ -78,7 +81,7 @@ impl PageMeter {
         self.limiter.charge(
             self.check().ok().flatten().as_ref(),
             bucket,
-            RequestCost { requests, bytes },
+            RequestCost { requests, bytes: if self.is_head { 0 } else { bytes } },
         );
         let (kind, token) = (UseKind::List, token.as_deref());
         self.observer.key_used(&KeyUse { kind, bucket, key: None, token, bytes, siblings: None });

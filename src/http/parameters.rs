@@ -309,11 +309,16 @@ impl<'a> RawParameters<'a> {
         Ok(ParsedOptions {
             level: self.level(kind, n)?,
             sloppy: self.sloppy.as_ref().map(parse_flag).transpose()?,
-            timeout: match &self.timeout {
-                None => DEFAULT_TIMEOUT,
-                Some(given) => parse_timeout(given.name, &given.text)?,
-            },
+            timeout: self.timeout()?,
         })
+    }
+
+    /// Parses `timeout`.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn timeout(&self) -> Result<Duration, Failure> {
+        self.timeout.as_ref().map_or(Ok(DEFAULT_TIMEOUT), |it| parse_timeout(it.name, &it.text))
     }
 
     fn level(&self, kind: Kind, n: impl Fn() -> u8) -> Result<Option<Level>, Failure> {

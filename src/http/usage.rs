@@ -41,7 +41,7 @@ pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option
     });
 }
 
-/// Charges the bytes of written or read values to the rate limits.
+/// Charges the bytes of returned values to the rate limits. A request's body is charged while it is read.
 pub(super) fn charge_bytes(app: &App, call: &Call<'_>, bucket: &Bucket, bytes: u64) {
     if call.may_be_limited {
         app.limiter.charge(call.caller.as_ref(), bucket, RequestCost { requests: 0, bytes });
@@ -68,7 +68,6 @@ pub(super) async fn write(
     write: Write,
 ) -> Result<WriteAnswer, OperationError> {
     let begun = BegunWrite::new(app, call, &write);
-    charge_bytes(app, call, &begun.path.bucket, begun.value_bytes.unwrap_or_default());
     let wrote = app.service.write(write).await;
     begun.end(wrote.as_ref());
     wrote

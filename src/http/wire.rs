@@ -30,6 +30,7 @@ use super::app::App;
 use super::framing::{Extent, Framing, Outgoing, RequestLine};
 use super::limits::HttpLimits;
 use super::presence::Presence;
+use super::tenants::TransferMeter;
 use starling_node::memory::Room;
 use starling_tls::Newcomer;
 
@@ -78,6 +79,8 @@ struct WireState {
     line: RequestLine,
     /// The time limit for sending the current response. It applies only while other requests wait for memory.
     allowance: Option<Allowance>,
+    /// Set if the current response is large, and keeps a place in `requests_at_once`.
+    meter: Option<TransferMeter>,
     /// How much longer than `body_timeout` the current response may stall.
     pause: Duration,
     /// Set until the first request arrives. If there are too many connections, those without a request are closed
@@ -97,6 +100,7 @@ impl Exchanges {
             framing: Framing::new(),
             line: RequestLine::default(),
             allowance: None,
+            meter: None,
             pause: Duration::ZERO,
             newcomer,
         };
@@ -115,9 +119,15 @@ impl Exchanges {
 
     /// Tells the wire that hyper is about to write one of our responses. `holds_memory` is set for a streamed response
     /// with a memory reservation. `pause` extends the response's stall timeout.
-    pub(super) fn announce(&self, body: Extent, holds_memory: bool, pause: Duration) {
+    pub(super) fn announce(
+        &self,
+        body: Extent,
+        holds_memory: bool,
+        pause: Duration,
+        meter: Option<TransferMeter>,
+    ) {
         let mut state = self.lock();
-        state.pause = pause;
+        (state.pause, state.meter) = (pause, meter);
         state.announced.push_back(body);
         state.phase = Phase::Answering;
         state.until = Instant::now() + self.limits.body_timeout;
@@ -130,9 +140,13 @@ impl Exchanges {
     /// The phase and its deadline, if it has one. `room` is the memory budget of responses.
     pub fn phase(&self, room: &Room) -> (Phase, Option<Instant>) {
         let state = self.lock();
-        let until = match (state.phase, state.allowance) {
-            (Phase::Busy, _) => None,
-            (Phase::Answering, Some(allowance)) => Some(state.until.min(allowance.look_at(room))),
+        let until = match state.phase {
+            Phase::Busy => None,
+            Phase::Answering => {
+                let for_memory = state.allowance.map(|allowance| allowance.look_at(room));
+                let for_place = state.meter.as_ref().map(TransferMeter::look_at);
+                for_memory.into_iter().chain(for_place).chain([state.until]).min()
+            }
             _ => Some(state.until),
         };
         (state.phase, until)

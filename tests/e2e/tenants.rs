@@ -88,19 +88,20 @@ async fn tokens_of_one_name_share_a_rate_and_a_refused_write_stores_nothing() {
     let (second, _) = node.token(json!({})).await;
     assert_eq!(
         column(node.ask(&first, puts(false, "own", &["a", "b"])).await, "results", "status"),
-        [204, 429]
+        [204, 204],
+        "the token has paid for both"
     );
     let refused = node
         .ask(&second, Request::put("/v1/kv/own/c", "x"))
         .await
         .expect_problem(429, "rate-limited");
     assert!(refused.text().contains("token t has reached its limit bytes_per_second"));
-    assert!(refused.header("Retry-After").is_some_and(|it| it.len() == 3), "hundreds of seconds");
+    assert!(refused.header("Retry-After").is_some_and(|it| it.len() == 4), "thousands of seconds");
     node.get(&first, "/v1/buckets").await.expect(200);
     let metrics = node.get(&node.admin, "/metrics").await.text();
     assert!(
         metrics
-            .contains(r#"starling_limited_total{limit="bytes_per_second",token="t",bucket=""} 2"#),
+            .contains(r#"starling_limited_total{limit="bytes_per_second",token="t",bucket=""} 1"#),
         "{metrics}"
     );
     for wrong in [json!({"stored_bytes": 1}), json!({"speed": 1}), json!({"requests_at_once": 0})] {
@@ -109,7 +110,7 @@ async fn tokens_of_one_name_share_a_rate_and_a_refused_write_stores_nothing() {
             .expect_problem(400, "invalid-request");
     }
     node.rule("PATCH", &path, json!({"limits": null})).await.expect(200);
-    assert_eq!(column(node.get(&second, "/v1/keys/own").await, "keys", "key"), ["a"]);
+    assert_eq!(column(node.get(&second, "/v1/keys/own").await, "keys", "key"), ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -293,6 +294,136 @@ async fn only_returned_values_are_charged_and_a_batch_stops_at_the_rate() {
         .expect(200);
     for status in [200, 429] {
         node.get(&node.admin, "/v1/kv/own/0").await.expect(status);
+    }
+}
+
+/// The length of the bodies whose price a test checks.
+const BODY_BYTES: usize = 100_000;
+
+/// A rate at which [`BODY_BYTES`] are paid off after 1,000 s.
+fn low_rate() -> Value {
+    json!({"bytes_per_second": 100})
+}
+
+/// The debt of a token or a bucket under [`low_rate`], in multiples of [`BODY_BYTES`].
+async fn bodies_owed(node: &SharedNode, token: &str, bucket: &str) -> u64 {
+    let answer = node.get(token, &format!("/v1/kv/{bucket}/absent")).await;
+    let seconds = answer.header("Retry-After").map_or(0, |it| it.parse().expect("a number"));
+    (seconds + 500) / 1_000
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_body_is_charged_once_whether_or_not_its_request_succeeds() {
+    let node = SharedNode::start().await;
+    let (token, path) = node.token(json!({})).await;
+    let text = "x".repeat(BODY_BYTES);
+    let batch = |is_atomic: bool, mut operation: Value| {
+        (operation["bucket"], operation["key"]) = (json!("BUCKET"), json!("k"));
+        json!({"atomic": is_atomic, "operations": [operation]}).to_string()
+    };
+    let (put, wrong) =
+        (json!({"method": "PUT", "text": text}), json!({"method": "POST", "edit": text}));
+    let announced = |bytes: usize| format!("Content-Length: {bytes}\r\n");
+    let cases = [
+        ("PUT /v1/kv/BUCKET/k", String::new(), text.clone(), 204, 1),
+        ("PUT /v1/kv/BUCKET/k", "If-Match: *\r\n".into(), text.clone(), 412, 1),
+        ("PUT /v1/kv/BUCKET/k", "Idempotency-Key: a b\r\n".into(), text.clone(), 400, 1),
+        ("PUT /v1/kv/BUCKET/k", announced(5 * BODY_BYTES), text.clone(), 400, 1),
+        ("PUT /v1/kv/BUCKET/k", announced(1 << 30), String::new(), 413, 0),
+        ("POST /v1/kv/BUCKET/k", String::new(), json!({"set": {"/a": text}}).to_string(), 200, 1),
+        ("POST /v1/kv/BUCKET/k", String::new(), text.clone(), 400, 1),
+        ("POST /v1/batch", String::new(), batch(false, put.clone()), 200, 1),
+        ("POST /v1/batch", String::new(), batch(true, put), 200, 1),
+        ("POST /v1/batch", String::new(), batch(false, wrong.clone()), 200, 1),
+        ("POST /v1/batch", String::new(), batch(true, wrong), 400, 1),
+    ];
+    for (number, (line, mut headers, body, status, owed)) in cases.into_iter().enumerate() {
+        let bucket = format!("own{number}");
+        let properties = json!({"exact": true, "limits": low_rate()});
+        node.rule("PATCH", &format!("/v1/buckets/{bucket}"), properties).await.expect(200);
+        node.rule("PATCH", &path, json!({"limits": low_rate()})).await.expect(200);
+        let body = body.replace("BUCKET", &bucket);
+        if !headers.starts_with("Content-Length") {
+            headers += &announced(body.len());
+        }
+        let request = format!(
+            "{} HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\n{headers}\r\n{body}",
+            line.replace("BUCKET", &bucket)
+        );
+        let mut connection = Connection::open(node.cluster.http(0)).await.expect("it listens");
+        connection.send(request.as_bytes()).await.expect("sent");
+        connection.finish_sending().await.expect("closed");
+        assert_eq!(
+            connection.answer("PUT").await.expect("a response").status,
+            status,
+            "case {number}"
+        );
+        let of_token = bodies_owed(&node, &token, "own").await;
+        assert_eq!(
+            [of_token, bodies_owed(&node, &node.admin, &bucket).await],
+            [owed; 2],
+            "case {number}"
+        );
+        // A request under no limit on bytes ends the token's debt.
+        node.rule(
+            "PATCH",
+            &path,
+            json!({"limits": {"bytes_per_second": null, "requests_at_once": 9}}),
+        )
+        .await
+        .expect(200);
+        node.get(&token, "/v1/kv/own/absent").await.expect(404);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_pays_for_a_forbidden_or_unreadable_batch_and_the_bucket_does_not() {
+    let node = SharedNode::start().await;
+    node.rule("PATCH", "/v1/buckets/other", json!({"limits": low_rate()})).await.expect(200);
+    let (token, path) = node.token(json!({"limits": low_rate()})).await;
+    let put =
+        json!({"method": "PUT", "bucket": "other", "key": "k", "text": "x".repeat(BODY_BYTES)});
+    for (operation, status) in [(put.clone(), 403), (json!([put]), 400)] {
+        node.rule("PATCH", &path, json!({"limits": low_rate()})).await.expect(200);
+        let batch = json!({"atomic": true, "operations": [operation]});
+        node.ask(&token, Request::json("POST", "/v1/batch", &batch)).await.expect(status);
+        assert_eq!(bodies_owed(&node, &token, "own").await, 1);
+        assert_eq!(bodies_owed(&node, &node.admin, "other").await, 0);
+        node.rule(
+            "PATCH",
+            &path,
+            json!({"limits": {"bytes_per_second": null, "requests_at_once": 9}}),
+        )
+        .await
+        .expect(200);
+        node.get(&token, "/v1/kv/own/absent").await.expect(404);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_neither_sends_nor_gets_a_value_costs_no_bytes() {
+    let node = SharedNode::start().await;
+    for kind in ["declared", "documents", "exact"] {
+        let (properties, key) = (format!("/v1/buckets/{kind}"), format!("/v1/kv/{kind}/k"));
+        node.rule("PATCH", &properties, json!({kind: true, "changes": true})).await.expect(200);
+        node.rule("PUT", &key, json!({"text": "x".repeat(BODY_BYTES)})).await.expect(204);
+        node.rule("PATCH", &properties, json!({"limits": low_rate()})).await.expect(200);
+        let long_ago = "Sun, 06 Nov 1994 08:49:37 GMT";
+        for (request, status) in [
+            (Request::new("PATCH", format!("{key}?ttl=1h")), 204),
+            (Request::new("HEAD", &key), 200),
+            (Request::get(&key).header("If-None-Match", "*"), 304),
+            (Request::get(&key).header("If-Match", "\"other\""), 412),
+            (Request::delete(&key).header("If-Unmodified-Since", long_ago), 412),
+            (Request::get(format!("/v1/keys/{kind}")), 200),
+            (Request::new("HEAD", format!("/v1/keys/{kind}?values=true")), 200),
+            (Request::new("HEAD", format!("/v1/changes/{kind}?since=beginning&values=true")), 200),
+        ] {
+            node.ask(&node.admin, request.clone()).await.expect(status);
+            assert_eq!(bodies_owed(&node, &node.admin, kind).await, 0, "{request:?}");
+        }
+        node.ask(&node.admin, Request::get(&key).header("Range", "bytes=0-1")).await.expect(200);
+        assert_eq!(bodies_owed(&node, &node.admin, kind).await, 1, "the whole value is returned");
     }
 }
 

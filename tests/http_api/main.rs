@@ -15,6 +15,7 @@ mod memory;
 mod opening;
 mod origins;
 mod parameters;
+mod places;
 mod reads;
 mod stopping;
 mod streams;

@@ -23,7 +23,8 @@ use starling_protocol::causality::{
     Content, Context, Dot, Modified, Resolve, Shown, Text, Value, Version,
 };
 use starling_types::{
-    ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, KeyPath, NodeId, RequestId, Serial,
+    ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, KeyPath, Limits, NodeId, RequestId,
+    Serial,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
@@ -69,6 +70,8 @@ pub struct Script {
     pub refused_change: Mutex<Option<TopologyError>>,
     pub finished: Mutex<Vec<(&'static str, String, String)>>,
     pub auth: Mutex<AuthMode>,
+    /// The limits of every bucket.
+    pub bucket_limits: Mutex<Limits>,
     /// The number of authentications that still succeed. After that, all tokens count as revoked.
     pub proofs: AtomicU64,
     /// The number of unauthorized requests that were served anyway.
@@ -161,6 +164,7 @@ impl Script {
             refused_change: Mutex::default(),
             finished: Mutex::default(),
             auth: Mutex::default(),
+            bucket_limits: Mutex::default(),
             proofs: AtomicU64::new(u64::MAX),
             served_strangers: AtomicU64::new(0),
         }
@@ -505,6 +509,14 @@ impl Service for Script {
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
         let bucket = Bucket::new("named").expect("valid");
         Ok(vec![(bucket.clone(), self.bucket(&bucket)?)])
+    }
+
+    fn has_limited_buckets(&self) -> bool {
+        !self.bucket_limits.lock().expect("no panic").is_empty()
+    }
+
+    fn limits_of(&self, _: &Bucket) -> Limits {
+        *self.bucket_limits.lock().expect("no panic")
     }
 
     fn auth(&self) -> AuthMode {

@@ -290,7 +290,7 @@ pub static ABOUT: [About; 63] = [
         "The request stopped arriving",
         [
             "The headers did not all arrive in time, or the body stalled for too long, or came slowly \
-             while other requests waited for the memory that it takes. Nothing was written.",
+             while other requests needed its memory or its place in requests_at_once. Nothing was written.",
             "Send the request again, without pausing; a large value at 256 KiB a second or more.",
         ],
     ),

@@ -35,13 +35,12 @@ pub async fn run(
     let (mut prepared, mut begun) = (Vec::new(), Vec::new());
     let mut terms = requested.atomic_terms();
     for (index, operation) in operations.iter().enumerate() {
+        judge(requested, first, operation).map_err(with_place(index))?;
+    }
+    requested.admit(operations)?;
+    for (index, operation) in operations.iter().enumerate() {
         let _parsing = requested.room_to_parse(operation).await;
-        let with_place = |failure: Failure| {
-            let detail =
-                format!("nothing of the batch was done: {}", at_index(index, &failure.detail()));
-            failure.with_detail(detail)
-        };
-        prepared.push(prepare(requested, first, operation, &mut terms).map_err(with_place)?);
+        prepared.push(prepare(requested, operation, &mut terms).map_err(with_place(index))?);
     }
     let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
     // Ignore the idempotency key of a read-only batch: only writes store a result for retries.
@@ -52,7 +51,6 @@ pub async fn run(
         &without_sessions(body, operations),
     )?
     .filter(|_| has_writes);
-    requested.admit(operations)?;
     for operation in &prepared {
         begun.push(match operation {
             AtomicOperation::Write(write) => Some(BegunWrite::new(app, call, write)),
@@ -95,6 +93,14 @@ pub async fn run(
     Ok(answer)
 }
 
+/// Makes the failure of one operation the failure of the whole batch.
+fn with_place(index: usize) -> impl FnOnce(Failure) -> Failure {
+    move |failure| {
+        let place = at_index(index, &failure.detail());
+        failure.with_detail(format!("nothing of the batch was done: {place}"))
+    }
+}
+
 /// The failure of a whole batch, from those of its operations.
 fn refusal_of(refusals: Vec<Failure>) -> Failure {
     let is_uneditable =
@@ -128,18 +134,26 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
     parts
 }
 
-/// Converts an operation into the node's type. `terms` has the options of the whole batch. Its session is replaced if
-/// this operation has a newer one.
-fn prepare<'a>(
+/// Checks that an operation is in the bucket of the first one, and that the caller may do it.
+fn judge(
     requested: &Requested<'_>,
     first: &Operation<'_>,
-    operation: &'a Operation<'a>,
-    terms: &mut RequestOptions,
-) -> Result<(Both<'a>, AtomicOperation), Failure> {
+    operation: &Operation<'_>,
+) -> Result<(), Failure> {
     if operation.said.bucket != first.said.bucket {
         let detail = "all operations of an atomic batch have to be in one exact bucket";
         return Err(Failure::new(Code::NotExact, detail));
     }
+    requested.judge(operation)
+}
+
+/// Converts an operation into the node's type. `terms` has the options of the whole batch. Its session is replaced if
+/// this operation has a newer one.
+fn prepare<'a>(
+    requested: &Requested<'_>,
+    operation: &'a Operation<'a>,
+    terms: &mut RequestOptions,
+) -> Result<(Both<'a>, AtomicOperation), Failure> {
     if operation.said.idempotency_key.is_some() {
         let detail = "an atomic batch has one Idempotency-Key; send it as a header";
         return Err(Failure::new(Code::InvalidRequest, detail));

@@ -68,6 +68,8 @@ pub async fn run(
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
+    call.timeout = asked.timeout()?;
+    body.meter(call);
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
     let mut share = room_for(app, request::most_memory(&body)).await?;
@@ -75,7 +77,7 @@ pub async fn run(
     share.iter_mut().for_each(|share| share.shrink_to(request::memory_of(&operations)));
     let first = operations.first().and_then(|first| operation::path(first).ok());
     call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
-    let requested = Requested::of(app, call, &asked, &operations)?;
+    let requested = Requested::of(app, call, &asked, &operations, body.len())?;
     let results = Results::new(app, call, operations.len(), share);
     if is_atomic {
         return Box::pin(atomic::run(app, call, &requested, &operations, &body, results)).await;

@@ -32,6 +32,7 @@ pub struct Requested<'a> {
     /// The options for reads and for writes; `None` if the batch has no such operation.
     terms: [Option<RequestOptions>; 2],
     call: &'a Call<'a>,
+    body_bytes: usize,
 }
 
 /// An operation that has ended.
@@ -90,6 +91,7 @@ impl<'a> Requested<'a> {
         call: &'a Call<'a>,
         asked: &RawParameters<'_>,
         operations: &[Operation<'_>],
+        body_bytes: usize,
     ) -> Result<Self, Failure> {
         let terms = |kind| -> Result<Option<RequestOptions>, Failure> {
             let is_such = |operation: &&Operation<'_>| operation.is_read() == (kind == Kind::Read);
@@ -109,7 +111,7 @@ impl<'a> Requested<'a> {
             }))
         };
         let terms = [terms(Kind::Read)?, terms(Kind::Write)?];
-        Ok(Self { app, terms, call })
+        Ok(Self { app, terms, call, body_bytes })
     }
 
     /// Picks one set of options for a non-empty atomic batch: either the reads' or the writes'. Writes to an exact
@@ -133,15 +135,12 @@ impl<'a> Requested<'a> {
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
             let _parsing = self.room_to_parse(operation).await;
-            let (expected, wanted) = match expected_by(operation) {
+            let admitted =
+                self.judge(operation).and_then(|()| self.admit(std::slice::from_ref(operation)));
+            let (expected, wanted) = match admitted.and_then(|()| expected_by(operation)) {
                 Ok(expected) => {
                     let wanted = self.wanted(operation, &expected, session);
-                    (
-                        expected,
-                        wanted.and_then(|it| {
-                            self.admit(std::slice::from_ref(operation)).map(|()| it)
-                        }),
-                    )
+                    (expected, wanted)
                 }
                 Err(failure) => ((None, None), Err(failure)),
             };
@@ -205,28 +204,35 @@ impl<'a> Requested<'a> {
             })
     }
 
+    /// Checks the caller's rights for an operation.
+    pub(super) fn judge(&self, operation: &Operation<'_>) -> Result<(), Failure> {
+        let path = path(operation)?;
+        let right = if operation.is_read() { Right::Read } else { Right::Write };
+        self.app.judge_operation(self.call, right, &path.bucket)?;
+        self.app.judge_keys(self.call, path.key.as_bytes())
+    }
+
     /// Checks and charges the token's and the bucket's limits for these operations as one unit. They must all be in one
-    /// bucket.
+    /// bucket. Call this after [`Self::judge`], so that no stranger uses up a bucket's rates. Call it before
+    /// [`Self::wanted`], so that invalid operations are paid for too.
     pub(super) fn admit(&self, operations: &[Operation<'_>]) -> Result<(), Failure> {
         let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
             return Ok(());
         };
         let (limiter, bucket) = (&self.app.limiter, path(first)?.bucket);
-        if operations
-            .iter()
-            .any(|it| matches!(it.said.method, BatchMethod::Put | BatchMethod::Post))
-        {
-            limiter.check_quota(&bucket)?;
-        }
         let bytes = operations.iter().map(|operation| operation.value.len() as u64).sum();
-        limiter.admit(
-            self.call,
-            Some(&bucket),
-            RequestCost { requests: operations.len() as u64, bytes },
-        )
+        let cost = RequestCost { requests: operations.len() as u64, bytes };
+        // The token has paid for the body. If that debt refused operations, it would pay for them again in a retry.
+        let has_reads = operations.iter().any(Operation::is_read);
+        let own_bytes = if has_reads { self.body_bytes as u64 } else { u64::MAX };
+        limiter.admit(self.call, Some(&bucket), cost, own_bytes)?;
+        let stores =
+            |it: &Operation<'_>| matches!(it.said.method, BatchMethod::Put | BatchMethod::Post);
+        if operations.iter().any(stores) { limiter.check_quota(&bucket) } else { Ok(()) }
     }
 
-    /// Converts an operation into a read or a write. If `session` is given, it replaces the operation's session token.
+    /// Converts an operation that has passed [`Self::judge`] into a read or a write. If `session` is given, it replaces
+    /// the operation's session token.
     pub(super) fn wanted(
         &self,
         operation: &Operation<'_>,
@@ -240,9 +246,6 @@ impl<'a> Requested<'a> {
             return Err(Failure::new(Code::InvalidRequest, detail));
         }
         let path = path(operation)?;
-        let right = if operation.is_read() { Right::Read } else { Right::Write };
-        self.app.judge_operation(self.call, right, &path.bucket)?;
-        self.app.judge_keys(self.call, path.key.as_bytes())?;
         let [reading, writing] = &self.terms;
         let terms = if operation.is_read() { reading } else { writing };
         let mut terms =

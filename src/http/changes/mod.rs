@@ -37,6 +37,7 @@ pub async fn follow(
 ) -> Result<Answer, Failure> {
     let is_stream = accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head();
     let (mut follow, wait) = options::parse(app, call)?;
+    call.timeout = follow.timeout;
     follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
     app.judge_keys(call, &follow.prefix)?;
     let (meter, with_values) = (PageMeter::new(app, call, &follow.bucket), follow.with_values);

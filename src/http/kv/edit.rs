@@ -30,6 +30,7 @@ pub async fn edit(
     let path = call.key_path()?;
     let head = call.head;
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
+    body.meter(call);
     let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await?;
     let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
     make_edit(&mut write, source.clone())?;

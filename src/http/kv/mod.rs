@@ -36,6 +36,7 @@ pub fn terms(
     let max_staleness_ms = asked.max_staleness_ms(kind)?;
     let session =
         asked.session().map(|token| session(&*app.service, token, bucket, key)).transpose()?;
+    call.timeout = terms.timeout;
     call.level = terms
         .level
         .map_or(if max_staleness_ms.is_some() { "bounded" } else { "default" }, level_label);

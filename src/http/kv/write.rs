@@ -39,6 +39,7 @@ pub async fn put(
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
+    body.meter(call);
     // Read the body last, so that a request with invalid headers is rejected before the client sends its body.
     let bytes = body.read(app.limits.max_value_bytes).await?;
     take_body(call, &mut write, bytes)?;

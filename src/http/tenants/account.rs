@@ -8,6 +8,10 @@ use starling_types::{Limit, Limits};
 
 const RATES: [Limit; 2] = [Limit::RequestsPerSecond, Limit::BytesPerSecond];
 
+/// A tenant counts as crowded for this long after `requests_at_once` has refused a request. Each slow transfer checks
+/// at least once in this time.
+const CROWDED_FOR: Duration = Duration::from_secs(1);
+
 /// The amounts charged against `requests_per_second` and `bytes_per_second`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestCost {
@@ -17,12 +21,14 @@ pub struct RequestCost {
 
 #[derive(Debug)]
 pub(super) struct TenantAccount {
-    limits: Limits,
+    pub limits: Limits,
     /// The remaining allowance for each of [`RATES`], as in a token bucket. It may go negative, because otherwise a
     /// value larger than one second's allowance could never pass.
     balances: [f64; 2],
     refilled: Instant,
     pub open_requests: u64,
+    /// When `requests_at_once` last refused a request.
+    crowded_at: Option<Instant>,
 }
 
 impl TenantAccount {
@@ -32,6 +38,7 @@ impl TenantAccount {
             balances: [f64::INFINITY; 2],
             refilled: now,
             open_requests: 0,
+            crowded_at: None,
         }
     }
 
@@ -60,8 +67,24 @@ impl TenantAccount {
         spent.filter_map(time).max_by_key(|(_, time)| *time)
     }
 
-    pub fn has_no_place(&self) -> bool {
-        self.limits.get(Limit::RequestsAtOnce).is_some_and(|most| self.open_requests >= most)
+    /// Like [`Self::debt`], but a request is not refused for a debt of up to `own_bytes`.
+    pub fn debt_beyond(&self, own_bytes: u64) -> Option<(Limit, Duration)> {
+        let (limit, wait) = self.debt()?;
+        if self.balances[1] + own_bytes as f64 <= 0.0 {
+            return Some((limit, wait));
+        }
+        (self.balances[0] <= 0.0).then_some((Limit::RequestsPerSecond, wait))
+    }
+
+    /// Checks `requests_at_once` for one more request. If all places are taken, slow transfers have to give way.
+    pub fn refuse_place(&mut self, now: Instant) -> Option<(Limit, Duration)> {
+        self.limits.get(Limit::RequestsAtOnce).filter(|most| self.open_requests >= *most)?;
+        self.crowded_at = Some(now);
+        Some((Limit::RequestsAtOnce, Duration::ZERO))
+    }
+
+    pub fn is_crowded(&self, now: Instant) -> bool {
+        self.crowded_at.is_some_and(|at| now < at + CROWDED_FOR)
     }
 
     /// Whether the account equals a new one, so that it can be removed.

@@ -2,6 +2,7 @@
 
 mod account;
 mod hold_back;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,11 +15,13 @@ use tokio::time::{Instant, sleep_until};
 pub use self::account::RequestCost;
 use self::account::TenantAccount;
 use self::hold_back::HoldBack;
+pub use self::transfer::TransferMeter;
 use crate::access::bucket_of;
-use crate::answer::Payload;
+use crate::answer::Answer;
 use crate::app::{Call, Observer};
 use crate::error::{Code, Failure};
 use crate::router::RouteKind;
+use starling_node::memory::SMALL_BYTES;
 use starling_node::operation::{Caller, Service};
 use starling_protocol::causality::Content;
 use starling_protocol::cluster::Holder;
@@ -96,12 +99,24 @@ impl Metered {
     }
 
     /// Hands the request's concurrency slots to the response body, which frees them once it is sent. Then delays the
-    /// response if a limit rejected the request.
-    pub async fn finish(self, body: &mut Payload) {
-        body.keep_places(self.places);
+    /// response if a limit rejected the request. `timeout` limits a large download while others need its slots.
+    pub async fn finish(self, answer: &mut Answer, timeout: Duration) {
+        if answer.body().len() > SMALL_BYTES as u64
+            && let Some(meter) = TransferMeter::new(&self, timeout)
+        {
+            answer.extensions_mut().insert(meter);
+        }
+        answer.body_mut().keep_places(self.places);
         if let Some(release) = self.held_until {
             sleep_until(release).await;
         }
+    }
+}
+
+impl Call<'_> {
+    /// The meter for the request's body; `None` if no limit concerns the request.
+    pub(crate) fn upload_meter(&self) -> Option<TransferMeter> {
+        self.may_be_limited.then(|| TransferMeter::new(&lock(&self.metered), self.timeout))?
     }
 }
 
@@ -138,18 +153,22 @@ impl Limiter {
             return Ok(());
         }
         let bucket = bucket_of(call);
-        self.admit(call, bucket.as_ref(), RequestCost { requests: 1, bytes: 0 })?;
+        self.admit(call, bucket.as_ref(), RequestCost { requests: 1, bytes: 0 }, 0)?;
         let stores = matches!(call.head.method, Method::PUT | Method::POST);
         bucket.filter(|_| stores).map_or(Ok(()), |bucket| self.check_quota(&bucket))
     }
 
     /// Charges `cost` to the token and the bucket, or fails if either has reached a limit. A request takes one
     /// `requests_at_once` slot from each, however many operations it has.
+    ///
+    /// The bytes of `cost` are values in a batch. Only the bucket pays them, because the token has paid for the whole
+    /// body. A debt of the token of up to `own_bytes` is ignored.
     pub fn admit(
         &self,
         call: &Call<'_>,
         bucket: Option<&Bucket>,
         cost: RequestCost,
+        own_bytes: u64,
     ) -> Result<(), Failure> {
         let tenants = self.tenants(call.caller.as_ref(), bucket);
         if tenants.is_empty() {
@@ -160,13 +179,15 @@ impl Limiter {
             metered.places.iter().all(|it| it.tenant != *tenant)
         };
         let is_prepaid = metered.is_prepaid;
-        let has_paid = |tenant: &Tenant| is_prepaid && matches!(tenant, Tenant::Token(_));
+        let is_token = |tenant: &Tenant| matches!(tenant, Tenant::Token(_));
+        let has_paid = |tenant: &Tenant| is_prepaid && is_token(tenant);
         for (tenant, limits) in tenants.iter().filter(|(tenant, _)| !has_paid(tenant)) {
             let account = accounts.of(tenant, *limits);
-            let is_crowded = account.has_no_place() && is_new(&metered, tenant);
-            if let Some((limit, wait)) =
-                account.debt().or(is_crowded.then_some((Limit::RequestsAtOnce, Duration::ZERO)))
-            {
+            let mut reached = account.debt_beyond(if is_token(tenant) { own_bytes } else { 0 });
+            if reached.is_none() && is_new(&metered, tenant) {
+                reached = account.refuse_place(Instant::now());
+            }
+            if let Some((limit, wait)) = reached {
                 drop(accounts);
                 metered
                     .held_until
@@ -179,7 +200,7 @@ impl Limiter {
             let account = accounts.of(&tenant, limits);
             account.charge(RequestCost {
                 requests: cost.requests - u64::from(has_paid(&tenant)),
-                ..cost
+                bytes: if is_token(&tenant) { 0 } else { cost.bytes },
             });
             if is_new(&metered, &tenant) {
                 account.open_requests += 1;
@@ -262,10 +283,7 @@ impl Limiter {
         }
         let value = limits.get(limit).unwrap_or_default();
         let (code, advice) = match limit {
-            Limit::StoredBytes => (
-                Code::QuotaExceeded,
-                "expired values count until their purge. Delete keys and wait up to 20 s",
-            ),
+            Limit::StoredBytes => (Code::QuotaExceeded, "delete keys and wait up to 20 s"),
             _ => (Code::RateLimited, "retry after a pause"),
         };
         let detail = format!(
