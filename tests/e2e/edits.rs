@@ -248,6 +248,44 @@ async fn a_repeated_batch_counts_once_or_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_limit_of_writes_of_one_document_holds_for_puts_and_deletes() {
+    let cluster = started(1).await;
+    for write in [json!({"method": "PUT", "json": {}}), json!({"method": "DELETE"})] {
+        let named = |at| {
+            let mut write = write.clone();
+            (write["bucket"], write["key"]) = (json!("documents"), json!("k"));
+            write["idempotency_key"] = json!(format!("k{at}"));
+            write
+        };
+        let writes = batch(false, &(0..65).map(named).collect());
+        cluster.ask(0, writes).await.expect_problem(400, "invalid-request");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_may_name_a_sender_only_once_for_each_document() {
+    let cluster = started(1).await;
+    for (case, (bucket, keys, senders, status)) in [
+        ("documents", ["a", "a"], ["s", "s"], 400),
+        ("documents", ["a", "a"], ["s", "t"], 200),
+        ("documents", ["b", "c"], ["s", "s"], 200),
+        ("exact", ["a", "a"], ["s", "s"], 200),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let post = |at: usize| {
+            json!({"method": "POST", "bucket": bucket, "key": keys[at], "sender": senders[at],
+                                      "edit": {"increment": {"/n": 1}}, "idempotency_key": format!("{case}-{at}")})
+        };
+        let send = || cluster.ask(0, batch(false, &json!([post(0), post(1)])));
+        let (first, retry) = (send().await, send().await.json());
+        let replayed = [0, 1].map(|at| retry["results"][at]["replayed"] == true);
+        assert_eq!((first.status, replayed), (status, [status == 200; 2]), "{retry}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_edits_and_the_benchmark_counts_every_increment() {
     let cluster = started(1).await;
     let node = format!("http://{}", cluster.http(0));

@@ -9,7 +9,7 @@ mod operation;
 pub mod request;
 mod results;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -27,7 +27,6 @@ use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::parameters::{Kind, RawParameters};
-use starling_api::batch::BatchMethod;
 use starling_node::memory::{SMALL_BYTES, Share};
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_types::KeyPath;
@@ -95,24 +94,29 @@ async fn room_for(app: &App, bytes: usize) -> Result<Option<Share>, Failure> {
     if bytes <= SMALL_BYTES { Ok(None) } else { app.make_room(bytes).await.map(Some) }
 }
 
-/// Rejects a batch with too many idempotency keys for one document. The document could forget the earliest keys, and a
-/// retry would then apply those edits twice.
+/// Rejects a batch after which a document could have forgotten some of the batch's idempotency keys. A retry would apply
+/// those writes twice. A document keeps a limited number of receipts, and only the latest one of each sender.
 fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure> {
-    if operations.iter().all(|operation| operation.said.method != BatchMethod::Post) {
-        return Ok(());
-    }
-    let mut counts: HashMap<_, usize> = HashMap::new();
+    let (mut counts, mut senders) = (HashMap::<_, usize>::new(), HashSet::new());
     for operation in operations.iter().filter(|it| it.said.idempotency_key.is_some()) {
-        let count = counts.entry((&*operation.said.bucket, &operation.key)).or_default();
+        let name = (&*operation.said.bucket, &operation.key);
+        let count = counts.entry(name).or_default();
         *count += 1;
+        let sender = operation.said.sender.as_deref();
+        let (what, advice) = if *count == MOST_WRITES_OF_A_DOCUMENT + 1 {
+            let what =
+                format!("more than {MOST_WRITES_OF_A_DOCUMENT} writes with an idempotency_key");
+            (what, "Join them into one write, or send several batches")
+        } else if sender.is_some_and(|sender| !senders.insert((name, sender))) {
+            ("two writes with the same sender".into(), "Give each its own sender, or none")
+        } else {
+            continue;
+        };
         let is_document =
             |path: &KeyPath| app.service.bucket(&path.bucket).is_ok_and(|it| it.documents);
-        if *count == MOST_WRITES_OF_A_DOCUMENT + 1
-            && let Some(path) = operation::path(operation).ok().filter(is_document)
-        {
+        if let Some(path) = operation::path(operation).ok().filter(is_document) {
             let detail = format!(
-                "nothing of the batch was done: it has more than {MOST_WRITES_OF_A_DOCUMENT} writes with an idempotency_key \
-                 of the document {:?}, so a retry could count them twice. Join them into one edit, or send several batches",
+                "nothing of the batch was done: for the document {:?} it has {what}, so a retry could apply them twice. {advice}",
                 String::from_utf8_lossy(path.key.as_bytes())
             );
             return Err(Failure::new(Code::InvalidRequest, detail));
