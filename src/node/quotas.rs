@@ -61,12 +61,15 @@ impl Quotas {
 
     /// Tells a node the sizes of buckets in some of this node's vnodes.
     pub fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
-        let CoreParts { layout, replica, .. } = &self.parts;
+        let CoreParts { runtime, layout, replica, .. } = &self.parts;
         layout.serving_at(at)?;
         if vnodes.iter().any(|vnode| replica.vnodes.is_incomplete(*vnode)) {
             return Err(Refusal::Incomplete);
         }
-        Ok(Answer::Sizes(buckets.iter().map(|bucket| replica.sizes.sum(bucket, vnodes)).collect()))
+        let now_ms = runtime.shared_ms();
+        Ok(Answer::Sizes(
+            buckets.iter().map(|bucket| replica.sizes.sum(bucket, vnodes, now_ms)).collect(),
+        ))
     }
 
     fn samples(&self) -> Vec<Sample> {
@@ -176,6 +179,8 @@ impl Recurring for QuotaUpkeep {
     async fn round(&mut self, _: &Report) -> Stand {
         let Some(layout) = self.quotas.parts.layout.get() else { return Stand::Done };
         (self.seen, self.next) = (Some(layout.stamp), Some(Instant::now() + SUM_EVERY));
+        let CoreParts { runtime, replica, .. } = &self.quotas.parts;
+        replica.sizes.drop_expired(runtime.shared_ms());
         let mut sums = self.quotas.sum_all(&layout).await;
         let mut stand = Stand::Done;
         for (bucket, _) in layout.state.features.quotas() {

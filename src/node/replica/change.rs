@@ -25,7 +25,7 @@ use crate::replica::hints::HintsOfBatch;
 use crate::replica::index::{Indexes, RowBudget};
 use crate::replica::locks::KeyGuard;
 use crate::replica::reading::Unreadable;
-use crate::replica::sizes::{SizeChange, stored_bytes};
+use crate::replica::sizes::{SizeChange, StoredBytes};
 use crate::replica::staged::{Act, Staged};
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use crate::replica::vnodes::Retirement;
@@ -208,10 +208,10 @@ impl Replica {
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
         let indexed = self.layout.has_indexes(&place.path.bucket).then(|| stored.record.clone());
-        let before = stored_bytes(&place.path.key, &stored.record);
+        let before = StoredBytes::of(&place.path.key, &stored.record);
         let mut staged = self.stage(place, stored, next, terms)?;
         staged.size =
-            SizeChange { before, after: stored_bytes(&place.path.key, &staged.changed.record) };
+            SizeChange { before, after: StoredBytes::of(&place.path.key, &staged.changed.record) };
         refuse_if_full(&self.disk, terms, &staged)?;
         if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
             let records = [&*before, &*staged.changed.record];
@@ -303,14 +303,14 @@ impl Replica {
             Some(Some((earlier, ..))) => {
                 at = *earlier;
                 changes[at].change.after = change.after;
-                changes[at].size.after = staged.size.after;
+                changes[at].size.after = std::mem::take(&mut staged.size.after);
                 changes[at].ends_quarantine |= staged.ends_quarantine;
             }
             _ => changes.push(Queued {
                 place,
                 change,
                 ends_quarantine: staged.ends_quarantine,
-                size: staged.size,
+                size: std::mem::take(&mut staged.size),
             }),
         }
         if let Some(repeated) = repeated {
@@ -376,7 +376,7 @@ impl Replica {
     ) {
         let Err(error) = outcome else {
             for Queued { place, change, ends_quarantine, size } in changes {
-                self.sizes.change(place, *size);
+                self.sizes.change(place, size);
                 self.trees.change_tree(place, *change);
                 if *ends_quarantine {
                     self.quarantine.forget_key(place);

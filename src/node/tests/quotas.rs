@@ -130,12 +130,46 @@ async fn writes_before_in_and_after_the_page_of_a_scan_count_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_values_and_siblings_count() {
+async fn a_sibling_counts_until_it_expires() {
     let world = filled(quota(), 1).await;
     let mut put = world.put(1, &key(0), "12345").seen_nothing();
-    put.write.lifespan = "1s".parse().unwrap();
+    put.write.lifespan = "30s".parse().unwrap();
     put.ok().await;
     assert_used(&world, &[1], Some(15)).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_used(&world, &[1], Some(10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_and_deleted_values_count_in_no_kind_of_bucket() {
+    for kind in ["declared", "documents", "exact"] {
+        let mut world = filled(json!({kind: true, "ttl": "100s"}), 0).await;
+        let used = |world: &World| world.member(1).node.used_bytes(&key(0).bucket).unwrap();
+        // A scan counts the first value, and a change counts the second.
+        world.put(1, &key(0), "{}").ok().await;
+        patch(&world, quota()).await.unwrap();
+        sleep(Duration::from_secs(20)).await;
+        let one = used(&world);
+        assert!(one >= 6, "{kind}");
+        world.put(1, &key(1), "{}").ok().await;
+        world.put(1, &key(2), "{}").ok().await;
+        world.delete(1, &key(2)).ok().await;
+        assert_used(&world, &[1, 2, 3], Some(2 * one)).await;
+        sleep(Duration::from_secs(80)).await;
+        assert_used(&world, &[1, 2, 3], Some(0)).await;
+        // Replacing an expired value subtracts nothing, and a scan finds the same size.
+        let mut put = world.put(1, &key(0), "{}");
+        put.write.lifespan = "none".parse().unwrap();
+        put.ok().await;
+        sleep(Duration::from_secs(20)).await;
+        let lasting = used(&world);
+        assert!((6..2 * one).contains(&lasting), "{kind}: {lasting}");
+        for node in 1..=3 {
+            world.stop(node).await;
+        }
+        world.start(&[1, 2, 3]).await;
+        assert_used(&world, &[1, 2, 3], Some(lasting)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

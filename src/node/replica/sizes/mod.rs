@@ -1,7 +1,9 @@
 //! The size of each bucket with a quota, in each vnode (correctness, section 18).
 //!
-//! A scan measures it (`upkeep.rs`), and each committed change adds its difference. Sizes are only in memory.
+//! A scan measures it (`upkeep.rs`), and each committed change adds its difference. Sizes are only in memory. They
+//! are kept by expiry (`stored_bytes.rs`), so a value stops counting without a change or a scan.
 
+mod stored_bytes;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -12,29 +14,22 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub(super) use self::stored_bytes::StoredBytes;
 pub use self::upkeep::SizeUpkeep;
 use crate::layout::Place;
-use starling_protocol::causality::Record;
-use starling_types::{Bucket, Key, VnodeId};
-
-/// The length of a key plus all its values, including expired ones. 0 for a deleted key.
-pub(super) fn stored_bytes(key: &Key, record: &Record) -> u64 {
-    let kept = record.versions().iter().filter(|version| !version.head().is_deletion());
-    let values =
-        kept.filter_map(|version| Some(version.value()?.body.len())).reduce(|sum, more| sum + more);
-    values.map_or(0, |values| (key.as_bytes().len() + values) as u64)
-}
+use starling_types::{Bucket, VnodeId};
 
 /// The size of a record before and after a change.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct SizeChange {
-    pub before: u64,
-    pub after: u64,
+    pub before: StoredBytes,
+    pub after: StoredBytes,
 }
 
 impl SizeChange {
-    const fn add_to(self, sum: &mut u64) {
-        *sum = (*sum + self.after).saturating_sub(self.before);
+    fn add_to(&self, sum: &mut StoredBytes) {
+        sum.subtract(&self.before);
+        sum.add(&self.after);
     }
 }
 
@@ -54,7 +49,7 @@ struct SizeTable {
 
 #[derive(Debug)]
 struct MeasuredSize {
-    bytes: u64,
+    bytes: StoredBytes,
     scanned: Instant,
 }
 
@@ -64,21 +59,29 @@ struct SizeScan {
     of: (Bucket, VnodeId),
     /// The records before this key are counted in `bytes`.
     next: Bytes,
-    bytes: u64,
+    bytes: StoredBytes,
     /// The new sizes of uncounted records that changed since the read of the current page began.
-    changed: BTreeMap<Bytes, u64>,
+    changed: BTreeMap<Bytes, StoredBytes>,
 }
 
 impl Sizes {
     /// The size of a bucket in some vnodes; `None` unless all are measured.
-    pub fn sum(&self, bucket: &Bucket, vnodes: &[VnodeId]) -> Option<u64> {
+    pub fn sum(&self, bucket: &Bucket, vnodes: &[VnodeId], now_ms: u64) -> Option<u64> {
         let table = self.lock();
-        vnodes.iter().map(|vnode| Some(table.measured.get(&(bucket.clone(), *vnode))?.bytes)).sum()
+        vnodes
+            .iter()
+            .map(|vnode| Some(table.measured.get(&(bucket.clone(), *vnode))?.bytes.at(now_ms)))
+            .sum()
+    }
+
+    /// Frees the memory that accounts for expired values. Call this regularly.
+    pub fn drop_expired(&self, now_ms: u64) {
+        self.lock().measured.values_mut().for_each(|size| size.bytes.drop_expired(now_ms));
     }
 
     /// Counts a committed change. The caller holds the key's lock.
-    pub(super) fn change(&self, place: &Place, change: SizeChange) {
-        if change.before == change.after || !self.is_used.load(Ordering::SeqCst) {
+    pub(super) fn change(&self, place: &Place, change: &SizeChange) {
+        if !self.is_used.load(Ordering::SeqCst) || change.before == change.after {
             return;
         }
         let (of, mut table) = ((place.path.bucket.clone(), place.vnode), self.lock());
@@ -87,7 +90,7 @@ impl Sizes {
         }
         match table.scan.as_mut().filter(|scan| scan.of == of) {
             Some(scan) if *place.key() < scan.next => change.add_to(&mut scan.bytes),
-            Some(scan) => drop(scan.changed.insert(place.key().clone(), change.after)),
+            Some(scan) => drop(scan.changed.insert(place.key().clone(), change.after.clone())),
             None => {}
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::{MeasuredSize, SizeScan, stored_bytes};
+use super::{MeasuredSize, SizeScan, StoredBytes};
 use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::runtime::pace::Pace;
@@ -104,7 +104,7 @@ impl SizeUpkeep {
         sizes.lock().scan = Some(SizeScan {
             of: (bucket, vnode),
             next: Bytes::new(),
-            bytes: 0,
+            bytes: StoredBytes::default(),
             changed: BTreeMap::new(),
         });
         let mut pace = Pace::new(runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
@@ -128,14 +128,17 @@ impl SizeUpkeep {
         let size_of = |(key, stored): &(Bytes, Bytes)| {
             let ((_, path), record) =
                 (parse_record_key(key).ok()?, Record::from_stored_bytes(stored.clone()).ok()?);
-            Some((key.clone(), stored_bytes(&path.key, &record)))
+            Some((key.clone(), StoredBytes::of(&path.key, &record)))
         };
-        let mut records: BTreeMap<Bytes, u64> = page.entries.iter().filter_map(size_of).collect();
+        let mut records: BTreeMap<Bytes, StoredBytes> =
+            page.entries.iter().filter_map(size_of).collect();
+        let now_ms = self.replica.runtime.shared_ms();
         let mut table = self.replica.sizes.lock();
         let mut scan = table.scan.take()?;
         let changed = std::mem::take(&mut scan.changed).into_iter();
         records.extend(changed.filter(|(key, _)| page.next.as_ref().is_none_or(|next| key < next)));
-        scan.bytes += records.values().sum::<u64>();
+        records.values().for_each(|size| scan.bytes.add(size));
+        scan.bytes.drop_expired(now_ms);
         match page.next.clone() {
             Some(next) => table.scan = Some(SizeScan { next, ..scan }),
             None => drop(
