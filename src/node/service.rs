@@ -162,7 +162,7 @@ impl Service for Arc<Node> {
     }
 
     fn exact_group<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
-        Box::pin(self.exact.group_view(bucket))
+        Box::pin(self.overview.group(bucket))
     }
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {

@@ -8,6 +8,7 @@ mod clocks;
 mod copies;
 mod facts;
 mod groups;
+mod leaders;
 mod own;
 mod verdict;
 mod views;

@@ -146,6 +146,36 @@ async fn a_bucket_without_a_majority_has_no_leader_and_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_bucket_whose_leader_has_died_is_shown_with_a_new_one() {
+    // Ask before and after the failure detector has noticed.
+    for pause in [0, 20] {
+        let mut world = with_exact_bucket(World::new(3)).await;
+        let first = leader(&world, 1).await.expect("it has one");
+        sleep(Duration::from_secs(5)).await;
+        world.crash(first);
+        sleep(Duration::from_secs(pause)).await;
+        let next = leader(&world, first % 3 + 1).await;
+        assert!(next.is_some_and(|next| next != first), "after {pause} s: {next:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_whose_voters_run_but_are_cut_apart_has_no_leader() {
+    let mut world = with_exact_bucket(World::new(4)).await;
+    let group = world.member(1).node.exact_group(&bucket()).await.expect("it is exact");
+    let mut nodes = [1, 2, 3, 4];
+    nodes.sort_by_key(|node| {
+        (group.leader == Some(id(*node)), group.members.iter().any(|it| it.node == id(*node)))
+    });
+    let [outsider, one, other, first] = nodes;
+    world.crash(first);
+    world.network.cut(&address(one), &address(other));
+    world.network.cut(&address(other), &address(one));
+    let group = world.member(outsider).node.exact_group(&bucket()).await.expect("it is exact");
+    assert_eq!((group.leader, group.members.iter().filter(|it| it.up).count()), (None, 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn min_revision_raises_the_revisions_of_an_exact_bucket_only() {
     let world = with_exact_bucket(World::new(3)).await;
     let raise = async |name: &str, revision| {
