@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::display_as_in_json;
-use super::indexes::{IndexState, IndexView, IndexesShape};
+use super::indexes::{IndexPatch, IndexState, IndexView, IndexesShape};
 use super::limits::{LimitValues, LimitsPatch};
 pub use starling_protocol::causality::Resolve;
 use starling_types::{Bucket, IndexName, Level, NodeId, Separator, SiteName, Ttl};
@@ -279,7 +279,7 @@ pub struct BucketChange {
     pub declared: Option<bool>,
     /// All its indexes, by their names. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
-    #[schemars(with = "IndexesShape")]
+    #[schemars(with = "IndexesShape<IndexView>")]
     pub indexes: Option<Value>,
     /// Accepted but ignored, so that the response of a GET can be sent back unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -366,9 +366,9 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub declared: Option<Option<bool>>,
-    /// The indexes to declare, by their names. `null` drops one, or all.
+    /// The indexes to declare or change, by their names. `null` drops one, or all.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
-    #[schemars(with = "IndexesShape")]
+    #[schemars(with = "IndexesShape<IndexPatch>")]
     pub indexes: Option<Value>,
     /// The limits to change. `null` removes one, or all.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]

@@ -6,8 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::buckets::read_present;
 use super::display_as_in_json;
-use starling_protocol::cluster::IndexChange;
+use starling_protocol::cluster::{IndexChange, IndexEdit};
 use starling_protocol::index::{BuildState, IndexDefinition};
 use starling_types::IndexName;
 
@@ -58,39 +59,53 @@ impl From<&BuildState> for IndexState {
     }
 }
 
-/// The shape of the property `indexes` in a request.
-pub(super) type IndexesShape = Option<BTreeMap<String, Option<IndexView>>>;
+/// A merge patch of an index's declaration.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct IndexPatch {
+    /// JSON Pointers, such as `/status`. A new index needs them. Unchanged if omitted.
+    #[serde(deserialize_with = "read_present")]
+    #[schemars(with = "Vec<String>", length(min = 1, max = 4))]
+    fields: Option<Vec<String>>,
+    /// Whether no two keys may have the same values in these fields. Only in an exact bucket. Unchanged if omitted.
+    #[serde(deserialize_with = "read_present")]
+    #[schemars(with = "Option<bool>")]
+    unique: Option<Option<bool>>,
+}
 
-/// Parses the `indexes` property of a request. If `drops_others` is set, the result also drops every index that the
-/// request omits.
+/// The shape of the property `indexes` in a request.
+pub(super) type IndexesShape<Index> = Option<BTreeMap<String, Option<Index>>>;
+
+/// Parses the `indexes` property of a request. With `is_whole`, it replaces all declarations. Otherwise it is a merge
+/// patch of them. [`IndexChange::applied`] checks the fields.
 ///
 /// # Errors
 /// A sentence that says what is wrong.
-pub fn parse_indexes(indexes: &Value, drops_others: bool) -> Result<IndexChange, String> {
+pub fn parse_indexes(indexes: &Value, is_whole: bool) -> Result<IndexChange, String> {
     const EXAMPLE: &str = r#"{"fields": ["/status", "/date"], "unique": false}"#;
     let declarations = match indexes {
         Value::Null => return Ok(IndexChange { drops_others: true, ..IndexChange::default() }),
         Value::Object(declarations) => declarations,
         _ => return Err(format!(r#"indexes is an object, such as {{"by-status": {EXAMPLE}}}"#)),
     };
-    let is_known = |field: &String| ["fields", "unique"].contains(&field.as_str());
     let mut named = BTreeMap::new();
     for (name, declaration) in declarations {
         let name = IndexName::new(name).map_err(|error| format!("indexes is wrong: {error}"))?;
-        let has_shape = declaration.as_object().is_some_and(|fields| fields.keys().all(is_known));
-        let definition = match IndexView::deserialize(declaration) {
+        let edit = match IndexPatch::deserialize(declaration) {
             _ if declaration.is_null() => None,
-            Ok(IndexView { fields, unique }) if has_shape => Some(
-                IndexDefinition::new(&fields, unique)
-                    .map_err(|why| format!("index {name} is wrong: {why}"))?,
-            ),
+            Ok(IndexPatch { fields, unique })
+                if declaration.is_object() && (fields.is_some() || !is_whole) =>
+            {
+                let is_unique = unique.map(Option::unwrap_or_default).or(is_whole.then_some(false));
+                Some(IndexEdit { fields, is_unique })
+            }
             _ => {
                 return Err(format!(
                     "index {name} is wrong: write it as {EXAMPLE}, or as null to drop it"
                 ));
             }
         };
-        named.insert(name, definition);
+        named.insert(name, edit);
     }
-    Ok(IndexChange { drops_others, named, failed: Vec::new() })
+    Ok(IndexChange { drops_others: is_whole, named, failed: Vec::new() })
 }

@@ -154,6 +154,7 @@ async fn duplicates_fail_a_unique_index_and_are_refused_once_it_is_ready() {
     std::fs::write(terminal.folder.path().join("users.csv"), "id,mail\neve,a\n").expect("written");
     terminal.fails("import users users.csv --key id", &refused).await;
     assert_eq!(terminal.words("find users by-mail").await, "ada bob");
+    terminal.all(&["index create users by-mail /mail", r#"put users eve {"mail":"a"}"#]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

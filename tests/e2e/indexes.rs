@@ -189,3 +189,35 @@ async fn properties_can_be_sent_back_and_a_wrong_parameter_names_the_right_ones(
     let problem = cluster.ask(0, get("b/i?equals=[1]")).await.expect(400).json();
     assert!(problem["detail"].as_str().expect("text").contains("queries take equal,"), "{problem}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_patch_of_an_index_keeps_what_it_omits_and_a_put_does_not() {
+    let cluster = Cluster::start(1).await;
+    let send = async |method, index: &Value| {
+        let properties = json!({"exact": true, "indexes": {"i": index}});
+        cluster.ask(0, Request::json(method, "/v1/buckets/b", &properties)).await
+    };
+    send("PATCH", &json!({"unique": true})).await.expect_problem(400, "invalid-parameter");
+    let (plain, unique) = (json!({"fields": ["/b"]}), json!({"fields": ["/b"], "unique": true}));
+    send("PATCH", &json!({"fields": ["/a"], "unique": true})).await;
+    for (method, index, expected) in [
+        ("PATCH", &plain, &unique),
+        ("PATCH", &json!({}), &unique),
+        ("PATCH", &json!({"unique": false}), &plain),
+        ("PATCH", &json!({"unique": true}), &unique),
+        ("PATCH", &json!({"unique": null}), &plain),
+        ("PUT", &unique, &unique),
+        ("PUT", &plain, &plain),
+    ] {
+        assert_eq!(&send(method, index).await.json()["indexes"]["i"], expected, "{method} {index}");
+    }
+    for (method, wrong) in [
+        ("PUT", json!({"unique": true})),
+        ("PATCH", json!({"fields": null})),
+        ("PATCH", json!({"fields": ["b"]})),
+        ("PATCH", json!({"uniqe": true})),
+        ("PATCH", json!([["/b"], true])),
+    ] {
+        send(method, &wrong).await.expect_problem(400, "invalid-parameter");
+    }
+}

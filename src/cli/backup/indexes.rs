@@ -98,11 +98,18 @@ pub(super) fn unique_drops(present: &Value) -> Map<String, Value> {
     unique.map(|(name, _)| (name.clone(), Value::Null)).collect()
 }
 
-/// The `indexes` of a PATCH that restores the saved indexes. It drops all others explicitly, because a PATCH keeps
-/// omitted ones.
+/// The `indexes` of a PATCH that restores the saved indexes. It names all other indexes and each `unique`, because a
+/// PATCH keeps what it omits.
 pub(super) fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = declarations(present).chain(declarations(saved)).map(|(name, _)| name);
-    names.map(|name| (name.clone(), saved["indexes"][name].clone())).collect()
+    let declaration = |name: &String| {
+        let mut declaration = saved["indexes"][name].clone();
+        if let Some(parts) = declaration.as_object_mut() {
+            parts.entry("unique").or_insert(false.into());
+        }
+        (name.clone(), declaration)
+    };
+    names.map(declaration).collect()
 }
 
 /// Formats declarations or a [`patch`] for display.
@@ -125,6 +132,7 @@ mod tests {
         let saved = json!({"indexes": {"a": {"fields": ["/a", "/b"]}, "b": {"fields": ["/b"], "unique": true}}});
         assert_eq!(describe(&patch(&present, &saved)), "a(/a /b),b(/b, unique),new(dropped)");
         assert_eq!(describe(&patch(&present, &json!({}))), "a(dropped),new(dropped)");
+        assert_eq!(patch(&present, &saved)["a"]["unique"], false);
         assert_eq!(describe(&unique_drops(&present)), "new(dropped)");
     }
 }

@@ -130,6 +130,8 @@ impl NamedIndexArgs {
         client: &Client,
         declaration: Option<&IndexView>,
     ) -> anyhow::Result<Value> {
+        // Send `unique` even if it is false, because a merge patch keeps what it omits.
+        let declaration = declaration.map(|it| json!({"fields": it.fields, "unique": it.unique}));
         let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
         let response =
             client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;

@@ -16,9 +16,24 @@ pub struct IndexChange {
     /// Whether to drop the indexes that are not in `named`.
     pub drops_others: bool,
     /// `None` drops the index.
-    pub named: BTreeMap<IndexName, Option<IndexDefinition>>,
+    pub named: BTreeMap<IndexName, Option<IndexEdit>>,
     /// The indexes whose builds failed. Naming one rebuilds it, even with an unchanged definition.
     pub failed: Vec<IndexId>,
+}
+
+/// An edit of one index. A part that is `None` stays as it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexEdit {
+    pub fields: Option<Vec<String>>,
+    pub is_unique: Option<bool>,
+}
+
+impl IndexEdit {
+    fn applied(&self, present: Option<&IndexDefinition>) -> Result<IndexDefinition, String> {
+        let fields = self.fields.clone().or_else(|| present.map(IndexDefinition::pointers));
+        let is_unique = self.is_unique.or_else(|| present.map(IndexDefinition::is_unique));
+        IndexDefinition::new(&fields.unwrap_or_default(), is_unique.unwrap_or_default())
+    }
 }
 
 impl IndexChange {
@@ -33,22 +48,24 @@ impl IndexChange {
         is_exact: bool,
     ) -> Result<Vec<DeclaredIndex>, ChangeError> {
         let present = state.features.indexes(bucket);
-        let is_kept = |it: &&DeclaredIndex| match self.named.get(&it.name) {
-            Some(named) => {
-                named.as_ref().is_some_and(|named| named.is_declared_like(&it.definition))
-                    && !self.failed.contains(&it.id)
-            }
-            None => !self.drops_others,
-        };
+        let is_kept =
+            |it: &&DeclaredIndex| !self.drops_others && !self.named.contains_key(&it.name);
         let mut all: Vec<DeclaredIndex> = present.iter().filter(is_kept).cloned().collect();
-        for (name, definition) in &self.named {
-            if let Some(definition) = definition.clone().map(|it| it.at(state.features.level()))
-                && all.iter().all(|it| it.name != *name)
-            {
+        for (name, edit) in &self.named {
+            let Some(edit) = edit else { continue };
+            let old = present.iter().find(|it| it.name == *name);
+            let definition = edit
+                .applied(old.map(|it| &it.definition))
+                .map_err(|why| ChangeError::Properties(format!("index {name} is wrong: {why}")))?;
+            let stays = |old: &&DeclaredIndex| {
+                old.definition.is_declared_like(&definition) && !self.failed.contains(&old.id)
+            };
+            all.push(old.filter(stays).cloned().unwrap_or_else(|| {
+                let definition = definition.at(state.features.level());
                 // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery.
                 let id = IndexId::new(name, &definition, state.stamp().hash);
-                all.push(DeclaredIndex { name: name.clone(), id, definition });
-            }
+                DeclaredIndex { name: name.clone(), id, definition }
+            }));
         }
         all.sort_by(|one, other| one.name.cmp(&other.name));
         if all.len() > MOST_INDEXES {

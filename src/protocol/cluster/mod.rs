@@ -32,7 +32,7 @@ pub use change::{Change, ChangeError, Joiner};
 pub use declared::with_declared;
 pub use features::{Features, edited, raised, with_ttl};
 pub use feeds::with_changes;
-pub use indexes::{IndexChange, with_indexes};
+pub use indexes::{IndexChange, IndexEdit, with_indexes};
 pub use invitations::{INVITED_FOR_MS, InvitationError, Invited};
 pub use limits::with_limits;
 pub use losses::refuse_loss;
