@@ -133,6 +133,10 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
     pub group: Option<GroupView>,
+    /// Only in the response to a PUT or PATCH: why no value has a term in an index that it declares, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
 }
 
 /// A running drop.
@@ -313,6 +317,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u8")]
     pub next_n: Option<u8>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
 }
 
 /// A merge patch of a bucket's properties (RFC 7396). Omitted properties are unchanged, and `null` restores the
@@ -420,6 +428,7 @@ impl From<BucketChange> for BucketPatch {
             last_drop: _,
             group: _,
             next_n: _,
+            hint: _,
         } = change;
         Self {
             n: Some(n),

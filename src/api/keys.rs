@@ -18,6 +18,10 @@ pub struct KeysView {
     pub sorted: bool,
     /// The cursor of the next page; `null` on the last one.
     pub next: Option<String>,
+    /// Only for a query without results: the likely mistake, and what to do. The text is for people, and may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub hint: Option<String>,
 }
 
 /// One key of a list.
@@ -76,6 +80,9 @@ pub struct EndOfKeys<'a> {
     /// With a session: the token that covers all pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
+    /// As in [`KeysView`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
     /// Why the list ends here.
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     pub error: Option<Problem<'a>>,

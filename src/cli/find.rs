@@ -16,7 +16,7 @@ use starling_types::{Bucket, IndexName};
 const VALUES: &str = "\
 A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string.
 To find the string \"123\", keep its quotes from the shell: '\"123\"'.
-`starling import` stores the cells of a CSV file as strings.";
+`starling import` stores the cells of a table as strings, unless it gets --number or --boolean.";
 
 /// Lists the keys whose values match in an index, one per line. They are sorted by the index's fields, and then by key. A key
 /// comes once for each matching element of an array.

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::client::NodeArgs;
 use super::exit::Outcome;
+use super::output::tell;
 use super::pages::Pages;
 use super::{level, output};
 use starling_api::keys::KeyView;
@@ -80,6 +81,9 @@ impl KeyLinesArgs {
         while left > 0
             && let Some(page) = pages.next(left).await?
         {
+            if let Some(hint) = &page.hint {
+                tell!("starling: {hint}");
+            }
             left -= page.keys.len().min(left);
             let mut lines = Vec::new();
             for key in &page.keys {

@@ -24,6 +24,7 @@ use super::batch::Trouble;
 use super::body::RequestBody;
 use super::changes::Watchers;
 use super::error::{Code, ErrorContext, Failure};
+use super::hints::ProbeBudget;
 use super::kv::IDEMPOTENCY_KEY;
 use super::limits::HttpLimits;
 use super::line_limit::LineLimit;
@@ -134,6 +135,7 @@ pub struct App {
     pub(super) refusals: Refusals,
     pub(super) strangers: Strangers,
     pub(super) slow_lines: LineLimit,
+    pub(super) probe_budget: ProbeBudget,
     /// The port is closed: each response ends its connection.
     pub(super) is_closing: AtomicBool,
 }
@@ -281,6 +283,7 @@ impl App {
             refusals: Refusals::default(),
             strangers: Strangers::default(),
             slow_lines: LineLimit::default(),
+            probe_budget: ProbeBudget::new(),
             is_closing: AtomicBool::new(false),
         }
     }

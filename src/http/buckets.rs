@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
+use serde_json::Value;
 
 use super::answer::{self, Answer};
 use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
-use super::{audit, json, query, target};
+use super::{audit, hints, json, query, target};
 use starling_api::buckets::{
     BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, GrantView, ListedBucket,
 };
@@ -99,7 +100,10 @@ pub async fn change(
     if let Some(change) = &change {
         call.subject = Some(format!("bucket {bucket}: {}", audit::summary(change)));
     }
-    Ok(changed(app.service.change_bucket(bucket, change).await?))
+    let declared = index_names(change.as_ref().and_then(|change| change.indexes.as_ref()));
+    let (mut view, goes_on) = app.service.change_bucket(bucket.clone(), change).await?;
+    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    Ok(changed((view, goes_on)))
 }
 
 /// `PATCH /v1/buckets/{bucket}`: changes only the properties that the body names, and answers as a PUT does.
@@ -116,7 +120,14 @@ pub async fn patch(
     query::none(call.head.uri.query())?;
     let patch: BucketPatch = json::parse_patch(call, body).await?;
     call.subject = Some(format!("bucket {bucket}: {}", audit::whole(&patch)));
-    Ok(changed(app.service.patch_bucket(bucket, patch).await?))
+    let declared = index_names(patch.indexes.as_ref());
+    let (mut view, goes_on) = app.service.patch_bucket(bucket.clone(), patch).await?;
+    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    Ok(changed((view, goes_on)))
+}
+
+fn index_names(indexes: Option<&Value>) -> Vec<String> {
+    indexes.and_then(Value::as_object).into_iter().flat_map(|all| all.keys().cloned()).collect()
 }
 
 /// `POST /v1/buckets/{bucket}/drop`: responds with the bucket's properties; 202 while the drop goes on.

@@ -38,6 +38,7 @@ pub mod error;
 #[doc(hidden)]
 pub mod framing;
 mod headers;
+mod hints;
 mod json;
 mod kv;
 mod late;

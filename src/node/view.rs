@@ -76,6 +76,7 @@ pub(super) fn view_of(
         dropping: None,
         last_drop: features.drops().last_of(bucket),
         group: None,
+        hint: None,
     }
 }
 

@@ -78,7 +78,7 @@ async fn an_index_is_created_shown_replaced_and_dropped() {
     terminal.ends(0, r#"put orders 1 {"status":"paid","date":"2026-12-01"}"#).await;
     for _ in 0..2 {
         let printed = terminal.words("index create orders by-status /status /date").await;
-        assert_eq!(printed, "index by-status of orders is ready");
+        assert_eq!(printed, "index by-status of orders is ready 1 value has a term");
     }
     assert_eq!(terminal.words("find orders by-status paid").await, "1");
     let table = "INDEX FIELDS UNIQUE STATE by-status /status /date false ready";
@@ -136,6 +136,27 @@ async fn find_takes_json_or_strings_and_follows_cursors() {
     }
     let printed = terminal.words("find things by-v --start 1000 --end 2000").await;
     assert_eq!(printed, ["0 1 2 3 4"; 250].join(" "));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn create_counts_the_values_with_a_term_and_both_commands_print_hints() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let (stdout, stderr) = terminal.ends(0, "index create b i /zip").await;
+    assert!(stdout.ends_with("0 values have a term\n") && !stderr.contains("spelling"), "{stderr}");
+    terminal.all(&[r#"put b 1 {"zip":["1","2"]}"#, r#"put b 2 {"zip":"3"}"#, "put b 3 {}"]).await;
+    assert!(terminal.words("index create b i /zip").await.ends_with("ready 2 values have a term"));
+    for (line, hint) in [
+        ("find b i 3", "a string in /zip"),
+        ("index create b j /Zip", "Declare the index with /zip"),
+        ("index create b j /city --json", "Check its spelling"),
+    ] {
+        let (stdout, stderr) = terminal.ends(0, line).await;
+        assert!(stderr.contains(hint) && !stdout.contains(hint), "{line}: {stdout}{stderr}");
+    }
+    let limit = json!({"limits": {"requests_per_second": 10}});
+    cluster.ask(0, Request::json("PATCH", "/v1/buckets/b", &limit)).await.expect(200);
+    assert!(terminal.words("index create b i /zip").await.ends_with("at least 1 value has a term"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

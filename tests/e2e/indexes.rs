@@ -221,3 +221,92 @@ async fn a_patch_of_an_index_keeps_what_it_omits_and_a_put_does_not() {
         send(method, &wrong).await.expect_problem(400, "invalid-parameter");
     }
 }
+
+/// Declares indexes, and returns the hint of the first response in which all are ready.
+async fn declare(cluster: &Cluster, bucket: &str, properties: &Value) -> Value {
+    loop {
+        let request = Request::json("PATCH", &format!("/v1/buckets/{bucket}"), properties);
+        let response = cluster.ask(0, request).await;
+        if response.status != 202 {
+            return response.expect(200).json()["hint"].take();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_query_gets_a_hint_only_if_another_type_would_match() {
+    let cluster = Cluster::start(3).await;
+    for (bucket, is_exact) in [("ordinary", false), ("exact", true)] {
+        let indexes = json!({"i": {"fields": ["/a", "/b"]}});
+        let hint = declare(&cluster, bucket, &json!({"exact": is_exact, "indexes": indexes})).await;
+        assert_eq!(hint, Value::Null, "the bucket is empty");
+        let values = [
+            ("1", json!({"a": "10115", "b": "10"})),
+            ("2", json!({"a": 777, "b": true})),
+            ("3", json!({"a": "x", "b": "TRUE"})),
+            ("4", json!({"a": "queue", "b": ["never", "2026-12-01", "10"]})),
+        ];
+        cluster.ask(1, batch(false, bucket, &values)).await.expect(200);
+        for (query, expected) in [
+            ("equal=[null]", Some("null")),
+            ("start=null", Some("null")),
+            ("equal=[10115]", Some("a string in /a where the query has a number")),
+            (r#"equal=["777"]"#, Some("a number in /a where the query has a string")),
+            ("equal=[10115,10]", Some("a number, and a string in /b")),
+            (r#"equal=["x",true]"#, Some("a string in /b where the query has a boolean")),
+            (r#"equal=[777,"true"]"#, Some("a boolean in /b")),
+            ("start=9000&end=20000", Some("a string in /a")),
+            (r#"equal=["queue"]&start=9"#, Some("a string in /b")),
+            (r#"start="700"&end="800""#, Some("a number in /a")),
+            ("prefix=77", Some("a number in /a")),
+            ("equal=[10116]", None),
+            (r#"equal=["unused"]"#, None),
+            (r#"equal=["x",null]"#, None),
+            (r#"equal=["queue"]&start=11"#, None),
+            (r#"equal=["queue"]&end=9"#, None),
+            ("prefix=9999", None),
+        ] {
+            let request = get(&format!("{bucket}/i?{query}"));
+            let page = cluster.ask(2, request.clone()).await.expect(200).json();
+            assert_eq!((&page["keys"], &page["next"]), (&json!([]), &Value::Null), "{query}");
+            let hint = page.get("hint").map(|hint| hint.as_str().expect("text"));
+            assert_eq!(hint.is_some(), expected.is_some(), "{bucket}: {query}: {hint:?}");
+            let Some((hint, expected)) = hint.zip(expected) else { continue };
+            assert!(hint.contains(expected), "{bucket}: {query}: {hint}");
+            assert!(!hint.contains(|it: char| it.is_ascii_digit()), "it has a value: {hint}");
+            let lines = cluster.ask(2, request.header("Accept", "application/x-ndjson")).await;
+            assert_eq!(lines.json(), json!({"next": null, "hint": hint}));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_without_terms_is_explained_but_an_empty_queue_is_not() {
+    let cluster = Cluster::start(1).await;
+    let user = json!({"phones": [{"number": "5"}], "login": {"name": "ada"}, "MAIL": "m"});
+    cluster.ask(0, batch(false, "users", &[("ada", user)])).await.expect(200);
+    cluster.ask(0, Request::put("/v1/kv/texts/a", "{'mail': 'm'}")).await.expect(204);
+    let packed = Request::put("/v1/kv/packed/a", "{}").header("Content-Encoding", "gzip");
+    cluster.ask(0, packed).await.expect(204);
+    let on = |field| json!({"indexes": {"i": {"fields": [field]}}});
+    let poll = async |bucket| cluster.ask(0, get(&format!("{bucket}/i"))).await.json();
+    for (bucket, field, why) in [
+        ("users", "/phones/number", "inside an array"),
+        ("users", "/login.name", "with /login/name"),
+        ("users", "/mail", "with /MAIL"),
+        ("texts", "/mail", "not JSON"),
+        ("packed", "/mail", "Content-Encoding"),
+    ] {
+        let hint = declare(&cluster, bucket, &on(field)).await;
+        assert!(hint.as_str().is_some_and(|it| it.contains(why)), "{field}: {hint}");
+        assert_eq!(poll(bucket).await["hint"], hint);
+    }
+    assert_eq!(declare(&cluster, "users", &json!({"sloppy": false})).await, Value::Null);
+    assert_eq!(declare(&cluster, "users", &on("/MAIL")).await, Value::Null);
+
+    assert!(declare(&cluster, "users", &on("/due")).await.is_string());
+    assert_eq!(poll("users").await, json!({"keys": [], "sorted": true, "next": null}));
+    let shown = cluster.ask(0, Request::json("PUT", "/v1/buckets/users", &on("/due"))).await.json();
+    assert!(shown["hint"].is_string(), "{shown}");
+    cluster.ask(0, Request::json("PUT", "/v1/buckets/users", &shown)).await.expect(200);
+}

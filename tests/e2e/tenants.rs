@@ -428,6 +428,28 @@ async fn a_request_that_neither_sends_nor_gets_a_value_costs_no_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hint_is_free_and_reveals_nothing_outside_the_prefix() {
+    let node = SharedNode::start().await;
+    let (token, _) = node.token(json!({"prefix": "1", "limits": {"bytes_per_second": 1}})).await;
+    let indexes = json!({"t": {"fields": ["/t"]}, "case": {"fields": ["/T"]}});
+    node.rule("PATCH", "/v1/buckets/own", json!({"indexes": indexes})).await;
+    let hints = async |token: &str, number: u8| {
+        let mut found = Vec::new();
+        for query in [format!("t?equal=%5B{number}%5D"), "case".into()] {
+            let page = node.get(token, &format!("/v1/index/own/{query}")).await.expect(200).json();
+            found.push(page["hint"].is_string());
+        }
+        found
+    };
+    node.ask(&node.admin, puts(false, "own", &["20"])).await.expect(200);
+    assert_eq!(hints(&node.admin, 20).await, [true, true]);
+    assert_eq!(hints(&token, 20).await, [false, false]);
+    node.ask(&node.admin, puts(false, "own", &["10"])).await.expect(200);
+    assert_eq!(hints(&token, 10).await, [true, true]);
+    assert_eq!(hints(&token, 20).await, [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_content_type_carries_no_data_past_a_quota() {
     let node = SharedNode::start().await;
     node.rule("PATCH", "/v1/buckets/own", json!({"limits": {"stored_bytes": 100}}))

@@ -427,6 +427,7 @@ impl Service for Script {
             dropping: None,
             last_drop: None,
             next_n: None,
+            hint: None,
             limits: <_>::default(),
             used_bytes: None,
         })

@@ -1,16 +1,19 @@
 //! `starling index`.
 
 pub(crate) mod builds;
+mod count;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::builds::BuildEnd;
+use self::count::TermCount;
 use crate::client::{Client, NodeArgs, json as json_of, read};
 use crate::exit::Outcome;
 use crate::features::INDEXES;
 use crate::output::{self, tell};
+use crate::pages::Pages;
 use crate::table::{Align, Table};
 use starling_api::buckets::BucketView;
 use starling_api::indexes::IndexView;
@@ -18,7 +21,7 @@ use starling_types::{Bucket, IndexName};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum IndexCommand {
-    /// Declare an index, and wait until it is built
+    /// Declare an index, wait until it is built, and count the values that have a term
     ///
     /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name is
     /// replaced if its fields or --unique differ. If a unique index finds duplicates, the command names two keys, and exits with 1.
@@ -74,17 +77,33 @@ async fn create(CreateArgs { index, fields, unique }: CreateArgs) -> anyhow::Res
     let (client, bucket) = (of.node.client()?, &of.bucket);
     // Unlike the later requests, this one fails at once if the address is wrong.
     let before: BucketView<String> = client.get(&of.path()).await?;
-    index.declare(&client, Some(&declaration)).await?;
+    let declared = index.declare(&client, Some(&declaration)).await?;
     if let Some(old) = before.indexes.get(name).filter(|old| **old != declaration) {
         tell!("starling: this replaces the index {}", describe(name.as_str(), old));
     }
-    match builds::wait(&client, bucket, name, &declaration).await? {
-        BuildEnd::Ready(properties) if of.json => Ok(output::write_json(&properties)?),
-        BuildEnd::Ready(_) => {
-            Ok(output::write_line(&format!("index {name} of {bucket} is ready"))?)
-        }
-        BuildEnd::Failed(why) => Err(why),
+    let properties = match builds::wait(&client, bucket, name, &declaration).await? {
+        BuildEnd::Ready(properties) => properties,
+        BuildEnd::Failed(why) => return Err(why),
+    };
+    let count = TermCount::of(&client, (bucket, &before), name).await;
+    if of.json {
+        output::write_json(&properties)?;
+        tell!("starling: {}", count.describe());
+    } else {
+        output::write_line(&format!("index {name} of {bucket} is ready\n{}", count.describe()))?;
     }
+    // The response to the declaration has no hint if the build took long.
+    if let Some(hint) = declared["hint"].as_str().or(count.hint.as_deref()) {
+        tell!("starling: {hint}");
+    } else if count.is_zero()
+        && Pages::new(client, bucket, None).may_have_keys().await.unwrap_or_default()
+    {
+        let field = &declaration.fields[0];
+        tell!(
+            "starling: no value has the field {field}. Check its spelling, unless values get it later"
+        );
+    }
+    Ok(())
 }
 
 async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {

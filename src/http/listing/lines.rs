@@ -36,6 +36,8 @@ struct Lines {
     meter: Arc<PageMeter>,
     /// The session token of the last page.
     session: Option<String>,
+    /// The hint for the last line.
+    hint: Option<String>,
     /// The request for a page. Its cursor advances after each page.
     listing: Listing,
     /// How long each page may take.
@@ -62,6 +64,7 @@ pub(super) async fn stream(
     (listing, timeout): (Listing, Duration),
     meter: PageMeter,
     first: ListAnswer,
+    hint: Option<String>,
 ) -> Result<Answer, Failure> {
     let held = app.make_room(HELD_BYTES).await?;
     let lines = Lines {
@@ -69,6 +72,7 @@ pub(super) async fn stream(
         admission: Arc::clone(&app.admission),
         meter: Arc::new(meter),
         session: None,
+        hint,
         listing,
         timeout,
         pause: app.limits.body_timeout / 3,
@@ -149,6 +153,7 @@ impl Lines {
         let end = EndOfKeys {
             next,
             session: self.session.clone(),
+            hint: self.hint.clone(),
             error: failure.map(|failure| failure.problem(told)),
         };
         let end = serde_json::to_string(&end).expect("it has string keys only");

@@ -16,8 +16,8 @@ use super::app::{App, Call};
 use super::error::{Code, Failure};
 use super::page_meter::PageMeter;
 use super::parameters::{self, Kind};
-use super::{kv, target};
-use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, Service};
+use super::{hints, kv, target};
+use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, QueryParts, Service};
 
 /// The supported media types.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("application", "x-ndjson")];
@@ -78,6 +78,7 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
         app,
         call,
         Listing { list: List { selection, limit, with_values, cursor, terms }, query: None },
+        None,
     )
     .await
 }
@@ -95,7 +96,7 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let timeout = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let (ListOptions { mut selection, limit, with_values, cursor }, query) =
+    let (ListOptions { mut selection, limit, with_values, cursor }, query, parts) =
         options.parse(bucket, index)?;
     if let Some(prefix) = app.isolated(call).and_then(|grant| grant.tenancy().prefix.clone()) {
         selection.prefix = prefix.into();
@@ -105,25 +106,39 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
         app,
         call,
         Listing { list: List { selection, limit, with_values, cursor, terms }, query: Some(query) },
+        Some(&parts),
     )
     .await
 }
 
-/// Responds with the first page, or with all pages as lines.
-async fn respond(app: &App, call: &Call<'_>, mut listing: Listing) -> Result<Answer, Failure> {
+/// Responds with the first page, or with all pages as lines. `parts` are the conditions of a query.
+async fn respond(
+    app: &App,
+    call: &Call<'_>,
+    mut listing: Listing,
+    parts: Option<&QueryParts>,
+) -> Result<Answer, Failure> {
     let List { selection, limit, .. } = &mut listing.list;
     *limit = app.limiter.page_keys(call, &selection.bucket, *limit);
     let first = listing.clone().read(&*app.service).await?;
+    let is_empty = listing.list.cursor.is_none() && first.keys.is_empty() && first.next.is_none();
+    let hint = match listing.query.as_ref().zip(parts).filter(|_| is_empty) {
+        // Boxed, so that other requests don't carry the state of the probes.
+        Some((query, parts)) => {
+            Box::pin(hints::of_query(app, &listing.list, &query.index, parts)).await
+        }
+        None => None,
+    };
     let meter = PageMeter::new(app, call, &listing.list.selection.bucket);
     let freshness =
         answer::freshness(&first.freshness).chain(first.is_stale.then(answer::possibly_stale));
     let mut answer = if accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head()
     {
         let timeout = listing.list.terms.deadline.saturating_duration_since(call.started);
-        lines::stream(app, (listing, timeout), meter, first).await?
+        lines::stream(app, (listing, timeout), meter, first, hint).await?
     } else {
         meter.note_page(&first);
-        let mut answer = Answer::new(render::page(&first, listing.list.with_values));
+        let mut answer = Answer::new(render::page(&first, listing.list.with_values, hint));
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         answer
     };

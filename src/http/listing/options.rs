@@ -119,14 +119,14 @@ impl<'a> QueryOptions<'a> {
         mut self,
         bucket: Bucket,
         index: IndexName,
-    ) -> Result<(ListOptions, IndexQuery), Failure> {
+    ) -> Result<(ListOptions, IndexQuery, QueryParts), Failure> {
         let [prefix, start, end, ..] = &mut self.others.0;
         let bytes = |given: &mut Option<Given<'_>>| given.take().as_ref().map(decode).transpose();
         let (equal, prefix) = (bytes(&mut self.equal)?, bytes(prefix)?);
         let parts = QueryParts { equal, start: bytes(start)?, end: bytes(end)?, prefix };
         let query = IndexQuery::new(index, &parts)
             .map_err(|why| Failure::new(Code::InvalidParameter, why))?;
-        Ok((self.others.parse(bucket)?, query))
+        Ok((self.others.parse(bucket)?, query, parts))
     }
 }
 

@@ -15,7 +15,7 @@ use starling_node::operation::{ListAnswer, ListedKey};
 use starling_protocol::causality::{Shown, Version};
 
 /// A page as one document.
-pub fn page(page: &ListAnswer, with_values: bool) -> Payload {
+pub fn page(page: &ListAnswer, with_values: bool, hint: Option<String>) -> Payload {
     let mut json = LateJson::default();
     // Assemble the object by hand. `put_with_list` requires the array to be the last field, but `keys` is the first.
     json.put_text("{\"keys\":[");
@@ -23,7 +23,7 @@ pub fn page(page: &ListAnswer, with_values: bool) -> Payload {
         json.put_text(if index == 0 { "" } else { "," });
         put_key(&mut json, key, with_values);
     }
-    let rest = KeysView { keys: Vec::new(), sorted: page.is_sorted, next: page.next.clone() };
+    let rest = KeysView { keys: Vec::new(), sorted: page.is_sorted, next: page.next.clone(), hint };
     let rest = serde_json::to_string(&rest).expect("it has string keys only");
     json.put_text(rest.strip_prefix("{\"keys\":[").expect("the keys are its first field"));
     json.into_payload()

@@ -71,7 +71,7 @@ fn find() -> Value {
 
 fn pages_of(keys: &str) -> Value {
     json!({"200": {
-        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, one Key per line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}"),
+        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, one Key per line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}. After a query without results, it may have a hint"),
         "headers": headers(&["Starling-Request-Id", "Starling-Session", "Starling-Staleness"]),
         "content": {
             "application/json": {"schema": schema("Keys")},
