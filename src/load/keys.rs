@@ -11,6 +11,8 @@ use rand::distr::Distribution as _;
 use rand::rngs::StdRng;
 use rand_distr::Zipf;
 
+use super::stored::StoredKeys;
+
 /// The skew of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", 2010).
 const ZIPF_EXPONENT: f64 = 0.99;
 
@@ -98,6 +100,7 @@ pub struct Keys {
     /// never ask for a key that is still being written.
     inserted: AtomicU64,
     early: Mutex<BTreeSet<u64>>,
+    stored: StoredKeys,
 }
 
 impl Keys {
@@ -110,7 +113,19 @@ impl Keys {
     pub(super) fn in_steps(first: u64, count: u64, step: u64) -> Arc<Self> {
         let end = first + count;
         let (next, inserted) = (end.into(), end.into());
-        Arc::new(Self { first, step, next, inserted, early: Mutex::default() })
+        Arc::new(Self {
+            first,
+            step,
+            next,
+            inserted,
+            early: Mutex::default(),
+            stored: StoredKeys::default(),
+        })
+    }
+
+    /// The keys that the run has stored itself. Only a run that verifies adds to them.
+    pub fn stored(&self) -> &StoredKeys {
+        &self.stored
     }
 
     /// Reserves `step` new keys and returns the first.

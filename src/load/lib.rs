@@ -28,6 +28,7 @@ pub mod report;
 pub mod request;
 pub mod run;
 mod session;
+pub mod stored;
 pub mod values;
 mod worker;
 pub mod workload;

@@ -14,7 +14,7 @@ use starling_types::Bucket;
 use starling_types::text::BASE64;
 
 /// The prefix of all keys. If the bucket's `group_by` is [`SEPARATOR`], they form one key group.
-const GROUP: &str = "key-";
+pub const GROUP: &str = "key-";
 
 /// Ends the prefix that names a key group.
 pub const SEPARATOR: &str = "-";

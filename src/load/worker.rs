@@ -110,6 +110,7 @@ impl Worker {
             },
             notes: Rc::clone(&notes),
             persistence: self.plan.persistence,
+            is_verifying: self.plan.is_verifying,
         });
         let clients = join_all(clients.map(|client| tokio::task::spawn_local(client.run())));
         let mut ticker = Ticker { worker: &self, notes, period, number: 0, cpu: thread_time() };
@@ -274,6 +275,7 @@ struct Client {
     turns: Turns,
     notes: Rc<RefCell<Notes>>,
     persistence: Duration,
+    is_verifying: bool,
 }
 
 impl Client {
@@ -281,8 +283,12 @@ impl Client {
         while let Some(due) = self.turns.next().await {
             let operation = self.workload.choose(&mut self.rng);
             let key = self.key_for(operation);
+            let was_stored = self.is_verifying && self.keys.stored().contains(key);
             let sent = Instant::now();
             let result = self.perform(operation, key).await;
+            if let (true, Ok(outcome)) = (self.is_verifying, &result) {
+                self.keys.stored().note((operation, key), *outcome, was_stored);
+            }
             if operation.is_insert() {
                 self.keys.end_insert(key);
             }

@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::keys::Distribution;
+use starling_types::Ttl;
 
 /// A kind of client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -195,6 +196,11 @@ impl Workload {
     /// Extra query parameters for writes.
     pub fn write_query(&self) -> &'static str {
         if self.name == "ttl" { TTL } else { "" }
+    }
+
+    /// The lifetime that its writes give to values.
+    pub fn ttl(&self) -> Option<Ttl> {
+        self.write_query().strip_prefix("ttl=")?.parse().ok()
     }
 
     pub(super) fn only_inserts(&self) -> bool {

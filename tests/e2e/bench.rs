@@ -99,6 +99,46 @@ async fn a_value_that_was_never_stored_fails_a_run_that_verifies() {
     assert!(text(&found.stdout).contains("wrong value"), "{}", text(&found.stdout));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_that_verifies_fails_if_a_key_that_it_has_stored_is_gone() {
+    let cluster = Cluster::start(1).await;
+    let node = cluster.http(0).to_string();
+    // The second run hardly ever reads its oldest key, and the third stores the key again.
+    for (bucket, workload, key) in [
+        ("a", "read --keys 2", "key-00000001"),
+        ("b", "ycsb-d --keys 200", "key-00000000"),
+        ("c", "rmw --keys 1 --connections 1", "key-00000000"),
+    ] {
+        let arguments =
+            format!("{workload} --bucket {bucket} --warm-up 0 --rate 20 --count 60 --verify");
+        let (run, path) = (bench(&node, &arguments), format!("/v1/kv/{bucket}/{key}"));
+        let delete = async {
+            loop {
+                if cluster.ask(0, Request::get(&path)).await.status != 404 {
+                    cluster.ask(0, Request::delete(&path)).await;
+                }
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+        };
+        let output: Output = tokio::select! { output = run => output, never = delete => never };
+        let stderr = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{workload}: {stderr}");
+        assert!(stderr.contains(&format!("had no value later, such as {key}")), "{stderr}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_were_never_stored_or_have_expired_are_not_lost() {
+    let cluster = Cluster::start(1).await;
+    let ttl = Request::json("PATCH", "/v1/buckets/brief", &serde_json::json!({"ttl": "1ms"}));
+    cluster.ask(0, ttl).await.expect(200);
+    for workload in ["mixed --no-load", "read --bucket brief"] {
+        let arguments = format!("{workload} --keys 100 --warm-up 0 --count 200 --verify --json");
+        let report = json(&bench(&cluster.http(0).to_string(), &arguments).await);
+        assert!(report["total"]["missing"].as_u64() > Some(0), "{workload}: {report}");
+    }
+}
+
 /// A busy node's rejections are retried during the preload, but not during the measurement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preload_writes_are_retried_when_the_node_is_busy() {

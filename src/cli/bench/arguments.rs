@@ -14,6 +14,7 @@ use crate::access::AccessArgs;
 use crate::client::Client;
 use crate::exit::WrongUsage;
 use crate::level;
+use starling_api::buckets::{BucketView, LevelView};
 use starling_load::access::Access;
 use starling_load::keys::{Distribution, Keys};
 use starling_load::plan::{Length, Pace, Plan};
@@ -105,7 +106,7 @@ pub(crate) struct BenchArgs {
     /// Store nothing before the measurement: the keys are there already
     #[arg(long)]
     no_load: bool,
-    /// Check every value that is read against what was stored
+    /// Check every value that is read against what was stored, and that no key stored by this run is gone
     #[arg(long)]
     verify: bool,
     /// Seed for the random choice of keys and values
@@ -141,8 +142,8 @@ const EXAMPLES: &str = "Examples:
   starling bench mixed --verify --save after.json
   starling bench --compare before.json after.json
 
-Exit codes: 0 measured; 1 no request was answered, no node answers, or a value was wrong; 2 wrong usage;
-130 stopped before anything was measured";
+Exit codes: 0 measured; 1 no request was answered, no node answers, or --verify found a wrong value or a lost key;
+2 wrong usage; 130 stopped before anything was measured";
 
 impl BenchArgs {
     /// The two files of `--compare`, if it was given.
@@ -251,6 +252,27 @@ impl BenchArgs {
     /// A client of the first node, for requests that the load generator can't send.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         Client::with(self.node.first().map_or("", String::as_str), &self.access)
+    }
+
+    /// A client that tries all nodes.
+    pub(super) fn client_of_all(&self) -> anyhow::Result<Client> {
+        Client::with(&self.node.join(","), &self.access)
+    }
+
+    /// Whether the reads, and whether the writes, reach a majority of a key's replicas in this bucket.
+    pub(super) fn reaches_majorities(&self, bucket: &BucketView<String>) -> (bool, bool) {
+        let is_majority = |replicas: Option<NonZeroU32>, default: &LevelView| {
+            let default = match default {
+                LevelView::Name(name) => {
+                    Level::parse_name(name).map_or(1, |it| it.clamped(bucket.n))
+                }
+                LevelView::Count(count) => *count,
+            };
+            let level = self.consistency.map_or(default, |level| level.clamped(bucket.n));
+            !bucket.sloppy
+                && replicas.map_or(level.into(), NonZeroU32::get) > u32::from(bucket.n / 2)
+        };
+        (is_majority(self.r, &bucket.r), bucket.exact || is_majority(self.w, &bucket.w))
     }
 
     fn target(&self, bucket: Bucket, of_workload: &str) -> Target {

@@ -4,6 +4,7 @@ mod arguments;
 mod compare;
 mod histograms;
 mod live;
+mod losses;
 mod summary;
 
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use http::StatusCode;
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::arguments::BenchArgs;
@@ -34,7 +36,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
         return compare(old, new);
     }
     let plan = args.plan()?;
-    let files = Files::of(&args)?;
+    let mut files = Files::of(&args)?;
     raise_file_limit();
     let stop = CancellationToken::new();
     let signals = StopSignals::catch().context("can't catch signals")?;
@@ -45,6 +47,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if plan.workload.needs_edits() {
         allow_edits(&args.client()?, &plan.target.bucket).await?;
     }
+    let first_write = Instant::now();
     if let Some((first, count)) = args.keys_to_load(&plan) {
         let loads = match has_batches(&args.client()?).await {
             true => plan.to_load_in_batches(first, count),
@@ -59,6 +62,9 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
             let kinds = kinds(&loaded);
             ensure!(failed == 0, "{failed} of {count} values could not be stored: {kinds}");
         }
+        if plan.is_verifying {
+            plan.keys.stored().add(first..first + count);
+        }
     }
     if stop.is_cancelled() {
         return Ok(Outcome::Interrupted);
@@ -66,7 +72,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     let begun = OffsetDateTime::now_utc() + plan.warm_up;
     let settings = args.settings(&plan);
     let live = Live::new("measuring", &plan, 1);
-    let measured = block(plan, &stop, live, files.histograms).await;
+    let measured = block(plan.clone(), &stop, live, files.histograms.take()).await;
     let Some(measured) = unless_stopped(measured, &stop)? else {
         return Ok(Outcome::Interrupted);
     };
@@ -74,15 +80,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if stop.is_cancelled() && report.total.count == 0 {
         return Ok(Outcome::Interrupted);
     }
-    if let Some(path) = &files.save {
-        output::write_file(path, serde_json::to_string_pretty(&report)?.as_bytes())?;
-    }
-    if let Some(path) = &files.chart {
-        let subtitle = &format!("{} · {}", report.software, report.begun);
-        let (points, text) = (&report.seconds, &summary::render(&report));
-        let page = chart::Page { title: "starling bench", subtitle, points, text };
-        output::write_file(path, chart::render(&page)?.as_bytes())?;
-    }
+    files.write(&report)?;
     if args.json {
         output::write_json(&serde_json::to_value(&report)?)?;
     } else {
@@ -92,6 +90,9 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     let wrong: u64 = wrong.map(|(_, count)| count).sum();
     ensure!(wrong == 0, "{wrong} values that were read are not those that were stored");
     ensure!(report.total.count > 0, "no request succeeded");
+    if plan.is_verifying {
+        losses::check(&args, &plan, first_write).await?;
+    }
     Ok(Outcome::Done)
 }
 
@@ -194,5 +195,18 @@ impl Files {
         }
         let histograms = args.histograms.as_deref().map(HistogramLog::create).transpose()?;
         Ok(Self { save: args.save.clone(), chart: args.chart.clone(), histograms })
+    }
+
+    fn write(&self, report: &Report) -> anyhow::Result<()> {
+        if let Some(path) = &self.save {
+            output::write_file(path, serde_json::to_string_pretty(report)?.as_bytes())?;
+        }
+        if let Some(path) = &self.chart {
+            let subtitle = &format!("{} · {}", report.software, report.begun);
+            let (points, text) = (&report.seconds, &summary::render(report));
+            let page = chart::Page { title: "starling bench", subtitle, points, text };
+            output::write_file(path, chart::render(&page)?.as_bytes())?;
+        }
+        Ok(())
     }
 }
