@@ -191,6 +191,79 @@ async fn cell_formats_keep_codes_whole_and_leave_amounts_as_numbers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_columns_are_stored_as_numbers_or_booleans() {
+    let mut node = Importer::start().await;
+    let typed = ["--key", "id", "--number", "N", "--number", "price", "--boolean", "open"];
+    for table in [
+        "id,n,price,open\n1,\"1,200\",$9.50,TRUE\n2,123456789012345678901,,no\nTotal,,9.50,\n",
+        "id;n;price;open\r\n1;1.200;9,50 €;WAHR\r\n2;123456789012345678901; ;0\r\n",
+    ] {
+        let imported = node.import(0, table, &typed).await;
+        imported.assert_says("\"price\" is stored as plain numbers");
+        for (key, json) in [
+            ("1", r#"{"id":"1","n":1200,"open":true,"price":9.50}"#),
+            ("2", r#"{"id":"2","n":123456789012345678901,"open":false,"price":null}"#),
+        ] {
+            assert_eq!(node.ends(0, &["get", &imported.bucket, key]).await.0.trim(), json);
+        }
+    }
+    let workbook = include_bytes!("../fixtures/people.xlsx");
+    let people = node
+        .import(0, workbook, &["--key", "id", "--number", "balance", "--boolean", "active"])
+        .await;
+    assert_eq!(
+        (&people.row("1")["Balance"], &people.row("1")["Active"]),
+        (&json!(0.3), &json!(true))
+    );
+    let comma = ["--key", "id", "--number", "n", "--decimal-mark", "comma"];
+    assert_eq!(node.import(0, "id;n\n1;1.234\n", &comma).await.row("1")["n"], 1_234);
+    assert_eq!(node.import(0, "id,n\n1,1.234\n", &comma[..4]).await.row("1")["n"], 1.234);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cell_of_another_type_stops_the_import_before_its_first_write() {
+    let mut node = Importer::start().await;
+    for (code, file, flags, why) in [
+        (1, "id,n\n1,5\n2,n/a\n", "--number n", r#"line 3: column "n": "n/a" is not a number"#),
+        (1, "id,n\n1,5\n2,01067\n", "--number n", "leading zero"),
+        (1, "id;n\n1;5\n2;1.234\n", "--number n", "can be 1.234 or 1234"),
+        (1, "id,n\n1,5\n2,\"1,234\"\n", "--number n", "can be 1234 or 1.234"),
+        (1, "id;n\n1;5,5\n2;1.5\n", "--number n", "with a decimal comma"),
+        (1, "id,n\n1,$5\n2,€5\n", "--number n", "another cell has $"),
+        (1, "id,n\n1,yes\n2,maybe\n", "--boolean n", "is not a boolean"),
+        (2, "id,n\n1,5\n", "--number m", r#"no column "m"; there are id, n"#),
+        (2, "id,n\n1,1\n", "--number n --boolean N", "both"),
+        (2, r#"{"id": "1", "n": "5"}"#, "--number n", "are for tables"),
+    ] {
+        let options = Vec::from_iter(BY_ID.iter().copied().chain(flags.split(' ')));
+        let refused = node.import(code, file, &options).await;
+        refused.assert_says(why);
+        assert_eq!(refused.keys(), "", "{file}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_does_not_continue_with_other_types() {
+    let node = Importer::start().await;
+    node.ends(0, &["bucket", "set", "b", "--exact", "true"]).await;
+    node.ends(0, &["index", "create", "b", "i", "/n", "--unique"]).await;
+    // The last row is a duplicate, which interrupts the import.
+    let rows: String = (0..=150).map(|row| format!("{row},{}\n", row % 150)).collect();
+    let path = node.cluster.folder().join("table.csv");
+    fs::write(&path, format!("id,n\n{rows}")).expect("written");
+    let import = ["import", "b", path.to_str().expect("UTF-8"), "--key", "id", "--jobs", "1"];
+    for (code, flags, text) in [
+        (1, &["--number", "n"][..], "not-unique"),
+        (2, &[], r#"had --number "n""#),
+        (1, &["--number", "n"], "continuing after"),
+        (1, &["--fresh"], "not-unique"),
+    ] {
+        let stderr = node.ends(code, &[&import, flags].concat()).await.1;
+        assert!(stderr.contains(text), "{flags:?}: {stderr}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_error_for_nan_names_it_in_every_form_of_json() {
     let mut node = Importer::start().await;
     let good = "{\"key\": \"a\", \"json\": 1}";

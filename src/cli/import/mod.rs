@@ -20,7 +20,7 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::Args;
 use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -35,10 +35,12 @@ pub(crate) use self::present::Replacing;
 use self::progress::{Progress, Target};
 pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
+use self::table::numbers::DecimalMark;
+use self::table::typed::ColumnTypes;
 pub(super) use self::tally::counted;
 use super::bucket_drop::last_drop;
 use super::client::{Client, NodeArgs};
-use super::exit::Outcome;
+use super::exit::{Outcome, WrongUsage};
 use super::level;
 use super::pages::Pages;
 use super::site;
@@ -58,6 +60,15 @@ pub(super) struct ImportArgs {
     /// Repeat the flag to join several columns into one key, with slashes. `--key ''` selects a first column without a name
     #[arg(long, value_name = "NAME")]
     key: Vec<String>,
+    /// A column of a table to store as numbers instead of text. Empty cells become null. Repeat the flag for more columns
+    #[arg(long, value_name = "COLUMN", requires = "key")]
+    number: Vec<String>,
+    /// A column to store as booleans: true or false, yes or no, 1 or 0. Empty cells become null. Can be repeated
+    #[arg(long, value_name = "COLUMN", requires = "key")]
+    boolean: Vec<String>,
+    /// Whether numbers are written as 1,234.5 or as 1.234,5. Needed only if the cells don't show it
+    #[arg(long, value_name = "MARK", requires = "number")]
+    decimal_mark: Option<DecimalMark>,
     /// The sheet of a workbook. Needed only if several sheets have the column
     #[arg(long, value_name = "NAME", requires = "key")]
     sheet: Option<String>,
@@ -84,6 +95,17 @@ pub(super) struct ImportArgs {
     node: NodeArgs,
 }
 
+impl ImportArgs {
+    fn about(&self) -> About<'_> {
+        let types = ColumnTypes {
+            numbers: &self.number,
+            booleans: &self.boolean,
+            decimal_mark: self.decimal_mark,
+        };
+        About { keys: &self.key, types, sheet: self.sheet.as_deref(), encoding: self.encoding }
+    }
+}
+
 fn at_once() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=1_024)
 }
@@ -101,7 +123,7 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
-    let about = About { keys: &args.key, sheet: args.sheet.as_deref(), encoding: args.encoding };
+    let about = args.about();
     let opened = Opened::open(path, about, args.skip_footer)?;
     let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
@@ -187,6 +209,13 @@ async fn resume(
     is_fresh: bool,
 ) -> anyhow::Result<Progress> {
     let progress = Progress::of(path, target, is_fresh);
+    if let Some(flags) = progress.other_types() {
+        let flags = if flags.is_empty() { "no --number or --boolean" } else { flags };
+        bail!(WrongUsage(format!(
+            "the interrupted import of this file had {flags}: use the same options to continue, or --fresh to import \
+             all rows again"
+        )));
+    }
     let done = progress.done();
     if done == 0 || !Pages::new(client.clone(), target.bucket, None).may_have_keys().await? {
         return Ok(Progress::of(path, target, true));

@@ -31,6 +31,9 @@ struct KeptProgress {
     sheet: Option<String>,
     #[serde(default)]
     encoding: Option<String>,
+    /// The flags for the types of columns.
+    #[serde(default)]
+    types: String,
     /// The input's size and modification time. If they have changed, the import starts over.
     bytes: u64,
     modified_ms: u128,
@@ -57,17 +60,19 @@ pub(super) struct Target<'a> {
 /// An import's progress. Nothing is saved for stdin.
 pub(super) struct Progress {
     file: Option<(PathBuf, KeptProgress)>,
+    other_types: Option<String>,
     kept_at: Instant,
 }
 
 impl Progress {
     /// Loads the progress of an earlier import of this file to the same target.
     pub(super) fn of(path: Option<&Path>, target: Target<'_>, is_fresh: bool) -> Self {
+        let mut other_types = None;
         let file = path.and_then(|path| {
             let about = path.metadata().ok()?;
             let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
             let (bytes, modified_ms) = (about.len(), modified.as_millis());
-            let About { keys, sheet, encoding } = target.about;
+            let About { keys, types, sheet, encoding } = target.about;
             let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
@@ -76,6 +81,7 @@ impl Progress {
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
                 sheet: sheet.map(str::to_owned),
                 encoding: encoding.map(|encoding| encoding.name().to_owned()),
+                types: types.flags(),
                 bytes,
                 modified_ms,
                 done: 0,
@@ -87,10 +93,21 @@ impl Progress {
             let goes_on = !is_fresh && age.is_some_and(|age| age < LONGEST_BREAK);
             let found = fs::read(&beside).ok().filter(|_| goes_on);
             let found = found.and_then(|kept| serde_json::from_slice::<KeptProgress>(&kept).ok());
-            let same = found.filter(|kept| KeptProgress { done: 0, ..kept.clone() } == fresh);
+            let mut same = found.filter(|kept| {
+                KeptProgress { done: 0, types: types.flags(), ..kept.clone() } == fresh
+            });
+            other_types = same
+                .take_if(|kept| kept.types != fresh.types)
+                .filter(|kept| kept.done > 0)
+                .map(|kept| kept.types);
             Some((beside.into(), same.unwrap_or(fresh)))
         });
-        Self { file, kept_at: Instant::now() }
+        Self { file, other_types, kept_at: Instant::now() }
+    }
+
+    /// The flags of an earlier import that could be continued, except that it gave columns other types.
+    pub(super) fn other_types(&self) -> Option<&str> {
+        self.other_types.as_deref()
     }
 
     /// How many entries need not be written again.

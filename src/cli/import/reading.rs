@@ -12,6 +12,7 @@ use super::json;
 use super::place::Place;
 use super::source::{self, Source, peek};
 use super::table::separated::{ExportedTable, Table};
+use super::table::typed::ColumnTypes;
 use super::table::workbook::Sheet;
 use super::tally::Tally;
 use super::text::Text;
@@ -55,6 +56,7 @@ pub(super) type Entries = Box<dyn Iterator<Item = anyhow::Result<FoundEntry>> + 
 pub(super) struct About<'a> {
     /// The columns or fields that make up the key.
     pub(super) keys: &'a [String],
+    pub(super) types: ColumnTypes<'a>,
     pub(super) sheet: Option<&'a str>,
     pub(super) encoding: Option<&'static Encoding>,
 }
@@ -99,7 +101,8 @@ impl Opened {
         };
         let (first, _) = peek(source.read()?, LOOKED_AT_BYTES)?;
         if Form::of(&first)? == Form::Workbook {
-            let sheet = Sheet::open(&source, about.sheet, columns(about)?, footer_rows)?;
+            let sheet =
+                Sheet::open(&source, about.sheet, columns(about)?, about.types, footer_rows)?;
             return Ok(Self::File(Box::new(move || Ok(sheet.entries()))));
         }
         if about.sheet.is_some() {
@@ -115,6 +118,10 @@ impl Opened {
                     WrongUsage("--skip-footer is for tables, and the file is JSON".into()).into()
                 );
             }
+            TextForm::Json if !about.types.flags().is_empty() => {
+                let why = "--number and --boolean are for tables, and the file is JSON, which keeps its types";
+                return Err(WrongUsage(why.into()).into());
+            }
             TextForm::Json => {
                 let keys = about.keys.to_vec();
                 Box::new(move || Ok(json::entries(text.read()?, &keys)))
@@ -128,7 +135,7 @@ impl Opened {
                              the exported values are stored"
                         );
                     }
-                    let table = Table::open(&text, columns(about)?, footer_rows)?;
+                    let table = Table::open(&text, columns(about)?, about.types, footer_rows)?;
                     Box::new(move || table.entries())
                 }
             },

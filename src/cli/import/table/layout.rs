@@ -1,12 +1,12 @@
 //! Finds the rows and columns of a table that are data, and turns these rows into entries.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail};
-use serde_json::{Map, Value};
 
 use super::footer::{FooterVerdict, Profile};
+use super::typed::{ColumnTypes, TableKind, TypedColumns};
 use super::{Header, MOST_SEARCHED, Row, Rows, short, trim};
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
@@ -21,6 +21,7 @@ pub(super) struct Layout {
     /// The number of data rows. Any further rows are the footer.
     data_rows: usize,
     first_column: FirstColumn,
+    typed: TypedColumns,
     notes: Vec<String>,
 }
 
@@ -70,7 +71,29 @@ impl Layout {
         })?;
         let first_column = survey.first_column(&header, data_rows);
         notes.extend(first_column.note(&header).map(str::to_owned));
-        Ok(Self { header, all_rows, data_rows, first_column, notes })
+        Ok(Self {
+            header,
+            all_rows,
+            data_rows,
+            first_column,
+            typed: TypedColumns::default(),
+            notes,
+        })
+    }
+
+    /// Gives columns their types. `rows` are all rows of the file.
+    ///
+    /// # Errors
+    /// The errors of [`TypedColumns::of`].
+    pub(super) fn set_types(
+        &mut self,
+        types: ColumnTypes<'_>,
+        kind: TableKind,
+        rows: Rows,
+    ) -> anyhow::Result<()> {
+        let data = self.data(rows);
+        self.typed = TypedColumns::of(&self.header, (types, kind), data, &mut self.notes)?;
+        Ok(())
     }
 
     /// Describes the parts of the file that are left out, or may be misread.
@@ -105,13 +128,16 @@ impl Layout {
     }
 
     fn entry(&self, row: &Row) -> anyhow::Result<FoundEntry> {
-        let mut object = Map::new();
+        let mut object = BTreeMap::new();
         let mut is_trimmed = false;
         for (at, cell) in row.cells.iter().enumerate() {
             let trimmed = trim(cell);
             is_trimmed |= trimmed != cell;
             match self.field(at) {
-                Some(name) => drop(object.insert(name.to_owned(), Value::from(trimmed))),
+                Some(name) => {
+                    let value = self.typed.value(at, trimmed);
+                    object.insert(name, value.map_err(|why| anyhow!("column {name:?}: {why}"))?);
+                }
                 None if trimmed.is_empty() || self.first_column == FirstColumn::RowNumbers(at) => {}
                 None if at == self.header.row.cells.len() => bail!(
                     "{trimmed:?} stands in a column without a name: the row has more cells than the header. Quote \
@@ -125,7 +151,7 @@ impl Layout {
             bail!("it has no key");
         }
         let key = Some(parts.join(KEY_SEPARATOR));
-        let json = Value::Object(object).to_string();
+        let json = serde_json::to_string(&object)?;
         // Double the size as an upper bound, because the request escapes each quote of the JSON with a backslash.
         let sent_bytes = 2 * json.len();
         let entry = Entry { key, json: Some(json), ..Entry::default() };

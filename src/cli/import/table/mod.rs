@@ -3,8 +3,10 @@
 mod exported;
 mod footer;
 mod layout;
+pub(super) mod numbers;
 pub(super) mod separated;
 mod separated_cells;
+pub(super) mod typed;
 pub(super) mod workbook;
 
 use std::cmp::Reverse;

@@ -8,6 +8,7 @@ use csv::{ReaderBuilder, StringRecord};
 
 use super::layout::Layout;
 use super::separated_cells::Cells;
+use super::typed::{ColumnTypes, TableKind};
 use super::{Header, Row, Rows, exported, first_of, without_column};
 use crate::import::form::LOOKED_AT_BYTES;
 use crate::import::place::Place;
@@ -46,6 +47,7 @@ impl Table {
     pub(in crate::import) fn open(
         text: &Text,
         keys: &[String],
+        types: ColumnTypes<'_>,
         footer_rows: Option<usize>,
     ) -> anyhow::Result<Self> {
         let named = named_separator(text)?;
@@ -76,7 +78,13 @@ impl Table {
             }
             bail!(without_column(&widest, keys));
         };
-        let layout = Layout::of(header, written.rows()?, footer_rows)?;
+        let mut layout = Layout::of(header, written.rows()?, footer_rows)?;
+        let kind = if written.separator == b',' {
+            TableKind::WithCommas
+        } else {
+            TableKind::WithOtherSeparator
+        };
+        layout.set_types(types, kind, written.rows()?)?;
         for note in layout.notes() {
             tell!("starling: {note}");
         }

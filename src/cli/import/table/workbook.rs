@@ -14,6 +14,7 @@ use calamine::{
 
 use self::formatted::Formatted;
 use super::layout::Layout;
+use super::typed::{ColumnTypes, TableKind};
 use super::{Header, Row, Rows, first_of, line_of, without_column};
 use crate::exit::WrongUsage;
 use crate::import::place::Place;
@@ -44,8 +45,14 @@ impl Sheet {
         source: &Source,
         name: Option<&str>,
         keys: &[String],
+        types: ColumnTypes<'_>,
         footer_rows: Option<usize>,
     ) -> anyhow::Result<Self> {
+        if types.decimal_mark.is_some() {
+            bail!(WrongUsage(
+                "--decimal-mark is for text files, and the file is a workbook".into()
+            ));
+        }
         let mut bytes = Vec::new();
         source.read()?.read_to_end(&mut bytes).context("can't read the file")?;
         let mut workbook =
@@ -76,11 +83,12 @@ impl Sheet {
         }
         let (name, mut cells, header) =
             found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
-        let layout = Layout::of(header, rows(&cells), footer_rows)?;
+        let mut layout = Layout::of(header, rows(&cells), footer_rows)?;
         let Formatted { codes, notes } = read_formats(&mut workbook, &name, &cells, &layout)?;
         for (position, code) in codes {
             Arc::make_mut(&mut cells).set_value(position, Data::String(code));
         }
+        layout.set_types(types, TableKind::Workbook, rows(&cells))?;
         if !others.is_empty() {
             tell!("starling: importing the sheet {name:?}; no other has such a column");
         }

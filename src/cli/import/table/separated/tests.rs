@@ -8,7 +8,7 @@ fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, S
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = || {
         let source = Source::copy_of(Box::new(Cursor::new(table.to_vec())))?;
-        let table = Table::open(&Text::of(source, None)?, &keys, None)?;
+        let table = Table::open(&Text::of(source, None)?, &keys, ColumnTypes::default(), None)?;
         let row = |found: anyhow::Result<crate::import::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };

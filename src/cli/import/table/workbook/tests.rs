@@ -30,8 +30,8 @@ fn cells_are_formatted_as_in_csv_with_iso_dates() {
 fn read(name: Option<&str>, key: &str) -> Result<Vec<(String, String, String)>, String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/people.xlsx");
     let source = Source::open(path.as_ref()).expect("opened").expect("a file");
-    let sheet =
-        Sheet::open(&source, name, &[key.to_owned()], None).map_err(|error| error.to_string())?;
+    let sheet = Sheet::open(&source, name, &[key.to_owned()], ColumnTypes::default(), None)
+        .map_err(|error| error.to_string())?;
     let row = |found: anyhow::Result<FoundEntry>| {
         let FoundEntry { entry, place, .. } = found.expect("a good row");
         (place.to_string(), entry.key.expect("a key"), entry.json.expect("an object"))
