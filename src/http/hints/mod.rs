@@ -110,7 +110,7 @@ pub(crate) async fn of_declarations(
         });
         Some(Vec::from_iter(hints).join("; "))
     };
-    timeout_at(deadline, explain).await.ok()?
+    timeout_at(deadline, Box::pin(explain)).await.ok()?
 }
 
 /// The reads for one hint.
