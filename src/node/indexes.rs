@@ -135,6 +135,7 @@ impl Node {
             keys,
             is_sorted: true,
             is_stale: false,
+            is_rounded: query.is_rounded_in(&index.definition),
             next,
             shares,
             freshness: ReadFreshness::default(),

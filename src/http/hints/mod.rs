@@ -1,4 +1,4 @@
-//! Explains why a query or an index matches nothing.
+//! Explains why a query or an index matches nothing, or too much.
 //!
 //! Most explanations need *probes*: further reads under the caller's key prefix. Tenants are not charged for probes.
 //! A probe that fails or is late gives no hint. No hint contains a queried value, because clients log each distinct
@@ -32,6 +32,14 @@ const SAMPLE_KEYS: usize = 16;
 
 /// The most pages that are read for a sample. Deleted keys can make a page empty.
 const SAMPLE_PAGES: usize = 4;
+
+/// Explains a query with an integer that the index rounds.
+pub(crate) fn of_rounding(bucket: &Bucket, index: &IndexName) -> String {
+    format!(
+        "index {index} of {bucket} rounds integers beyond 64 bits, so neighbouring integers match too. Finish the \
+         upgrade to 0.5.0, and declare the index under a new name"
+    )
+}
 
 /// Explains a query whose only page is empty.
 pub(crate) async fn of_query(

@@ -122,12 +122,15 @@ async fn respond(
     *limit = app.limiter.page_keys(call, &selection.bucket, *limit);
     let first = listing.clone().read(&*app.service).await?;
     let is_empty = listing.list.cursor.is_none() && first.keys.is_empty() && first.next.is_none();
-    let hint = match listing.query.as_ref().zip(parts).filter(|_| is_empty) {
+    let hint = match listing.query.as_ref().zip(parts) {
+        Some((query, _)) if first.is_rounded => {
+            Some(hints::of_rounding(&listing.list.selection.bucket, &query.index))
+        }
         // Boxed, so that other requests don't carry the state of the probes.
-        Some((query, parts)) => {
+        Some((query, parts)) if is_empty => {
             Box::pin(hints::of_query(app, &listing.list, &query.index, parts)).await
         }
-        None => None,
+        _ => None,
     };
     let meter = PageMeter::new(app, call, &listing.list.selection.bucket);
     let freshness =

@@ -213,6 +213,7 @@ impl Exact {
         let live = page.keys.into_iter().filter(|(_, state)| !call.has_expired(state));
         let keys = live.map(|(key, state)| call.listed(key, state, list.with_values)).collect();
         Ok(ListAnswer {
+            is_rounded: false,
             keys,
             is_sorted: true,
             is_stale: call.is_stale,

@@ -46,6 +46,8 @@ pub struct ListAnswer {
     pub is_sorted: bool,
     /// One member of an exact bucket was read without asking the others.
     pub is_stale: bool,
+    /// The index rounds an integer of the query, so neighbouring integers match too.
+    pub is_rounded: bool,
     /// The cursor of the next page; `None`: this is the last one.
     pub next: Option<String>,
     /// The memory reserved for the values while they are held.

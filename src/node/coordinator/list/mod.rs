@@ -210,7 +210,7 @@ impl Coordinator {
         };
         let next = paging.at.clone().map(seal);
         let Paging { keys, is_sorted, shares, .. } = paging;
-        Ok(ListAnswer { keys, is_sorted, is_stale: false, next, shares, freshness: <_>::default() })
+        Ok(ListAnswer { keys, is_sorted, next, shares, ..ListAnswer::default() })
     }
 
     /// Whether any node runs a release that does not support lists.
