@@ -235,6 +235,11 @@ impl History {
         self.lock().mints.retain(|mint| mint.dot != dot);
     }
 
+    /// Whether the write that made the version `new` had seen the version `old`.
+    pub fn has_replaced(&self, new: Dot, old: Dot) -> bool {
+        self.lock().mints.iter().any(|mint| mint.dot == new && mint.seen.contains(old))
+    }
+
     /// Stores the context of the record that a node returns for a read.
     pub fn show(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
         let mut state = self.lock();

@@ -3,8 +3,10 @@
 //! P19: a session sees its own writes and never goes back, and no read exceeds its `max_staleness`. Each key has one
 //! writer, which writes increasing numbers. So a read must show a number at least as high as the one that its session
 //! or bound requires. A session's read must also show no number that the session knows to be replaced.
+//!
+//! A lower number has one excuse: its write ended in doubt, was done late, and has replaced the required version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +23,7 @@ use super::scenario::Workload;
 use super::world::World;
 use starling_node::Node;
 use starling_node::operation::{Freshness, Get, Mutation, RequestOptions, Seen, Service, Write};
-use starling_protocol::causality::{Content, Value};
+use starling_protocol::causality::{Content, Dot, Value};
 use starling_types::{KeyPath, Level, RequestId};
 
 pub const NAME: &str = "P19 sessions and bounds";
@@ -44,7 +46,7 @@ impl SessionClients {
         for key in
             (0..world.scenario.keys.len()).filter(|_| world.scenario.workload == Workload::Sessions)
         {
-            let at_quorum = Arc::default();
+            let written = Arc::default();
             for writes in [true, false] {
                 let client = SessionClient {
                     world: Arc::clone(world),
@@ -52,7 +54,7 @@ impl SessionClients {
                     random: StdRng::seed_from_u64(
                         world.scenario.seed ^ (running.len() as u64) << 32,
                     ),
-                    at_quorum: Arc::clone(&at_quorum),
+                    written: Arc::clone(&written),
                     known: SessionKnowledge::default(),
                 };
                 running.push(tokio::spawn(client.work(writes, Arc::clone(&is_over))));
@@ -117,26 +119,34 @@ impl AskedFreshness {
 #[derive(Debug, Default)]
 struct SessionKnowledge {
     token: Option<String>,
-    /// The values of the session's last read or write.
-    last: BTreeSet<u64>,
+    /// The values of the session's last read or write, with their versions.
+    last: BTreeMap<u64, Dot>,
     /// The values that the session has replaced, or has seen replaced.
     gone: BTreeSet<u64>,
     failures: u8,
 }
 
 impl SessionKnowledge {
-    fn learn(&mut self, token: Option<String>, numbers: BTreeSet<u64>) {
-        self.gone.extend(self.last.difference(&numbers));
+    fn learn(&mut self, token: Option<String>, numbers: BTreeMap<u64, Dot>) {
+        self.gone.extend(self.last.keys().filter(|number| !numbers.contains_key(number)));
         (self.token, self.last, self.failures) = (token, numbers, 0);
     }
+}
+
+/// The outcomes of one key's writes.
+#[derive(Default)]
+struct KeyWrites {
+    /// The values that were acknowledged at quorum, each with the time and its version.
+    at_quorum: Vec<(Instant, u64, Dot)>,
+    /// The values whose writes have failed, but may still be done.
+    in_doubt: BTreeSet<u64>,
 }
 
 struct SessionClient {
     world: Arc<World>,
     path: KeyPath,
     random: StdRng,
-    /// The key's values that were acknowledged at quorum, each with the time.
-    at_quorum: Arc<Mutex<Vec<(Instant, u64)>>>,
+    written: Arc<Mutex<KeyWrites>>,
     known: SessionKnowledge,
 }
 
@@ -184,16 +194,20 @@ impl SessionClient {
         let writing = through(&self.world, node, |node| async move {
             let terms =
                 RequestOptions { level: Some(level), ..asked.terms(&node, &mutation.path, id)? };
-            node.write(Write::new(mutation, terms)).await.ok()
+            Some(node.write(Write::new(mutation, terms)).await)
         });
         self.known.failures += 1;
-        let Some(wrote) = writing.await else { return };
-        self.known.learn(wrote.session, [number].into());
-        if level == Level::Quorum {
-            self.at_quorum
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push((Instant::now(), number));
+        let outcome = writing.await;
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        match outcome {
+            Some(Ok(wrote)) => {
+                self.known.learn(wrote.session, [(number, wrote.version)].into());
+                if level == Level::Quorum {
+                    written.at_quorum.push((Instant::now(), number, wrote.version));
+                }
+            }
+            Some(Err(error)) if !error.maybe_applied() => {}
+            _ => drop(written.in_doubt.insert(number)),
         }
     }
 
@@ -208,15 +222,25 @@ impl SessionClient {
             node.get(Get { path, version: None, with_bodies: true, terms }).await.ok()
         });
         let got = reading.await?;
-        let values = got.shown.versions().iter().filter_map(|version| version.value());
-        let shown: BTreeSet<u64> = values.map(number_in).collect();
-        let at_quorum = self.at_quorum.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = at_quorum.iter().rfind(|(at, _)| Some(*at) < horizon).map(|(_, number)| number);
-        if shown.last() < due {
-            return Some(Err(format!("{shown:?} is older than the bound, which includes {due:?}")));
+        let versions = got.shown.versions().iter();
+        let shown: BTreeMap<u64, Dot> =
+            versions.filter_map(|it| Some((number_in(it.value()?), it.dot()))).collect();
+        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let misses = |(required, version): (&u64, &Dot)| {
+            !shown.iter().any(|(number, dot)| {
+                number >= required
+                    || (written.in_doubt.contains(number)
+                        && self.world.history.has_replaced(*dot, *version))
+            })
+        };
+        if let Some((_, due, version)) = written.at_quorum.iter().rfind(|it| Some(it.0) < horizon)
+            && misses((due, version))
+        {
+            return Some(Err(format!("{shown:?} is older than the bound, which includes {due}")));
         }
         if has_session {
-            if shown.last() < self.known.last.last() || !shown.is_disjoint(&self.known.gone) {
+            let is_back = shown.keys().any(|number| self.known.gone.contains(number));
+            if is_back || self.known.last.last_key_value().is_some_and(misses) {
                 return Some(Err(format!("{shown:?} is older than {:?}", self.known)));
             }
             self.known.learn(got.freshness.session.map(String::from), shown);
