@@ -8,14 +8,16 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Parser;
+use clap::builder::PossibleValuesParser;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
-use super::run::{Options, RunOutcome, run};
+use super::families::{FAMILIES, Family, Simulated};
+use super::levels;
+use super::run::{Options, RunOutcome};
 use super::scenario::Scenario;
 use super::shrink::shrink;
 use super::trace::Detail;
 use super::world::Selection;
-use super::{exact, levels, sites};
 use starling_fuzz::{Fuzzing, Measure};
 use starling_node::PlantedBug;
 
@@ -29,6 +31,10 @@ pub struct Arguments {
     /// The first seed to run.
     #[arg(long, default_value_t = 0, conflicts_with = "seed")]
     from: u64,
+    /// Runs seeds of this family, and counts --from from its first seed. With all, --seeds is the number of ordinary
+    /// seeds, and each other family runs fewer.
+    #[arg(long, value_name = "NAME", value_parser = family_names(), conflicts_with_all = ["seed", "exact", "sites", "levels"])]
+    family: Option<String>,
     /// Also runs the seeds in this file: one per line, and # begins a comment.
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     file: Option<PathBuf>,
@@ -78,6 +84,9 @@ pub struct Arguments {
 /// The maximum number of runs while shrinking.
 const SHRINK_RUNS: usize = 400;
 
+/// The value of `--family` that selects every family.
+const ALL_FAMILIES: &str = "all";
+
 /// Runs the command. The exit code says whether any property was violated.
 pub fn execute(arguments: &Arguments, measure: Measure) -> ExitCode {
     let fuzzed = arguments.fuzz.execute((arguments.from, arguments.threads()), measure);
@@ -117,6 +126,10 @@ fn show_levels(arguments: &Arguments) {
     );
 }
 
+fn family_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(FAMILIES.iter().map(|family| family.name).chain([ALL_FAMILIES]))
+}
+
 fn parse_bug(name: &str) -> Result<PlantedBug, String> {
     let all = || {
         PlantedBug::ALL
@@ -142,12 +155,30 @@ impl Arguments {
         self.threads.unwrap_or_else(cores).max(1)
     }
 
-    fn run(&self, seed: u64, options: &Options) -> RunOutcome {
+    const fn simulated(&self) -> Simulated {
         match (self.exact, self.sites) {
-            (true, _) => exact::run(seed, options),
-            (_, true) => sites::run(seed, options),
-            _ => run(Scenario::from_seed(seed), options),
+            (true, _) => Simulated::ExactBucket,
+            (_, true) => Simulated::Sites,
+            _ => Simulated::Cluster,
         }
+    }
+
+    /// The seeds that `--seeds`, `--from` and `--family` select.
+    fn new_seeds(&self) -> Vec<(Simulated, u64)> {
+        let Some(name) = &self.family else {
+            let seeds = (0..self.seeds).map(|i| (self.simulated(), self.from.wrapping_add(i)));
+            return seeds.collect();
+        };
+        let count = |family: &Family| match name.as_str() {
+            ALL_FAMILIES => family.count_beside(self.seeds),
+            name if name == family.name => self.seeds,
+            _ => 0,
+        };
+        let seeds = FAMILIES.iter().flat_map(|family| {
+            let seeds = family.seeds(self.from).take(count(family) as usize);
+            seeds.map(|seed| (family.simulated, seed))
+        });
+        seeds.collect()
     }
 
     fn options(&self) -> Result<Options, String> {
@@ -182,14 +213,14 @@ fn parse_step(text: &str) -> Option<(usize, usize)> {
 
 fn show_one(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     let options = arguments.options()?;
-    let outcome = arguments.run(seed, &options);
+    let outcome = arguments.simulated().run(seed, &options);
     if arguments.trace {
         if !arguments.exact && !arguments.sites {
             println!("{}", describe(&Scenario::from_seed(seed)));
         }
         print!("{}", outcome.traced.text);
     }
-    report(seed, &outcome, &options.only, arguments);
+    report((arguments.simulated(), seed), &outcome, &options);
     println!(
         "seed {seed}: {} operations, {} of them answered; {} events; trace {:016x}",
         outcome.operations, outcome.succeeded, outcome.traced.events, outcome.traced.hash
@@ -230,26 +261,29 @@ fn show_shrunk(seed: u64, arguments: &Arguments) -> Result<bool, String> {
         println!("seed {seed} breaks nothing");
         return Ok(true);
     };
-    report(seed, &shrunk.outcome, &shrunk.only, arguments);
+    report((Simulated::Cluster, seed), &shrunk.outcome, &Options { only: shrunk.only, ..options });
     println!("shrunk in {} runs", shrunk.runs);
     Ok(false)
 }
 
 /// Prints the violations, and the command that reproduces them.
-fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Arguments) {
+fn report((simulated, seed): (Simulated, u64), outcome: &RunOutcome, options: &Options) {
     for violation in &outcome.violations {
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);
     }
     if !outcome.is_good() {
-        println!("\nto see it again:\n  {}", command(seed, only, arguments));
+        println!("\nto see it again:\n  {}", command(simulated, seed, options));
     }
 }
 
-fn command(seed: u64, only: &Selection, arguments: &Arguments) -> String {
+fn command(simulated: Simulated, seed: u64, Options { only, bug, .. }: &Options) -> String {
     let mut command = format!("cargo sim --seed {seed} --trace");
-    command.push_str(if arguments.exact { " --exact" } else { "" });
-    command.push_str(if arguments.sites { " --sites" } else { "" });
-    if let Some(bug) = arguments.bug {
+    command.push_str(match simulated {
+        Simulated::Cluster => "",
+        Simulated::ExactBucket => " --exact",
+        Simulated::Sites => " --sites",
+    });
+    if let Some(bug) = bug {
         command.push_str(&format!(" --bug {bug:?}"));
     }
     if let Some(actions) = &only.actions {
@@ -273,16 +307,14 @@ struct Total {
     failed: Vec<u64>,
     operations: usize,
     virtual_ms: u64,
-    hashes: BTreeMap<u64, u64>,
+    hashes: BTreeMap<(Simulated, u64), u64>,
 }
 
 fn run_many(arguments: &Arguments) -> Result<bool, String> {
     let options = arguments.options()?;
-    let mut seeds: Vec<u64> = match &arguments.file {
-        Some(file) => read_seeds(file)?,
-        None => Vec::new(),
-    };
-    seeds.extend((0..arguments.seeds).map(|i| arguments.from.wrapping_add(i)));
+    let recorded = arguments.file.as_deref().map(read_seeds).transpose()?;
+    let recorded = recorded.into_iter().flatten().map(|seed| (arguments.simulated(), seed));
+    let seeds: Vec<(Simulated, u64)> = recorded.chain(arguments.new_seeds()).collect();
     let threads = arguments.threads();
     let bar = ProgressBar::new(seeds.len() as u64);
     let style = "{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left {msg}";
@@ -291,7 +323,7 @@ fn run_many(arguments: &Arguments) -> Result<bool, String> {
     bar.finish_and_clear();
     let seconds = bar.elapsed().as_secs_f64().max(0.001);
     if arguments.hashes {
-        total.hashes.iter().for_each(|(seed, hash)| println!("{seed} {hash:016x}"));
+        total.hashes.iter().for_each(|((_, seed), hash)| println!("{seed} {hash:016x}"));
     }
     println!(
         "{} seeds in {} ({:.1} seeds/s on {threads} threads): {} operations, {} of virtual time",
@@ -309,24 +341,30 @@ fn run_many(arguments: &Arguments) -> Result<bool, String> {
 }
 
 /// Runs every seed; failures are printed as they come.
-fn play_all(seeds: &[u64], arguments: &Arguments, options: &Options, bar: &ProgressBar) -> Total {
+fn play_all(
+    seeds: &[(Simulated, u64)],
+    arguments: &Arguments,
+    options: &Options,
+    bar: &ProgressBar,
+) -> Total {
     let next = AtomicUsize::new(0);
 
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads() {
             scope.spawn(|| {
-                while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let outcome = arguments.run(*seed, options);
+                while let Some(&(simulated, seed)) = seeds.get(next.fetch_add(1, Ordering::Relaxed))
+                {
+                    let outcome = simulated.run(seed, options);
                     let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
                     total.operations += outcome.operations;
                     total.virtual_ms += outcome.virtual_ms;
-                    total.hashes.insert(*seed, outcome.traced.hash);
+                    total.hashes.insert((simulated, seed), outcome.traced.hash);
                     if !outcome.is_good() {
-                        total.failed.push(*seed);
+                        total.failed.push(seed);
                         total.failed.sort_unstable();
                         bar.set_message(format!("({} failed)", total.failed.len()));
-                        bar.suspend(|| report(*seed, &outcome, &options.only, arguments));
+                        bar.suspend(|| report((simulated, seed), &outcome, options));
                     }
                     drop(total);
                     bar.inc(1);
@@ -358,7 +396,7 @@ mod tests {
         let arguments = Arguments::parse_from(["sim", "--bug", "EarlyAcknowledgement"]);
         let only = Selection { steps: Some(Vec::new()), ..Selection::default() };
         assert_eq!(
-            command(7, &only, &arguments),
+            command(Simulated::Cluster, 7, &Options { only, ..arguments.options().unwrap() }),
             "cargo sim --seed 7 --trace --bug EarlyAcknowledgement --only-steps ''"
         );
     }

@@ -23,6 +23,7 @@ mod disk;
 mod editors;
 mod evidence;
 pub mod exact;
+pub mod families;
 mod finders;
 mod followers;
 mod history;

@@ -14,7 +14,7 @@ lints              default        clippy on all crates
 scripts            default        the shell and Python scripts
 tests              default        all Rust tests, except the simulator's
 simulator          default        the simulator's determinism, planted bugs and parsers
-seeds              default        the seeds of this commit, and those that once failed
+seeds              default        the seeds of this commit in every family, and those that once failed
 python             default        the Python client
 pages              default        the commands and the references of the manual, on a cluster
 shipped            slow           clippy and rustdoc on the code without the simulator
@@ -159,13 +159,11 @@ python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
 }
 
-# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket, and a thirtieth play sites.
+# play_seeds FAMILY COUNT ARGUMENT...: each commit has its own seeds.
 play_seeds() {
-    local simulator="$CARGO_TARGET_DIR/debug/sim" commit
+    local commit
     commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
-    "$simulator" --seeds "$1" --from "$((16#${commit:-0}))" "${@:2}"
-    "$simulator" --exact --seeds "$((($1 + 4) / 5))" --from "$((16#${commit:-0}))"
-    (($1 < 30)) || "$simulator" --sites --seeds "$(($1 / 30))" --from "$((16#${commit:-0}))"
+    "$CARGO_TARGET_DIR/debug/sim" --family "$1" --seeds "$2" --from "$((16#${commit:-0}))" "${@:3}"
 }
 
 # ---- quick
@@ -194,7 +192,8 @@ step_quick_tests() {
 step_quick_seeds() {
     ensure_quick_tools
     cargo test "${QUICK_CRATES[@]}" --no-run --quiet --test simulator
-    play_seeds 2
+    play_seeds ordinary 2
+    play_seeds exact 1
 }
 
 # ---- default
@@ -232,7 +231,7 @@ step_simulator() {
 step_seeds() {
     ensure_build_tools
     cargo test "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --no-run --quiet --test simulator
-    play_seeds "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
+    play_seeds all "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
 }
 
 step_python() {

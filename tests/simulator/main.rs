@@ -4,6 +4,7 @@
 mod determinism;
 mod editors;
 mod exact_plots;
+mod families;
 mod finders;
 mod followers;
 mod levels;
