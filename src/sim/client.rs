@@ -45,7 +45,8 @@ pub struct Client {
 struct Memory {
     token: Option<String>,
     known: Known,
-    set: Option<EtagSet>,
+    /// The last ETag, with the versions that its response has shown.
+    etag: Option<(EtagSet, Known)>,
     /// Set when a write's response was lost. The client then lacks the context that its next write needs.
     is_lost: bool,
 }
@@ -158,9 +159,9 @@ impl Client {
                 self.put(step, With::OwnRead, vec![Condition::NothingLive]).await;
             }
             Call::PutIfUnchanged => {
-                let set = self.memory.get(&step.key).and_then(|memory| memory.set);
-                let unchanged =
-                    set.map_or(Condition::NothingLive, |set| Condition::SetIsOneOf(vec![set]));
+                let etag = self.memory.get(&step.key).and_then(|memory| memory.etag.as_ref());
+                let unchanged = etag
+                    .map_or(Condition::NothingLive, |(set, _)| Condition::SetIsOneOf(vec![*set]));
                 self.put(step, With::OwnRead, vec![unchanged]).await;
             }
             Call::List => self.list(step).await,
@@ -214,8 +215,8 @@ impl Client {
         if !matches!(self.world.kind(key), KeyKind::Chains { .. }) {
             *memory = Memory {
                 token: Some(answer.context.clone()),
+                etag: Some((answer.set, known.clone())),
                 known,
-                set: Some(answer.set),
                 is_lost: memory.is_lost,
             };
         }
@@ -261,7 +262,10 @@ impl Client {
             // The first write of a client's chain must replace nothing, so it becomes a sibling of any existing
             // versions.
             (None, With::Context) if must_not_lose => Claim::Nothing,
-            (None, _) => Claim::OwnRead,
+            (None, _) => match (&conditions[..], &memory.etag) {
+                ([Condition::SetIsOneOf(_)], Some((_, known))) => Claim::Etag(known.clone()),
+                _ => Claim::OwnRead,
+            },
         };
         let is_anybodys = matches!(self.world.kind(step.key), KeyKind::Free | KeyKind::Lww);
         let value_of_all = value.filter(|_| is_anybodys);
@@ -363,16 +367,17 @@ impl Client {
         answer: WriteAnswer,
         is_named: bool,
     ) -> ClientOutcome {
+        let covers_all = self.world.kind(step.key) == &KeyKind::Lww;
         let memory = self.memory.entry(step.key).or_default();
         let mut known = match &sending.claim {
             Claim::Token(known) => known.clone(),
-            Claim::OwnRead | Claim::Nothing => Known::default(),
+            Claim::OwnRead | Claim::Etag(_) | Claim::Nothing => Known::default(),
         };
         known.dots.push(answer.version);
         known.values.push(sending.value);
+        memory.etag = answer.set.map(|set| (set, Known { covers_all, ..known.clone() }));
         memory.known = known;
         memory.token = Some(answer.context);
-        memory.set = answer.set;
         ClientOutcome::Written {
             dot: answer.version,
             siblings: answer.siblings,
@@ -402,7 +407,7 @@ impl Client {
         };
         let mut known = match &sending.claim {
             Claim::Token(known) => known.clone(),
-            Claim::OwnRead | Claim::Nothing => Known::default(),
+            Claim::OwnRead | Claim::Etag(_) | Claim::Nothing => Known::default(),
         };
         known.values.push(sending.value);
         let memory = self.memory.entry(key).or_default();

@@ -169,7 +169,9 @@ impl KeyEvidence {
         }
         match self.claim(mint) {
             Some(Claim::OwnRead) => true,
-            Some(Claim::Token(known)) => {
+            // An ETag also names deleted versions that its response did not show.
+            Some(Claim::Etag(_)) if self.may_be_deleted(dot) => true,
+            Some(Claim::Token(known) | Claim::Etag(known)) => {
                 let version = self.versions.get(&dot);
                 known.covers_all
                     || known.dots.contains(&dot)

@@ -35,10 +35,19 @@ pub enum Claim {
     /// The write had no context. The coordinator reads the key first, and the write replaces the versions that it
     /// finds.
     OwnRead,
+    /// Like `OwnRead`, with `If-Match`. Has the versions that the client had seen in the response with that ETag.
+    Etag(Known),
     /// The context `none`.
     Nothing,
     /// A context token, with the versions that the client had seen.
     Token(Known),
+}
+
+impl Claim {
+    /// Whether the write has no context, so that the coordinator reads the key first.
+    pub const fn is_blind(&self) -> bool {
+        matches!(self, Self::OwnRead | Self::Etag(_))
+    }
 }
 
 /// A client's request.

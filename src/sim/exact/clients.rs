@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Stage;
 use starling_checkers::exact::{Deed, ExactCall, ExactResponse, ExactStep, SeenKey};
+use starling_node::Node;
 use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Freshness, Get,
     GetAnswer, List, Mutation, RequestOptions, Seen, Selection, Service, Write,
@@ -36,8 +37,16 @@ const TRIES: usize = 500;
 pub struct PlannedOperation {
     pub key: String,
     pub deed: Deed,
-    /// `Some(None)` requires that the key has no value. `Some(Some(..))` requires this revision and ETag.
-    pub condition: Option<Option<(u64, EtagSet)>>,
+    /// `Some(None)` requires that the key has no value. `Some(Some(..))` requires this value.
+    pub condition: Option<Option<KnownValue>>,
+}
+
+/// The tokens that a read or a write has returned for a value.
+#[derive(Clone, Debug)]
+pub struct KnownValue {
+    revision: u64,
+    etag: EtagSet,
+    context: String,
 }
 
 /// Whether the values of a key expire.
@@ -50,8 +59,8 @@ pub struct ExactClients {
     pub are_done: AtomicBool,
     counter: AtomicU64,
     calls: Mutex<Vec<ExactCall>>,
-    /// The revision and ETag of each key's value, as most recently seen by any client.
-    known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
+    /// Each key's value, as most recently seen by any client.
+    known: Mutex<BTreeMap<String, KnownValue>>,
     /// Maps each revision that any client has seen to its key, and to the time when it was first seen.
     pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
@@ -81,16 +90,25 @@ impl PlannedOperation {
     }
 
     fn to_step(&self) -> ExactStep {
-        let condition = self.condition.map(|value| value.map(|(revision, _)| revision));
+        let condition = self.condition.as_ref().map(|value| value.as_ref().map(|it| it.revision));
         ExactStep { key: self.key.clone(), deed: self.deed, condition }
     }
 
-    fn to_atomic(&self, bucket: &Bucket) -> AtomicOperation {
-        let condition = |it: Option<(u64, EtagSet)>| {
-            it.map_or(Condition::NothingLive, |(_, etag)| Condition::SetIsOneOf(vec![etag]))
+    /// A write's condition is the context for even revisions, and otherwise the ETag.
+    fn to_atomic(&self, node: &Arc<Node>, bucket: &Bucket) -> AtomicOperation {
+        let path = path(bucket, &self.key);
+        let open = |known: &KnownValue| {
+            let uses_context = self.deed != Deed::Get && known.revision.is_multiple_of(2);
+            node.open_context(&known.context, &path).ok().filter(|_| uses_context)
         };
-        let (path, conditions) =
-            (path(bucket, &self.key), self.condition.map(condition).into_iter().collect());
+        let (seen, conditions) = match &self.condition {
+            None => (Seen::OwnRead, Vec::new()),
+            Some(None) => (Seen::OwnRead, vec![Condition::NothingLive]),
+            Some(Some(known)) => match open(known) {
+                Some(context) => (Seen::Token(context), Vec::new()),
+                None => (Seen::OwnRead, vec![Condition::SetIsOneOf(vec![known.etag])]),
+            },
+        };
         let content = match self.deed {
             Deed::Get => return AtomicOperation::Read(path.key, conditions),
             Deed::Put(value) => Content::Value(Value {
@@ -101,7 +119,7 @@ impl PlannedOperation {
         };
         let lifespan =
             if expires(&self.key) { "400ms".parse().expect("valid") } else { Lifespan::Endless };
-        let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions };
+        let mutation = Mutation { path, content, seen, conditions };
         AtomicOperation::Write(Box::new(Write { lifespan, ..Write::new(mutation, terms(None)) }))
     }
 }
@@ -171,7 +189,7 @@ impl ExactClients {
                 [random.random_range(0..6).min(2)];
             let condition = match random.random_range(0..6) {
                 0 => Some(None),
-                1 | 2 => known.get(key).copied().map(Some),
+                1 | 2 => known.get(key).cloned().map(Some),
                 _ => None,
             };
             PlannedOperation { key: key.into(), deed, condition }
@@ -179,12 +197,18 @@ impl ExactClients {
         (0..count).map(operation).collect()
     }
 
-    fn seen(&self, key: &str, revision: u64, value: Option<u64>, etag: Option<EtagSet>) -> SeenKey {
+    fn seen(
+        &self,
+        key: &str,
+        revision: u64,
+        value: Option<u64>,
+        (etag, context): (Option<EtagSet>, &str),
+    ) -> SeenKey {
         if let Some(etag) = etag.filter(|_| value.is_some()) {
             self.known
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(key.into(), (revision, etag));
+                .insert(key.into(), KnownValue { revision, etag, context: context.into() });
         }
         self.revisions
             .lock()
@@ -199,7 +223,7 @@ impl ExactClients {
             key,
             got.exact.map_or(0, |read| read.revision),
             value_in(&got.shown),
-            Some(got.set),
+            (Some(got.set), &got.context),
         )
     }
 
@@ -313,8 +337,9 @@ impl ExactClients {
         operations: &[PlannedOperation],
         intent: Option<Intent>,
     ) -> ExactResponse {
-        let atomic = operations.iter().map(|it| it.to_atomic(&self.stage.bucket)).collect();
+        let planned = operations.to_vec();
         let sending = self.stage.through(node, async move |node, bucket| {
+            let atomic = planned.iter().map(|it| it.to_atomic(&node, &bucket)).collect();
             node.atomic(Atomic {
                 bucket,
                 operations: atomic,
@@ -338,7 +363,7 @@ impl ExactClients {
             AtomicResult::Read(got) => Some(self.seen_in(&operation.key, got)),
             AtomicResult::Wrote(wrote) => {
                 let value = if let Deed::Put(value) = operation.deed { Some(value) } else { None };
-                Some(self.seen(&operation.key, wrote.revision?, value, wrote.set))
+                Some(self.seen(&operation.key, wrote.revision?, value, (wrote.set, &wrote.context)))
             }
             _ => None,
         });

@@ -28,7 +28,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
 
 /// Checks the internal read of each *blind* write: a write without a context.
 fn blind_writes(key: &KeyEvidence, writes: &[Acknowledged<'_>], violations: &mut Vec<Violation>) {
-    for mint in key.mints.iter().filter(|mint| key.claim(mint) == Some(&Claim::OwnRead)) {
+    for mint in key.mints.iter().filter(|mint| key.claim(mint).is_some_and(Claim::is_blind)) {
         let blind = key.attempts.iter().find(|(number, _)| *number == mint.attempt);
         let Some((number, attempt)) = blind else { continue };
         let ClientOutcome::Written { reach, .. } = attempt.outcome else { continue };

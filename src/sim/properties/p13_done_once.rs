@@ -60,7 +60,7 @@ fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
                 mint.seen.contains(other)
                     && !key.are_twins(mint.dot, *dot)
                     && is_shown(mint.dot)
-                    && (key.claim(mint) == Some(&Claim::OwnRead)
+                    && (key.claim(mint).is_some_and(Claim::is_blind)
                         || was_on_a_quorum(key, other, read))
             };
             let is_replaced = |other: Dot| {
