@@ -3,6 +3,8 @@
 //! The edits of each key are numbered. For example, edit 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So
 //! each read shows which edits were applied, and how often.
 
+mod conditions;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,16 +23,21 @@ use super::followers::reader::through;
 use super::properties::p17_merged_documents::{
     self as p17, DocumentRead, KeyStory, SentWrite, WriteEnd,
 };
-use super::scenario::Workload;
+use super::properties::p21_narrow_conditions as p21;
+use super::scenario::{EDITED_KEYS, Workload};
 use super::world::World;
 use starling_node::operation::{
     BucketPatch, Freshness, Get, Mutation, OperationError, RequestOptions, Seen, Sender, Service,
     Write, WriteKind,
 };
-use starling_protocol::causality::{Content, Intent, MOST_RECEIPTS, Shown, Value};
+use starling_protocol::causality::{Content, Context, Intent, MOST_RECEIPTS, Shown, Value};
+use starling_protocol::operation::WriteAnswer;
 use starling_types::{Level, Lifespan, RequestId};
 
 const EDITORS: u64 = 6;
+
+/// The number of further editors, which send conditional writes. A run with several sites has none.
+const CONDITIONAL_EDITORS: u64 = 2;
 
 /// The number of editors per site in a run with several sites. With more, each key would use up its allowed writes (see
 /// `begin`) long before the faults end.
@@ -51,6 +58,15 @@ struct Shared {
     /// The sites whose writes a quorum read has to show by now.
     covered: Mutex<Vec<usize>>,
     stories: Arc<Mutex<BTreeMap<usize, KeyStory>>>,
+}
+
+/// The result of all attempts of a write.
+struct Delivery {
+    end: WriteEnd,
+    /// The number of attempts with an unknown outcome.
+    doubts: usize,
+    /// The acknowledgement, and its context if the node could still decode it.
+    response: Option<(WriteAnswer, Option<Context>)>,
 }
 
 fn ms(ms: u64) -> Duration {
@@ -84,13 +100,15 @@ impl Editors {
             stories: others.map(|others| Arc::clone(&others.shared.stories)).unwrap_or_default(),
         };
         let shared = Arc::new(shared);
-        let count = match (world.scenario.workload, &world.common.sites) {
-            (Workload::Editors, None) => EDITORS,
-            (Workload::Editors, Some(_)) => EDITORS_OF_A_SITE,
-            _ => 0,
+        let (plain, conditional) = match (world.scenario.workload, &world.common.sites) {
+            (Workload::Editors, None) => (EDITORS, CONDITIONAL_EDITORS),
+            (Workload::Editors, Some(_)) => (EDITORS_OF_A_SITE, 0),
+            _ => (0, 0),
         };
-        let running =
-            (0..count).map(|number| tokio::spawn(Arc::clone(&shared).work(number))).collect();
+        let plain = (0..plain).map(|number| tokio::spawn(Arc::clone(&shared).work(number)));
+        let conditional = (0..conditional)
+            .map(|number| tokio::spawn(Arc::clone(&shared).work_with_conditions(number)));
+        let running = plain.chain(conditional).collect();
         Self { shared, running }
     }
 
@@ -122,7 +140,10 @@ impl Editors {
                 self.shared.read(machine.number, key, Level::Quorum).await;
             }
         }
-        let check = |(key, story): (&usize, &KeyStory)| p17::check(&world.key_name(*key), story);
+        let check = |(key, story): (&usize, &KeyStory)| {
+            let name = world.key_name(*key);
+            p17::check(&name, story).or_else(|| p21::check(&name, story))
+        };
         self.shared.stories().iter().filter_map(check).collect()
     }
 }
@@ -143,7 +164,7 @@ impl Shared {
         while !self.is_over.load(Ordering::Relaxed) {
             sleep(ms(random.random_range(1..900))).await;
             let node = random.random_range(0..world.machines.len());
-            let key = random.random_range(0..world.scenario.keys.len());
+            let key = random.random_range(0..EDITED_KEYS);
             let level = if random.random_bool(0.25) { Level::One } else { Level::Quorum };
             match random.random_range(0..40) {
                 _ if !is_set_up => is_set_up = self.set_up(node, editor == 0).await,
@@ -222,7 +243,7 @@ impl Shared {
     ) -> bool {
         let mut random = StdRng::seed_from_u64(seed);
         // The last key's documents expire.
-        let expires = key + 1 == self.world.scenario.keys.len();
+        let expires = key + 1 == EDITED_KEYS;
         let Some(number) = self.begin(key, is_delete, expires) else { return true };
         let edit = json!({"increment": {"/count": 1, format!("/by/{number}"): 1}, "add": {"/all": [number]}});
         let (kind, content) = match is_delete {
@@ -239,37 +260,49 @@ impl Shared {
             seen: Seen::OwnRead,
             conditions: Vec::new(),
         };
-        let (intent, mut end, mut doubts) =
-            (Some(Intent { key: seed.into(), request: 1 }), WriteEnd::NotApplied, 0);
+        let intent = Some(Intent { key: seed.into(), request: 1 });
+        let write = Write::new(mutation, terms(level, ms(0), 0));
+        let write = Write { kind, intent, sender, lifespan, ..write };
+        let Delivery { end, doubts, .. } = self.deliver(&write, &mut random).await;
+        self.stories().entry(key).or_default().writes[number].end = Some((end, Instant::now()));
+        doubts == 0
+    }
+
+    /// Sends a write, and retries through other nodes. Each attempt gets its own deadline and request id.
+    async fn deliver(&self, write: &Write, random: &mut StdRng) -> Delivery {
+        let level = write.terms.level.expect("editors name their level");
+        let (mut end, mut doubts) = (WriteEnd::NotApplied, 0);
         for _ in 0..ATTEMPTS {
             let timeout =
                 ms(if random.random_bool(0.15) { random.random_range(1..20) } else { 2_000 });
-            let write = Write::new(mutation.clone(), terms(level, timeout, random.random()));
-            let write = Write { kind, intent, sender, lifespan, ..write };
+            let write = Write { terms: terms(level, timeout, random.random()), ..write.clone() };
             let node = random.random_range(0..self.world.machines.len());
             let is_serving =
                 self.world.machines[node].running().and_then(|it| it.serving()).is_some();
-            match through(&self.world, node, |node| async move { Some(node.write(write).await) })
-                .await
-            {
-                Some(Ok(_)) => {
-                    end = WriteEnd::Acknowledged {
-                        is_quorum: level == Level::Quorum,
-                        is_sent_once: doubts == 0,
-                    };
-                    break;
+            let writing = through(&self.world, node, |node| async move {
+                let path = write.mutation.path.clone();
+                Some(node.write(write).await.map(|answer| {
+                    let context = node.open_context(&answer.context, &path).ok();
+                    (answer, context)
+                }))
+            });
+            match writing.await {
+                Some(Ok(response)) => {
+                    let (is_quorum, is_sent_once) = (level == Level::Quorum, doubts == 0);
+                    let end = WriteEnd::Acknowledged { is_quorum, is_sent_once };
+                    return Delivery { end, doubts, response: Some(response) };
                 }
                 Some(Err(OperationError::Document(error))) => {
                     panic!("an edit was refused: {error}")
                 }
+                Some(Err(OperationError::PreconditionFailed { .. })) => break,
                 Some(Err(error)) if !error.maybe_applied() => {}
                 None if !is_serving => {}
                 _ => (end, doubts) = (WriteEnd::Unknown, doubts + 1),
             }
             sleep(ms(random.random_range(0..300))).await;
         }
-        self.stories().entry(key).or_default().writes[number].end = Some((end, Instant::now()));
-        doubts == 0
+        Delivery { end, doubts, response: None }
     }
 
     /// Registers a write and returns its number. Returns `None` once the key has had `MOST_RECEIPTS` writes. Beyond

@@ -21,6 +21,7 @@ mod p16_truthful_failures;
 pub(super) mod p17_merged_documents;
 pub(super) mod p18_whole_queries;
 pub(super) mod p20_equal_sites;
+pub(super) mod p21_narrow_conditions;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::p21_narrow_conditions::ConditionStory;
 use crate::evidence::Violation;
 
 const NAME: &str = "P17 merged documents";
@@ -22,6 +23,7 @@ pub struct KeyStory {
     pub writes: Vec<SentWrite>,
     pub reads: Vec<DocumentRead>,
     pub expires: bool,
+    pub conditions: ConditionStory,
 }
 
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::operators::RESIZED_BUCKET;
 use super::{
-    Action, Call, ClientPlan, Following, KeyKind, KeyPlan, SAFETY_PHASE, Scenario, Weather,
-    Workload, faults, operators, workload,
+    Action, Call, ClientPlan, EDITED_KEYS, Following, KeyKind, KeyPlan, SAFETY_PHASE, Scenario,
+    Weather, Workload, faults, operators, workload,
 };
 use starling_storage::Durability;
 
@@ -60,7 +60,7 @@ impl SitesScenario {
         let (mut keys, mut clients) = keys_and_clients(random);
         let workload = if seed % 4 == 3 { Workload::Editors } else { Workload::Listed };
         if workload == Workload::Editors {
-            keys.truncate(5);
+            keys.truncate(EDITED_KEYS);
             clients.clear();
         }
         // A purge needs all nodes of all sites, so most runs have few faults.

@@ -15,12 +15,15 @@ pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 /// The first seed whose clients use sessions. Also applies to runs of an exact bucket.
 pub const SESSIONS_FROM: u64 = 4 * PLOTS_FROM;
 
+/// The number of documents that get writes without conditions. Any further keys of editors get conditional writes.
+pub const EDITED_KEYS: usize = 5;
+
 /// The kind of clients in a run. Each kind except `Listed` keeps its own history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// The scripted clients in `Scenario::clients`.
     Listed,
-    /// The clients edit documents. Checked by P17.
+    /// The clients edit documents. Checked by P17 and P21.
     Editors,
     /// The clients query an index. Checked by P18.
     Finders,
@@ -39,7 +42,8 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         name: format!("k{number}"),
         kind: KeyKind::Free,
     };
-    (scenario.keys, scenario.clients) = ((0..5).map(key).collect(), Vec::new());
+    let keys = if scenario.seed < FINDERS_FROM { EDITED_KEYS + 4 } else { 5 };
+    (scenario.keys, scenario.clients) = ((0..keys).map(key).collect(), Vec::new());
     scenario.workload = match scenario.seed {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
