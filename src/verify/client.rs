@@ -1,5 +1,6 @@
 //! One client of a workload. It sends operations through its node, and records them.
 
+mod conditions;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+pub(crate) use self::conditions::HeldToken;
 use self::sessions::OpenSession;
 use crate::history::{Attempt, Guarantee, Item, Kind, Operation, Outcome, Query, QueryPage};
 use crate::nodes::{Request, Response, elements, item_of};
@@ -100,10 +102,12 @@ impl Seen {
 
 impl OpenWrite {
     /// Records the response to one attempt. Returns true if the write has now succeeded or was refused.
-    pub fn note(&mut self, response: &Response) -> bool {
+    pub fn note(&mut self, response: &Response, is_exact: bool) -> bool {
         let operation = &mut self.operation;
         match response.outcome() {
             Outcome::Failed => return false,
+            // Outside an exact bucket, the refusing replica may only have missed the earlier attempt.
+            Outcome::Refused if operation.outcome == Outcome::Unknown && !is_exact => return true,
             outcome => operation.outcome = outcome,
         }
         let body = response.json();
@@ -357,26 +361,34 @@ impl<'a> Client<'a> {
     /// acknowledged.
     async fn send_write(
         &mut self,
-        mut request: Request,
+        request: Request,
         items: Vec<Item>,
         guarantee: Option<Guarantee>,
     ) -> Option<Response> {
+        let operation = Operation { items, guarantee, ..self.begin(Kind::Write).await? };
+        self.deliver(OpenWrite { request, operation }, false).await
+    }
+
+    /// Makes the attempts of a write that has begun. With `repeats`, an acknowledgement of the first attempt counts as
+    /// lost.
+    async fn deliver(&mut self, mut write: OpenWrite, repeats: bool) -> Option<Response> {
+        let is_exact = self.workload.is_exact();
         // Session writes to ordinary buckets are never retried. At consistency level `one`, a retry might not see the
         // first attempt, and the write would take effect twice.
         let is_plain =
-            !self.workload.is_exact() && (guarantee.is_some() || self.random.random_bool(PLAIN));
+            !is_exact && (write.operation.guarantee.is_some() || self.random.random_bool(PLAIN));
         if !is_plain {
             let name = format!("{}{}", self.run.prefix, self.run.unique());
-            request = request.header("idempotency-key", name);
+            write.request = write.request.header("idempotency-key", name);
         }
-        let operation = Operation { items, guarantee, ..self.begin(Kind::Write).await? };
-        let mut write = OpenWrite { request, operation };
         let (gives_up, mut node) = (self.random.random_bool(GIVEN_UP), self.number);
         for attempts in 1..=MOST_ATTEMPTS {
             let hurried = Duration::from_millis(self.random.random_range(1..=10));
             let timeout = if self.random.random_bool(HURRIED) { hurried } else { TIMEOUT };
             let response = self.attempt(&mut write.operation, node, &write.request, timeout).await;
-            if write.note(&response) {
+            if repeats && !is_plain && attempts == 1 && response.outcome() == Outcome::Ok {
+                write.operation.outcome = Outcome::Unknown;
+            } else if write.note(&response, is_exact) {
                 self.run.record(write.operation);
                 return Some(response).filter(|response| response.outcome() == Outcome::Ok);
             }
@@ -389,7 +401,7 @@ impl<'a> Client<'a> {
             }
             node += self.random.random_range(1..self.clients());
         }
-        if self.workload.is_exact() && write.operation.outcome == Outcome::Unknown {
+        if is_exact && write.operation.outcome == Outcome::Unknown {
             self.run.open_writes.lock().unwrap_or_else(PoisonError::into_inner).push(write);
         } else {
             self.run.record(write.operation);

@@ -42,7 +42,9 @@ pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: I
 async fn settle_writes(run: &Run, deadline: Instant) {
     let open = std::mem::take(&mut *run.open_writes.lock().unwrap_or_else(PoisonError::into_inner));
     let settled = stream::iter(open).for_each_concurrent(AT_ONCE, async |mut write| {
-        if Instant::now() < deadline && write.note(&run.insist(&write.request, deadline).await) {
+        if Instant::now() < deadline
+            && write.note(&run.insist(&write.request, deadline).await, true)
+        {
             write.operation.ended_us = run.now_us();
         }
         run.record(write.operation);

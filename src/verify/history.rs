@@ -199,7 +199,8 @@ pub struct Item {
     /// For `Kind::Replicas`: the node that stores this replica.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: Option<String>,
-    /// The values that the context of a write covers. Only in the workload `shared-keys`.
+    /// The values that the context of a write covers. Only in the workload `shared-keys`. In `conditions`, the
+    /// number in the response that the write's condition came from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
 }

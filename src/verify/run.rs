@@ -200,11 +200,9 @@ impl Run {
         self.history().run.duration_us = self.now_us();
     }
 
-    /// The number of clients of a workload at each site: at least one for each node. Document workloads get more
-    /// clients, because concurrent edits of a key never conflict.
+    /// The number of clients of a workload at each site: at least one for each node.
     pub fn clients(&self, workload: &Workload) -> usize {
-        let least: usize = if workload.bucket == BucketKind::Documents { 16 } else { 3 };
-        let share = least.div_ceil(self.plan.sites().count());
+        let share = workload.fewest_clients().div_ceil(self.plan.sites().count());
         self.plan.sites().map(|nodes| nodes.urls().len()).fold(share, usize::max)
     }
 

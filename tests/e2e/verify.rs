@@ -97,7 +97,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
     }
     let (code, report) = verification.finish().await;
     assert_eq!((code, &report["verdict"]), (Some(0), &json!("sound")), "{report:#}");
-    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(10));
+    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(11));
     assert_eq!(report["nodes"].as_array().map(Vec::len), Some(3));
 
     let mut left = keys(&cluster, BUCKETS[0]).await;

@@ -22,6 +22,9 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
 /// Finds a page that shows an older state of the key than the previous page did. Workloads that create siblings get one
 /// exception: a slow delete may remove a newer sibling and leave an older one, which only looks like going back.
 fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Operation>> {
+    if workload.repeats_values() {
+        return None;
+    }
     let adds_siblings = workload.bucket == BucketKind::Indexed || workload.records_replaced();
     let writes = writes_by_value(uses);
     let is_deleted = uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());

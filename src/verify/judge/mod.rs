@@ -133,7 +133,7 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
         useless.map(|it| format!("No request through {} succeeded.", it.node)).collect();
     if run.lacks_documents {
         notes.push(
-            "The workload counters did not run: it needs a finished upgrade to release 0.4.0."
+            "The workloads counters and conditions did not run: they need a finished upgrade to release 0.4.0."
                 .into(),
         );
     }

@@ -1,5 +1,7 @@
 use super::*;
+use crate::client::OpenWrite;
 use crate::history::{Guarantee, SiteFacts};
+use crate::nodes::{Request, Response};
 use Anomaly::*;
 use Kind::*;
 
@@ -266,6 +268,67 @@ fn counters_have_to_match_their_edits() {
     ] {
         let found = found("counters", &[add.clone(), remove.clone(), with(Read, 20, read)]);
         assert_eq!(found.first().map(|(anomaly, _)| *anomaly), expected, "{read}");
+    }
+}
+
+/// An operation whose value is JSON.
+fn with_json(kind: Kind, at: u64, json: &serde_json::Value) -> Operation {
+    let mut operation = op(kind, at, "");
+    operation.items[0].values = vec![json.to_string()];
+    operation
+}
+
+/// The edits 1, 2 and 4 of the workload `conditions`, followed by DELETEs whose holders have seen these numbers.
+fn after_removals(removals: &[(u64, Outcome)], last: Operation) -> Vec<(Anomaly, Vec<u64>)> {
+    let edits = [1, 2, 4]
+        .map(|bit| with_json(Write, bit, &serde_json::json!({"increment": {"/edits": bit}})));
+    let removals = (20..).zip(removals).map(|(at, (seen, outcome))| {
+        let mut removal = ending(*outcome, op(Write, at, ""));
+        removal.items[0].replaces = vec![seen.to_string()];
+        removal
+    });
+    found("conditions", &Vec::from_iter(edits.into_iter().chain(removals).chain([last])))
+}
+
+fn showing(kind: Kind, at: u64, edits: u64) -> Operation {
+    with_json(kind, at, &serde_json::json!({"edits": edits}))
+}
+
+#[test]
+fn a_conditional_write_removes_only_the_edits_that_its_holder_has_seen() {
+    let (ok, nothing) = (Outcome::Ok, |kind| op(kind, 50, ""));
+    assert_eq!(after_removals(&[(7, ok)], nothing(LastList)), []);
+    assert_eq!(after_removals(&[(3, ok)], nothing(LastList)), [(LostWrite, vec![4, 20, 50])]);
+    assert_eq!(after_removals(&[(3, ok)], nothing(Read)), [(StaleRead, vec![4, 20, 50])]);
+    assert_eq!(after_removals(&[(3, ok)], nothing(ReadAtOne)), []);
+    for unapplied in [Outcome::Refused, Outcome::Failed] {
+        let found = after_removals(&[(3, ok), (7, unapplied)], nothing(LastList));
+        assert_eq!(found, [(LostWrite, vec![4, 20, 50])]);
+    }
+    assert_eq!(after_removals(&[(7, ok)], showing(Read, 10, 3)), [(StaleRead, vec![4, 10])]);
+}
+
+#[test]
+fn conditions_may_win_on_stale_replicas_twice_and_in_doubt() {
+    let ok = Outcome::Ok;
+    assert_eq!(after_removals(&[(3, ok)], showing(LastList, 50, 4)), []);
+    assert_eq!(after_removals(&[(3, ok), (5, ok)], op(LastList, 50, "")), []);
+    for left in [0, 7] {
+        assert_eq!(after_removals(&[(7, Outcome::Unknown)], showing(LastList, 50, left)), []);
+    }
+    let pages = [showing(Changes, 0, 1), showing(Changes, 10, 3), showing(Changes, 20, 1)];
+    assert_eq!(found("conditions", &pages), []);
+}
+
+#[test]
+fn a_refused_retry_ends_the_doubt_only_in_an_exact_bucket() {
+    let mut refusal = Response::default();
+    refusal.status = 412;
+    for (is_exact, expected) in [(true, Outcome::Refused), (false, Outcome::Unknown)] {
+        let operation = ending(Outcome::Unknown, op(Write, 0, "a"));
+        let mut write = OpenWrite { request: Request::get(String::new()), operation };
+        assert!(write.note(&refusal, is_exact));
+        assert_eq!(write.operation.outcome, expected);
     }
 }
 

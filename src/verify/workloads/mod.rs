@@ -11,6 +11,7 @@ use crate::judge::Evidence;
 use crate::report::Finding;
 
 mod bank;
+mod conditions;
 mod counters;
 mod deletes;
 mod indexes;
@@ -27,6 +28,7 @@ pub(crate) static WORKLOADS: &[Workload] = &[
     deletes::WORKLOAD,
     one_writer::WORKLOAD,
     counters::WORKLOAD,
+    conditions::WORKLOAD,
     indexes::QUERIES,
     indexes::CLAIMS,
     sessions::ORDINARY,
@@ -72,6 +74,16 @@ impl Workload {
 
     pub fn has_sessions(&self) -> bool {
         [sessions::ORDINARY.name, sessions::EXACT.name].contains(&self.name)
+    }
+
+    /// The minimum number of its clients. `counters` has many, because concurrent edits of a key never conflict.
+    pub fn fewest_clients(&self) -> usize {
+        if self.name == counters::WORKLOAD.name { 16 } else { 3 }
+    }
+
+    /// Whether a key may have the same value again later. Removing an edit can restore an earlier document.
+    pub fn repeats_values(&self) -> bool {
+        self.name == conditions::WORKLOAD.name
     }
 
     /// Whether its writes record the values that they replace.

@@ -27,7 +27,12 @@ async fn step(client: &mut Client<'_>) {
         }
         choice => {
             let key = client.present_key(KEYS);
-            let Some(seen) = client.get(&key).await else { return };
+            // The condition comes from a read, or from a write.
+            let seen = match client.random.random_bool(0.7) {
+                true => client.get(&key).await,
+                false => client.write(&key, Some(client.unique()), Basis::Blind).await,
+            };
+            let Some(seen) = seen else { return };
             let basis = if choice == 3 { Basis::Context(&seen) } else { Basis::Etag(&seen) };
             client.write(&key, value, basis).await;
         }
