@@ -18,7 +18,7 @@ pub struct KeysView {
     pub sorted: bool,
     /// The cursor of the next page; `null` on the last one.
     pub next: Option<String>,
-    /// Only for a query without results: the likely mistake, and what to do. The text is for people, and may change.
+    /// Only for a query that may not find what it was meant to: the likely mistake, and what to do. The text is for people, and may change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub hint: Option<String>,

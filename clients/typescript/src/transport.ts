@@ -35,7 +35,7 @@ const TABS_MS = 250;
 /** After this time, a slow update stops blocking the next one. */
 const LONGEST_TURN_MS = 250;
 
-/** A hint may quote its query, so there can be any number of different ones. */
+/** A hint names its bucket and index, so there can be any number of different ones. */
 const MOST_HINTS = 100;
 
 const KEY_PATH = /^\/v1\/kv(?:64)?\/([^/]+)\//;

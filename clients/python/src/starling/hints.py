@@ -6,7 +6,7 @@ from typing import Any
 
 from .nodes import log
 
-# A hint may quote its query, so there can be any number of different ones.
+# A hint names its bucket and index, so there can be any number of different ones.
 _MOST_HINTS = 100
 
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// A hint may quote its query, so there can be any number of different ones.
+/// A hint names its bucket and index, so there can be any number of different ones.
 const MOST_HINTS: usize = 100;
 
 /// The hints that a client has logged.
