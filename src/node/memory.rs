@@ -252,6 +252,15 @@ pub(super) struct Growing {
 }
 
 impl Growing {
+    /// Waits for the memory that building a page takes. `None` if it is not free by `until`.
+    pub(super) async fn for_page(room: &Arc<Room>, bytes: usize, until: Instant) -> Option<Self> {
+        let share = match bytes <= SMALL_BYTES {
+            true => None,
+            false => Some(Box::pin(room.take(room.at_most_half(bytes), until)).await?),
+        };
+        Some(Self { share, ..Self::default() })
+    }
+
     /// Resets the used bytes for a new attempt, but keeps the share.
     pub(super) fn begin(&mut self) {
         (self.used_bytes, self.lacking_bytes) = (0, None);

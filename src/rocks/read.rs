@@ -134,8 +134,8 @@ pub(super) fn walk_at(
     for range in ranges.iter().filter(|range| !range.is_empty()) {
         let mut options = checked();
         snapshot.inspect(|snapshot| options.set_snapshot(snapshot));
-        // A walk over everything must not push the hot blocks out of the cache.
-        options.fill_cache(false);
+        // A walk over everything must not push the hot blocks out of the cache. A snapshot looks up single rows by walks.
+        options.fill_cache(snapshot.is_some() && limit.entries == 1);
         options.set_iterate_lower_bound(range.start.clone());
         range.end.iter().for_each(|end| options.set_iterate_upper_bound(end.clone()));
         options.set_total_order_seek(order == Order::Descending || !is_in_one_bucket(range));

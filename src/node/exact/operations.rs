@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::routing::reached;
+use super::serving::memory_to_build;
 use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
 use crate::memory::{Growing, PATIENCE, Share};
@@ -540,8 +541,16 @@ impl BucketCall<'_> {
 
     /// Reads keys. If there is no memory for the values, drops them, waits for memory, and reads again.
     async fn read_page(&mut self, query: ExactQuery) -> Result<ExactPage, OperationError> {
+        // A batch has its own reservation, and the followers of a bucket share their pages.
+        let is_list = matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_));
+        let bytes = if is_list { memory_to_build(&query) } else { 0 };
+        let (room, deadline) = (&self.exact.runtime.memory.clients, self.terms.deadline);
+        let until = || (Instant::now() + PATIENCE).min(deadline);
+        let mut share = match bytes {
+            0 => Growing::default(),
+            _ => Growing::for_page(room, bytes, until()).await.ok_or(OperationError::Overloaded)?,
+        };
         let ask = if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) };
-        let (mut share, room) = (Growing::default(), &self.exact.runtime.memory.clients);
         loop {
             share.begin();
             let Some(page) = self.ask(&ask).await?.into_page() else {
@@ -552,8 +561,7 @@ impl BucketCall<'_> {
                 return Ok(page);
             }
             drop(page);
-            let until = (Instant::now() + PATIENCE).min(self.terms.deadline);
-            if !Box::pin(share.wait(room, until)).await {
+            if !Box::pin(share.wait(room, until())).await {
                 return Err(OperationError::Overloaded);
             }
         }

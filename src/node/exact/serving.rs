@@ -11,7 +11,7 @@ use super::stored::{ExactStoreError, PAGE_BYTES, StateCopy};
 use super::tidying::TIDIED_AT_ONCE;
 use super::{Exact, holders, peer_with};
 use crate::layout::Layout;
-use crate::memory::Growing;
+use crate::memory::{Growing, SMALL_BYTES};
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{
@@ -154,7 +154,8 @@ impl Exact {
         query: &ExactQuery,
         terms: &CallTerms,
     ) -> Option<ExactPage> {
-        let (mut share, room) = (Growing::default(), &self.runtime.memory.peers);
+        let room = &self.runtime.memory.peers;
+        let mut share = Growing::for_page(room, memory_to_build(query), terms.deadline).await?;
         loop {
             share.begin();
             let page = self.read(member, query).await?;
@@ -217,6 +218,11 @@ impl Exact {
         }
         Some(page)
     }
+}
+
+/// The memory for building a page of small values: its rows, its positions, and its keys.
+pub(super) fn memory_to_build(query: &ExactQuery) -> usize {
+    (query.limit as usize).saturating_mul(SMALL_BYTES).min(3 * PAGE_BYTES)
 }
 
 /// Ends a page early if its keys and metadata take much more memory than their stored bytes.
