@@ -74,16 +74,15 @@ pub(crate) fn indexes_in_state(
     found.map(|(name, _)| name.clone()).collect()
 }
 
-/// Compares two definitions. `null` stands for no index, and a missing `unique` for `false`.
+/// Whether a patch leaves a definition as it is. `null` stands for no index.
 fn is_same_index(wanted: &Value, current: &Value) -> bool {
-    let complete = |index: &Value| {
-        let mut index = index.clone();
-        if let Some(members) = index.as_object_mut() {
-            members.entry("unique").or_insert(Value::Bool(false));
-        }
-        index
+    let Some(named) = wanted.as_object().filter(|_| current.is_object()) else {
+        return wanted.is_null() && current.is_null();
     };
-    complete(wanted) == complete(current)
+    named.iter().all(|(name, value)| match (name.as_str(), value) {
+        ("unique", Value::Null | Value::Bool(false)) => current[name] != true,
+        _ => current.get(name) == Some(value),
+    })
 }
 
 /// Compares two lists in any order. `null` stands for an empty one.

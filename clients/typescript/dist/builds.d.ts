@@ -2,7 +2,7 @@ import type { Task } from "./core/task.js";
 import type { IndexDefinition, IndexState, Properties } from "./properties.js";
 import type { Scope } from "./scope.js";
 export declare function readProperties<T, V>(scope: Scope<T, V>, task: Task): Promise<Properties>;
-/** Whether the bucket has this definition. `null` stands for no index, and a missing `unique` for false. */
+/** Whether a patch leaves the definition of an index as it is. `null` stands for no index. */
 export declare function hasIndex(current: Properties, name: string, wanted: IndexDefinition | null): boolean;
 /**
  * The first index that a patch declares, and that has this state. An index with another definition counts as `building`:

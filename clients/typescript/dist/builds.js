@@ -8,15 +8,15 @@ export async function readProperties(scope, task) {
     const request = { method: "GET", path: `/v1/buckets/${scope.kind.bucket}`, parameters: {} };
     return parseJson(await scope.transport.send(request, task));
 }
-/** Whether the bucket has this definition. `null` stands for no index, and a missing `unique` for false. */
+/** Whether a patch leaves the definition of an index as it is. `null` stands for no index. */
 export function hasIndex(current, name, wanted) {
     // An index may be named `constructor`.
     const index = new Map(Object.entries(current.indexes ?? {})).get(name);
     if (!wanted || !index)
         return wanted === null && !index;
-    const { fields, unique = false, ...unknown } = wanted;
+    const { fields = index.fields, unique = index.unique, ...unknown } = wanted;
     return (JSON.stringify(fields) === JSON.stringify(index.fields) &&
-        unique === (index.unique ?? false) &&
+        (unique ?? false) === (index.unique ?? false) &&
         Object.keys(unknown).length === 0);
 }
 /**

@@ -4,7 +4,7 @@ import { type Scope } from "./scope.js";
 export interface IndexDefinition {
     /** One to four JSON Pointers, such as `"/status"`. */
     readonly fields: readonly string[];
-    /** No two keys may have the same values in these fields. Only in an exact bucket. */
+    /** No two keys may have the same values in these fields. Only in an exact bucket. If left out, it stays as it is. */
     readonly unique?: boolean;
 }
 /** `failed`: a unique index has found two keys with the same values, and enforces nothing. */

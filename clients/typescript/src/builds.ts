@@ -15,7 +15,7 @@ export async function readProperties<T, V>(scope: Scope<T, V>, task: Task): Prom
   return parseJson<Properties>(await scope.transport.send(request, task));
 }
 
-/** Whether the bucket has this definition. `null` stands for no index, and a missing `unique` for false. */
+/** Whether a patch leaves the definition of an index as it is. `null` stands for no index. */
 export function hasIndex(
   current: Properties,
   name: string,
@@ -24,10 +24,10 @@ export function hasIndex(
   // An index may be named `constructor`.
   const index = new Map(Object.entries(current.indexes ?? {})).get(name);
   if (!wanted || !index) return wanted === null && !index;
-  const { fields, unique = false, ...unknown } = wanted;
+  const { fields = index.fields, unique = index.unique, ...unknown } = wanted;
   return (
     JSON.stringify(fields) === JSON.stringify(index.fields) &&
-    unique === (index.unique ?? false) &&
+    (unique ?? false) === (index.unique ?? false) &&
     Object.keys(unknown).length === 0
   );
 }

@@ -25,7 +25,7 @@ const DEFAULTS: Properties = {
 export interface IndexDefinition {
   /** One to four JSON Pointers, such as `"/status"`. */
   readonly fields: readonly string[];
-  /** No two keys may have the same values in these fields. Only in an exact bucket. */
+  /** No two keys may have the same values in these fields. Only in an exact bucket. If left out, it stays as it is. */
   readonly unique?: boolean;
 }
 

@@ -22,9 +22,10 @@ def read_properties(calls: Calls[Any], deadline: Deadline) -> Steps[dict[str, An
 
 
 def is_same_index(wanted: Any, current: Any) -> bool:
-    """Compares two definitions. `None` stands for no index, and a missing `unique` for false."""
+    """Whether a patch leaves a definition as it is. `None` stands for no index."""
     if isinstance(wanted, dict) and isinstance(current, dict):
-        return {"unique": False, **wanted} == {"unique": False, **current}
+        patched = {**current, **wanted}
+        return {**patched, "unique": patched.get("unique") or False} == {"unique": False, **current}
     return wanted is None and current is None
 
 
