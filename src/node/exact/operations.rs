@@ -1,6 +1,7 @@
 //! Translates client requests in exact buckets into transactions and queries, and their results into responses.
 
 mod freshness;
+mod memory;
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
@@ -13,10 +14,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::routing::reached;
-use super::serving::memory_to_build;
 use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
-use crate::memory::{Growing, PATIENCE, Share};
+use crate::memory::Share;
 use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, FindError,
     FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, ReadFreshness,
@@ -489,6 +489,7 @@ impl BucketCall<'_> {
         intent: Option<Intent>,
         account: Option<ReceiptAccount>,
     ) -> Result<TransactionOutcome, OperationError> {
+        let _rows = self.room_for_rows(&operations).await?;
         let (open, ttl) =
             (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
         let terms = TransactionTerms { ttl, level: self.layout.state.features.level(), account };
@@ -536,34 +537,6 @@ impl BucketCall<'_> {
         match self.terms.freshness.is_plain() {
             true => self.read_page(query).await,
             false => Box::pin(self.query_fresh(query)).await,
-        }
-    }
-
-    /// Reads keys. If there is no memory for the values, drops them, waits for memory, and reads again.
-    async fn read_page(&mut self, query: ExactQuery) -> Result<ExactPage, OperationError> {
-        // A batch has its own reservation, and the followers of a bucket share their pages.
-        let is_list = matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_));
-        let bytes = if is_list { memory_to_build(&query) } else { 0 };
-        let (room, deadline) = (&self.exact.runtime.memory.clients, self.terms.deadline);
-        let until = || (Instant::now() + PATIENCE).min(deadline);
-        let mut share = match bytes {
-            0 => Growing::default(),
-            _ => Growing::for_page(room, bytes, until()).await.ok_or(OperationError::Overloaded)?,
-        };
-        let ask = if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) };
-        loop {
-            share.begin();
-            let Some(page) = self.ask(&ask).await?.into_page() else {
-                return Err(ExactFailure::NoMajority(self.reached()).into());
-            };
-            if share.has_room(room, page.memory_bytes()) {
-                self.share = share.take_share();
-                return Ok(page);
-            }
-            drop(page);
-            if !Box::pin(share.wait(room, until())).await {
-                return Err(OperationError::Overloaded);
-            }
         }
     }
 

@@ -28,7 +28,9 @@ use serde::{Deserialize, Serialize};
 pub use definition::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
 pub use page::RowPage;
 pub use query::{IndexQuery, QueryParts, positions_after, positions_up_to};
-pub use rows::{IndexedValue, RecordRows, RecordTerms, positions_of, positions_shown};
+pub use rows::{
+    IndexedValue, RecordRows, RecordTerms, guess_row_bytes, positions_of, positions_shown,
+};
 pub use term::{Term, ValueTerms, key_at};
 
 use starling_types::Key;

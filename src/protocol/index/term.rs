@@ -26,7 +26,7 @@ use starling_types::Key;
 pub(super) const SORTED_BYTES: usize = 256;
 
 /// The maximum number of terms per value and index.
-const MOST_ELEMENTS: usize = 256;
+pub(super) const MOST_ELEMENTS: usize = 256;
 
 const END_OF_TERM: u8 = 0;
 const NULL: u8 = 1;

@@ -54,6 +54,23 @@ async fn rows_wait_for_memory_and_no_write_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_with_many_rows_enters_the_log_of_an_exact_bucket_only_with_memory() {
+    let world = started(World::new(1)).await;
+    patch(&world, json!({"exact": true})).await.expect("it is empty");
+    declare(&world, false).await;
+    let all = world.member(1).node.memory().writes.try_take(usize::MAX).expect("it is free");
+    let (key, value) = (path("b", &long_key(0)), many_terms(0));
+    let meanwhile = async {
+        sleep(Duration::from_millis(500)).await;
+        put(&world, "small", json!(7)).await;
+        assert_eq!(found(&world, "[7]").await, "small");
+        drop(all);
+    };
+    tokio::join!(world.put(1, &key, &value).ok(), meanwhile);
+    assert_eq!(found(&world, "[8]").await, long_key(0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn pages_count_keys_and_metadata_and_still_show_every_term() {
     for (is_exact, order) in
         [(false, Order::Ascending), (false, Order::Descending), (true, Order::Ascending)]
