@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Anything up to this size needs no share.
 pub const SMALL_BYTES: usize = 64 << 10;
@@ -34,6 +34,9 @@ pub const OPERATION_BYTES: usize = 8 << 10;
 
 /// Parsing that takes up to this much memory needs no share. Each thread parses only one text at a time.
 const SMALL_PARSING_BYTES: usize = 1 << 20;
+
+/// How often a request that waits for its second share looks at the budget.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// How long a client's request waits for a share.
 pub const PATIENCE: Duration = Duration::from_secs(1);
@@ -59,7 +62,8 @@ impl Memory {
     /// Divides `bytes` among the budgets.
     pub fn new(bytes: usize) -> Self {
         let part = |of_32| Arc::new(Room::new(bytes / 32 * of_32));
-        Self { clients: part(16), writes: part(9), peers: part(4), rows: part(1), parsing: part(2) }
+        let clients = Arc::new(Room::new(bytes / 32 * 16).with_spare());
+        Self { clients, writes: part(9), peers: part(4), rows: part(1), parsing: part(2) }
     }
 
     /// Waits for the memory that parsing takes. Drop the share before the next `await`.
@@ -93,6 +97,8 @@ impl Memory {
 #[derive(Debug)]
 pub struct Room {
     units: u32,
+    /// The units of the largest share.
+    most_units: u32,
     free: Semaphore,
     /// Units that `take_anyway` took beyond the budget. Returned units reduce this debt first.
     owed: AtomicUsize,
@@ -103,12 +109,19 @@ impl Room {
     fn new(bytes: usize) -> Self {
         let units = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
         let free = Semaphore::new(units as usize);
-        Self { units, free, owed: AtomicUsize::new(0), waiting: AtomicUsize::new(0) }
+        Self { units, most_units: units, free, owed: 0.into(), waiting: 0.into() }
     }
 
-    /// A request for more than the whole budget gets all of it, so no other request holds memory at the same time.
+    /// Keeps an eighth of the budget out of every share. Otherwise a stream, which holds a little all the time, could
+    /// never read a large record.
+    const fn with_spare(mut self) -> Self {
+        self.most_units -= self.units / 8;
+        self
+    }
+
+    /// A request for more than the largest share gets that share, so no other large request runs at the same time.
     fn units_of(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).min(self.units)
+        u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).min(self.most_units)
     }
 
     fn share(self: &Arc<Self>, units: u32) -> Share {
@@ -138,6 +151,18 @@ impl Room {
         self.share(units)
     }
 
+    /// Reserves `bytes` for a request that already has a share; `None` if it can't by `until`.
+    ///
+    /// In the queue, such requests would wait for each other's memory, and block all requests behind them. So one of
+    /// them at a time may exceed the budget.
+    pub async fn take_second(self: &Arc<Self>, bytes: usize, until: Instant) -> Option<Share> {
+        while self.owed.load(Ordering::Relaxed) > 0 {
+            let _counted = Waiting::new(&self.waiting);
+            timeout_at(until, sleep(LOOK_AGAIN)).await.ok()?;
+        }
+        Some(self.take_anyway(bytes))
+    }
+
     /// Takes a share for bytes that are already in memory, even beyond the budget. Other requests wait longer because of it.
     pub fn take_anyway(self: &Arc<Self>, bytes: usize) -> Share {
         let units = self.units_of(bytes);
@@ -154,9 +179,8 @@ impl Room {
         }
     }
 
-    /// Limits the first reservation of a page to half of the budget. The page needs the rest for a large value, and for
-    /// its stream.
-    pub(super) fn at_most_half(&self, bytes: usize) -> usize {
+    /// Limits the first reservation of a page or a batch to half of the budget. It needs the rest for a large value.
+    pub fn at_most_half(&self, bytes: usize) -> usize {
         bytes.min(self.units as usize * UNIT_BYTES / 2)
     }
 

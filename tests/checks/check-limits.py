@@ -1,10 +1,11 @@
 """Takes the limits of docs/limits.md to their maxima in pairs, on a node with 512 MiB of memory.
 
-Each request is sent alone, and then a hundred times at once. Alone, it has to get its expected status. In the crowd it may
-also get 429, 503 or 504. The node has to stay within its memory, and has to answer another client's GET meanwhile.
+Each request is sent alone, and then a hundred times at once. Alone, it has to get its expected status. In the
+crowd it may also get 429, 503 or 504. The node has to stay within its memory, and has to answer another
+client's GET meanwhile.
 
-The node runs in a mount namespace in which /proc/meminfo shows 512 MiB, so it plans its memory as on such a machine. Nothing
-ends the node beyond that size, so this check can report how much it took.
+The node runs in a mount namespace in which /proc/meminfo shows 512 MiB, so it plans its memory as on such a
+machine. Nothing ends the node beyond that size, so this check can report how much it took.
 """
 
 import argparse
@@ -92,7 +93,9 @@ class Node:
             connection.connect()
             with suppress(OSError):
                 headers = {"Content-Type": "application/json", **request.headers}
-                connection.request(request.method, urljoin("/v1/", request.path), request.body or None, headers)
+                connection.request(
+                    request.method, urljoin("/v1/", request.path), request.body or None, headers
+                )
             response = connection.getresponse()
             start = response.read(1000)
             while response.read(MIB):
@@ -104,7 +107,7 @@ class Node:
             connection.close()
 
     def must(self, request: Request) -> bytes:
-        """Sends a request alone. The work of an earlier crowd, or the build of an index, may still delay it."""
+        """Sends a request alone. An earlier crowd, or the build of an index, may still delay it."""
         deadline = time.monotonic() + 60
         while (response := self.send(request))[0] in BUSY and time.monotonic() < deadline:
             time.sleep(0.1)
@@ -228,7 +231,10 @@ def operations_and_key_size(node: Node) -> Iterator[tuple[str, Requests]]:
         keys = [{"bucket": bucket, "key": f"{LONG_KEY}{number}"} for number in range(1000)]
         puts = batch([{"method": "PUT", "text": "x" * 4000, **key} for key in keys], atomic=bucket == "exact")
         yield f"PUTs in {bucket}", same(Request("POST", "batch", puts))
-        yield f"GETs in {bucket}", same(Request("POST", "batch", batch([{"method": "GET", **key} for key in keys])))
+        yield (
+            f"GETs in {bucket}",
+            same(Request("POST", "batch", batch([{"method": "GET", **key} for key in keys]))),
+        )
         yield f"a list of {bucket}", same(Request("GET", f"keys/{bucket}?limit=1000"))
 
 
@@ -247,7 +253,10 @@ def operations_and_stored_size(node: Node) -> Iterator[tuple[str, Requests]]:
 @pair
 def operations_and_metadata(node: Node) -> Iterator[tuple[str, Requests]]:
     node.configure("exact", exact=True)
-    puts = [{"method": "PUT", "bucket": "exact", "key": str(it), "text": "", "meta": MANY_NAMES} for it in range(1000)]
+    puts = [
+        {"method": "PUT", "bucket": "exact", "key": str(it), "text": "", "meta": MANY_NAMES}
+        for it in range(1000)
+    ]
     yield "too many names", same(Request("POST", "batch", batch(puts), expected=(400,)))
     yield "PUTs", same(Request("POST", "batch", batch(puts[:70])))
     gets = [{"method": "GET", "bucket": "exact", "key": str(number % 70)} for number in range(999)]
@@ -287,7 +296,9 @@ def check(node: Node, name: str, requests: Requests) -> list[str]:
     problems = {
         f"the node took {peak // MIB} MiB": peak > MEMORY,
         f"the crowd got {dict(statuses)}": not allowed.issuperset(statuses),
-        f"another client's GETs got {Counter(status for status, _ in others)}": any(it != 200 for it, _ in others),
+        f"another client's GETs got {Counter(status for status, _ in others)}": any(
+            it != 200 for it, _ in others
+        ),
     }
     return [f"{name}: {problem}" for problem, is_there in problems.items() if is_there]
 

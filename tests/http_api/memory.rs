@@ -204,3 +204,13 @@ async fn a_slow_reader_of_a_streamed_response_gives_way_too() {
     };
     tokio::join!(taking, store_large(&server));
 }
+
+#[tokio::test]
+async fn a_batch_does_not_wait_for_the_memory_that_its_own_body_holds() {
+    let server = Server::within(Memory::new(2 << 20), limits()).await;
+    let put = |key| format!(r#"{{"method":"PUT","bucket":"b","key":"{key}","text":"{:900}"}}"#, "");
+    let body = format!(r#"{{"operations":[{}]}}"#, Vec::from_iter((0..1_000).map(put)).join(","));
+    let json = [("Content-Type", "application/json")];
+    let reply = server.client().await.ask_with(("POST", "/v1/batch"), &json, body).await;
+    assert_eq!((reply.status, &reply.json()["failed"]), (200, &0.into()));
+}

@@ -516,6 +516,10 @@ impl Service for Script {
         !self.bucket_limits.lock().expect("no panic").is_empty()
     }
 
+    fn used_bytes(&self, _: &Bucket) -> Option<u64> {
+        Some(1_000)
+    }
+
     fn limits_of(&self, _: &Bucket) -> Limits {
         *self.bucket_limits.lock().expect("no panic")
     }

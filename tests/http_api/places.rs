@@ -1,4 +1,4 @@
-//! Slow transfers under `requests_at_once`.
+//! Slow transfers under limits.
 
 use std::time::Duration;
 
@@ -72,4 +72,18 @@ async fn a_slow_download_ends_only_if_another_request_needs_its_place() {
         }
         assert_eq!(first + slow.rest().await.len() < WHOLE, is_needed);
     }
+}
+
+#[tokio::test]
+async fn a_slow_upload_does_not_pass_a_quota_that_has_filled_meanwhile() {
+    let server = server().await;
+    let mut slow = begun_upload(&server).await;
+    server
+        .script
+        .bucket_limits
+        .lock()
+        .expect("no panic")
+        .set(Limit::StoredBytes, 1.try_into().ok());
+    slow.send("b").await;
+    assert_eq!(slow.reply("PUT").await.problem(), "quota-exceeded");
 }

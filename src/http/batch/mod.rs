@@ -27,7 +27,6 @@ use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::parameters::{Kind, RawParameters};
-use starling_node::memory::{SMALL_BYTES, Share};
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_types::KeyPath;
 
@@ -71,9 +70,7 @@ pub async fn run(
     body.meter(call);
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
-    let mut share = room_for(app, request::most_memory(&body)).await?;
-    let (operations, is_atomic) = request::read(&body, form, &app.service.memory().clients)?;
-    share.iter_mut().for_each(|share| share.shrink_to(request::memory_of(&operations)));
+    let ((operations, is_atomic), share) = request::read_within_memory(app, &body, form).await?;
     let first = operations.first().and_then(|first| operation::path(first).ok());
     call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
     let requested = Requested::of(app, call, &asked, &operations, body.len())?;
@@ -87,11 +84,6 @@ pub async fn run(
     }
     check_receipts(app, &operations)?;
     carry_out(&requested, &operations, results).await
-}
-
-/// Reserves the memory for the operations of a batch, unless they are few.
-async fn room_for(app: &App, bytes: usize) -> Result<Option<Share>, Failure> {
-    if bytes <= SMALL_BYTES { Ok(None) } else { app.make_room(bytes).await.map(Some) }
 }
 
 /// Rejects a batch after which a document could have forgotten some of the batch's idempotency keys. A retry would apply

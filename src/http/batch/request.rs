@@ -7,14 +7,17 @@ use std::sync::Arc;
 use base64::Engine as _;
 use bytes::Bytes;
 use http::HeaderMap;
+use tokio::time::Instant;
 
+use crate::app::App;
 use crate::error::{Code, Failure};
 use crate::{json, target};
 use starling_api::batch::{
     Batch, BatchMethod, BatchOperation, MOST_META_NAMES, MOST_OPERATIONS, TOO_MANY, TOO_MANY_NAMES,
     at_index, read_object,
 };
-use starling_node::memory::{OPERATION_BYTES, Room, SMALL_BYTES};
+use starling_node::memory::{OPERATION_BYTES, PATIENCE, Room, SMALL_BYTES, Share};
+use starling_node::operation::OperationError;
 use starling_protocol::json_text::without_byte_order_mark;
 use starling_types::text::BASE64;
 
@@ -72,16 +75,34 @@ fn unreadable(what: &str) -> Failure {
     Failure::new(Code::InvalidRequest, detail)
 }
 
-/// The memory that the operations of a body take at most. Each has a brace, and each name of metadata has a colon.
-pub fn most_memory(body: &[u8]) -> usize {
-    let count = |byte, most| memchr::memchr_iter(byte, body).take(most).count();
-    let names = memchr::memmem::find(body, b"\"meta\"").map_or(0, |_| count(b':', MOST_META_NAMES));
-    OPERATION_BYTES * count(b'{', MOST_OPERATIONS) + META_NAME_BYTES * names
-}
-
-/// The memory that these operations take, beside their body.
-pub fn memory_of(operations: &[Operation<'_>]) -> usize {
-    operations.iter().map(|it| OPERATION_BYTES + META_NAME_BYTES * it.said.meta_names()).sum()
+/// Like [`read`], and reserves the memory of the operations unless they are few.
+///
+/// # Errors
+/// Also `overloaded`.
+pub async fn read_within_memory<'a>(
+    app: &App,
+    body: &'a Bytes,
+    form: Form,
+) -> Result<((Vec<Operation<'a>>, bool), Option<Share>), Failure> {
+    let room = &app.service.memory().clients;
+    let parsed = read(body, form, room)?;
+    let memory_of = |it: &Operation<'_>| OPERATION_BYTES + META_NAME_BYTES * it.said.meta_names();
+    let bytes = room.at_most_half(parsed.0.iter().map(memory_of).sum());
+    if bytes <= SMALL_BYTES {
+        return Ok((parsed, None));
+    }
+    if let Some(share) = room.try_take(bytes) {
+        return Ok((parsed, Some(share)));
+    }
+    // The operations must not take their memory while they wait for it.
+    drop(parsed);
+    let (has_share, until) = (body.len() > SMALL_BYTES, Instant::now() + PATIENCE);
+    let share = match has_share {
+        true => room.take_second(bytes, until).await,
+        false => room.take(bytes, until).await,
+    };
+    let share = share.ok_or(OperationError::Overloaded)?;
+    Ok((read(body, form, room)?, Some(share)))
 }
 
 /// Parses the operations, and whether they are atomic. Their values are charged to the clients' memory budget.

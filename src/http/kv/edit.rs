@@ -35,7 +35,7 @@ pub async fn edit(
     let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
     make_edit(&mut write, source.clone())?;
     drop(parsing);
-    take_body(call, &mut write, source.clone())?;
+    take_body(app, call, &mut write, source.clone())?;
     heed_date(app, &head.headers, &mut write).await?;
     let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
     let wrote = usage::write(app, call, write).await;

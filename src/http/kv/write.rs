@@ -42,17 +42,22 @@ pub async fn put(
     body.meter(call);
     // Read the body last, so that a request with invalid headers is rejected before the client sends its body.
     let bytes = body.read(app.limits.max_value_bytes).await?;
-    take_body(call, &mut write, bytes)?;
+    take_body(app, call, &mut write, bytes)?;
     heed_date(app, &head.headers, &mut write).await?;
     Ok(done(usage::write(app, call, write).await?))
 }
 
 /// Completes a write whose body has arrived.
 pub(super) fn take_body(
+    app: &App,
     call: &mut Call<'_>,
     write: &mut Write,
     bytes: Bytes,
 ) -> Result<(), Failure> {
+    // The quota may have filled during a slow upload.
+    if call.may_be_limited {
+        app.check_quota(&write.mutation.path.bucket)?;
+    }
     if let Content::Value(value) = &mut write.mutation.content {
         value.body = bytes;
     }

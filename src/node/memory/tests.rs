@@ -103,3 +103,23 @@ async fn a_request_releases_its_memory_while_it_waits_for_more() {
     assert!(waiting.await.expect("no panic").is_some());
     assert_eq!(room.held_bytes(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_second_share_at_a_time_exceeds_the_budget() {
+    let (room, soon) = (room(4 * MIB), || Instant::now() + PATIENCE);
+    let bodies = [(); 2].map(|()| room.try_take(2 * MIB).expect("there"));
+    let first = room.take_second(2 * MIB, soon()).await.expect("it does not wait for itself");
+    assert!(room.take_second(2 * MIB, soon()).await.is_none());
+    drop(first);
+    assert!(room.take_second(2 * MIB, soon()).await.is_some());
+    drop(bodies);
+    assert_eq!(room.held_bytes(), 0);
+}
+
+#[test]
+fn a_client_with_a_small_share_can_read_a_record_of_any_size() {
+    let clients = Memory::new(16 * MIB).clients;
+    let _stream = clients.try_take(MIB / 4).expect("there");
+    let _record = clients.try_take(100 * MIB).expect("there");
+    assert!(clients.try_take(100 * MIB).is_none());
+}

@@ -14,7 +14,7 @@ use starling_types::{FeatureLevel, LENIENT_JSON_SINCE};
 /// The JSON that a cluster accepts in edits and documents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum JsonRules {
-    /// Refuses a byte order mark and half of a surrogate pair, as release 0.4.0 does.
+    /// Refuses a byte order mark and half of a surrogate pair, as release 0.4.0 does. Bounds round integers beyond 128 bits.
     Strict,
     /// Drops a byte order mark. Half of a surrogate pair stays an escape in a value, and becomes U+FFFD in a name.
     #[default]

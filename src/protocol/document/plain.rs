@@ -1,5 +1,7 @@
 //! Applies an edit to plain JSON. This defines what an edit means, in both kinds of bucket.
 
+use std::cmp::Ordering;
+
 use super::edit::{Bound, DocumentEdit, PathAction, Pointer};
 use super::json::{self, Fields, Json, JsonRules, SourceKind};
 use super::{
@@ -64,7 +66,7 @@ pub fn edit_value(
     };
     let counters = edit.apply(&mut fields)?;
     for bound in &edit.bounds {
-        if !bound.holds(&fields)? {
+        if !bound.holds(&fields, edit.rules)? {
             return Ok(None);
         }
     }
@@ -136,7 +138,7 @@ impl DocumentEdit {
 }
 
 impl Bound {
-    fn holds(&self, document: &Fields) -> Result<bool, DocumentError> {
+    fn holds(&self, document: &Fields, rules: JsonRules) -> Result<bool, DocumentError> {
         let number = match find(document, &self.path)? {
             None => "0",
             Some(found @ Json::Scalar(text))
@@ -148,9 +150,27 @@ impl Bound {
         };
         let order = match (json::integer(number), json::integer(&self.limit)) {
             (Some(number), Some(limit)) => Some(number.cmp(&limit)),
+            _ if rules == JsonRules::Lenient && is_integer(number) && is_integer(&self.limit) => {
+                Some(compare_integers(number, &self.limit))
+            }
             _ => number.parse::<f64>().ok().partial_cmp(&self.limit.parse().ok()),
         };
         Ok(order != Some(self.outside))
+    }
+}
+
+fn is_integer(number: &str) -> bool {
+    !number.contains(['.', 'e', 'E'])
+}
+
+/// Compares JSON integers of any length. They have no leading zeros.
+fn compare_integers(one: &str, other: &str) -> Ordering {
+    let by_digits = |one: &str, other: &str| (one.len(), one).cmp(&(other.len(), other));
+    match (one.strip_prefix('-'), other.strip_prefix('-')) {
+        (None, None) => by_digits(one, other),
+        (Some(one), Some(other)) => by_digits(other, one),
+        (Some(_), None) => Ordering::Less,
+        (None, Some(_)) => Ordering::Greater,
     }
 }
 

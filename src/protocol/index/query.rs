@@ -168,8 +168,10 @@ fn parse_bound<'a>(name: &str, json: &'a [u8]) -> Result<Scalar<'a>, String> {
     let bound = valid.and_then(|json| Scalar::of(json.get())).ok_or_else(|| {
         format!("{name} is a JSON scalar, such as 10 or \"2026-12\"; a string needs its quotes")
     })?;
-    if let Scalar::String(text) = &bound {
-        refuse_long(name, text)?;
+    match &bound {
+        Scalar::String(text) => refuse_long(name, text)?,
+        Scalar::Number(json) => refuse_long(name, json.as_bytes())?,
+        Scalar::Null | Scalar::Boolean(_) => {}
     }
     Ok(bound)
 }
@@ -179,6 +181,6 @@ fn refuse_long(name: &str, text: &[u8]) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{name} has at most {SORTED_BYTES} bytes, because strings are sorted only by these; shorten it, or use equal"
+        "{name} has at most {SORTED_BYTES} bytes, because strings and numbers are sorted only by these; shorten it, or use equal"
     ))
 }

@@ -259,6 +259,7 @@ fn wrong_declarations_and_queries_are_refused() {
         ["-", "1", "\"1\"", "-"],
         ["-", "1", "-", "a"],
         ["-", &quoted, "-", "-"],
+        ["-", &"7".repeat(257), "-", "-"],
         ["-", "-", "-", &long],
     ] {
         assert!(range(parts).is_err(), "{parts:?}");
