@@ -156,6 +156,7 @@ fn read(mut root: Section<'_>) -> Settings {
         read_repair: root.take("read_repair").unwrap_or_default(),
         max_value_bytes: size(&mut root, "max_value_bytes", 8 * MIB),
         max_siblings: root.take_or("max_siblings", Count(100)).0,
+        affordable_record_bytes: usize::MAX,
         max_connections: root.take_or("max_connections", Count(4_096)).0,
         max_requests: root.take_or("max_requests", Count(1_024)).0,
         max_watchers: root.take_or("max_watchers", Count(2_048)).0,

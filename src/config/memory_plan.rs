@@ -17,6 +17,9 @@ const IDLE_BYTES: u64 = 64 * MIB;
 /// peers, values that are read for comparison, and values that are being written to files.
 const UNCOUNTED_VALUES: usize = 16;
 
+/// A write has its whole record in memory many times: as it is read, encoded, sent, logged, flushed and compacted.
+const RECORDS_IN_MEMORY: u64 = 16;
+
 /// The share of the memory that is left to the system, for sockets and files.
 const LEFT_TO_SYSTEM: f64 = 1.0 / 8.0;
 
@@ -88,6 +91,8 @@ impl Loaded {
     /// unchanged. Adds a warning if the node still does not fit.
     pub fn fit_into(&mut self, limit: MemoryLimit) -> MemoryPlan {
         let taken = |parts: &[Part<'_>]| parts.iter().map(Part::taken_bytes).sum::<f64>();
+        self.settings.affordable_record_bytes =
+            usize::try_from(limit.bytes / RECORDS_IN_MEMORY).unwrap_or(usize::MAX);
         let uncounted = UNCOUNTED_VALUES * self.settings.max_value_bytes;
         let rest = IDLE_BYTES as f64 + uncounted as f64;
         let usable = limit.bytes as f64 * (1.0 - LEFT_TO_SYSTEM);
@@ -164,6 +169,15 @@ mod tests {
         let plan = loaded.fit_into(limit);
         assert_eq!(sizes(&plan), [256, 64, 512]);
         assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+    }
+
+    #[test]
+    fn a_small_node_takes_fewer_bytes_of_siblings() {
+        for (limit, siblings) in [(128, 16), (512, 32), (1_024, 64), (8_192, 64)] {
+            let mut loaded = Settings::load(None, empty(), Overrides::default()).expect("valid");
+            loaded.fit_into(MemoryLimit { bytes: limit * MIB, set_by: SetBy::Cgroup });
+            assert_eq!(loaded.settings.max_siblings_bytes(), siblings << 20);
+        }
     }
 
     #[test]

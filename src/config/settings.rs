@@ -70,9 +70,11 @@ pub struct Settings {
     pub read_repair: ReadRepair,
     /// `max_value_bytes`: the largest value. Default 8 MiB.
     pub max_value_bytes: usize,
-    /// `max_siblings`: the maximum number of versions after a PUT. Default 100. Their total size is limited to eight
-    /// times `max_value_bytes`.
+    /// `max_siblings`: the maximum number of versions after a PUT. Default 100. Their total size is limited too:
+    /// see [`Settings::max_siblings_bytes`].
     pub max_siblings: usize,
+    /// The largest record that the node's memory allows. No setting: [`Loaded::fit_into`](crate::Loaded::fit_into) lowers it.
+    pub affordable_record_bytes: usize,
     /// `max_connections`: client connections at once. Default 4,096. More are answered with 503, except for
     /// `/healthz`, `/readyz` and `/metrics`.
     pub max_connections: usize,
@@ -343,9 +345,9 @@ impl Settings {
         named.cloned().collect()
     }
 
-    /// How many bytes the siblings of a key may have together.
-    pub const fn max_siblings_bytes(&self) -> usize {
-        8 * self.max_value_bytes
+    /// How many bytes the siblings of a key may have together: two to eight times `max_value_bytes`.
+    pub fn max_siblings_bytes(&self) -> usize {
+        self.affordable_record_bytes.clamp(2 * self.max_value_bytes, 8 * self.max_value_bytes)
     }
 
     /// Whether clients on other machines are served without authentication.

@@ -10,6 +10,7 @@ machine. Nothing ends the node beyond that size, so this check can report how mu
 
 import argparse
 import json
+import random
 import socket
 import subprocess
 import sys
@@ -28,6 +29,8 @@ from urllib.parse import urljoin
 MIB = 1 << 20
 MEMORY = 512 * MIB
 CROWD = 100
+# This finds a node that has stopped answering. It measures no speed: the usual wait is below a second.
+LONGEST_WAIT_SECONDS = 15
 BUSY = {429, 503, 504}
 # The node refuses a large body before it has read it, and then closes the connection.
 CLOSED = 0
@@ -201,6 +204,16 @@ def terms_and_siblings(node: Node) -> Iterator[tuple[str, Requests]]:
 
 
 @pair
+def index_fields_and_value_size(node: Node) -> Iterator[tuple[str, Requests]]:
+    node.configure("wide", indexes={"i0": {"fields": ["/tags", "/text"]}})
+    value = encoded(tags() | {"text": "x" * 8_000_000})
+    yield "terms", of_keys("PUT", "kv/wide/", value)
+    deep = {f"i{it}": {"fields": [f"{'/a' * 31}/{it}{field}" for field in range(4)]} for it in range(8)}
+    node.configure("deep", indexes=deep)
+    yield "levels", of_keys("PUT", "kv/deep/", b'{"a":' * 32 + encoded("x" * 8_000_000) + b"}" * 32)
+
+
+@pair
 def metadata_and_pages(node: Node) -> Iterator[tuple[str, Requests]]:
     node.configure("exact", exact=True, changes=True, indexes=ONE_INDEX)
     node.configure("siblings", changes=True, indexes=ONE_INDEX)
@@ -217,7 +230,9 @@ def metadata_and_pages(node: Node) -> Iterator[tuple[str, Requests]]:
 @pair
 def siblings_and_value_size(node: Node) -> Iterator[tuple[str, Requests]]:
     for sibling in range(8):
-        node.must(Request("PUT", "kv/b/k", bytes([sibling]) * (8 * MIB), SIBLING))
+        # Random bytes take more memory on their way to a file. This node has room for four values.
+        expected = (204,) if sibling < 4 else (409,)
+        node.must(Request("PUT", "kv/b/k", random.randbytes(8 * MIB), SIBLING, expected))
     yield "GET", same(Request("GET", "kv/b/k", expected=(300,)))
     yield "HEAD", same(Request("HEAD", "kv/b/k", expected=(300,)))
     yield "a list", same(Request("GET", "keys/b"))
@@ -253,13 +268,15 @@ def operations_and_stored_size(node: Node) -> Iterator[tuple[str, Requests]]:
 @pair
 def operations_and_metadata(node: Node) -> Iterator[tuple[str, Requests]]:
     node.configure("exact", exact=True)
-    puts = [
+    puts: list[dict[str, Any]] = [
         {"method": "PUT", "bucket": "exact", "key": str(it), "text": "", "meta": MANY_NAMES}
         for it in range(1000)
     ]
     yield "too many names", same(Request("POST", "batch", batch(puts), expected=(400,)))
     yield "PUTs", same(Request("POST", "batch", batch(puts[:70])))
-    gets = [{"method": "GET", "bucket": "exact", "key": str(number % 70)} for number in range(999)]
+    gets: list[dict[str, Any]] = [
+        {"method": "GET", "bucket": "exact", "key": str(it % 70)} for it in range(999)
+    ]
     for name, operations in (("GETs", gets), ("GETs and a PUT", [*gets, puts[0]])):
         yield name, same(Request("POST", "batch", batch(operations, atomic=True), expected=(200, 413)))
     yield "a list", same(Request("GET", "keys/exact"))
@@ -287,14 +304,16 @@ def check(node: Node, name: str, requests: Requests) -> list[str]:
     if node.process.poll() is not None:
         sys.exit(f"{name}: the node has ended")
     statuses, peak = Counter(sent.result()[0] for sent in crowd), node.peak_bytes()
+    slowest = max(seconds for _, seconds in others)
     print(
         f"{name:62} {peak // MIB:4} MiB {time.monotonic() - began:5.1f} s  "
-        f"slowest GET {max(seconds for _, seconds in others):4.1f} s  {dict(statuses)}",
+        f"slowest GET {slowest:4.1f} s  {dict(statuses)}",
         flush=True,
     )
     allowed = {*alone.expected, *BUSY, *([CLOSED] if len(alone.body) > 64 << 10 else [])}
     problems = {
         f"the node took {peak // MIB} MiB": peak > MEMORY,
+        f"another client waited for {slowest:.0f} s": slowest > LONGEST_WAIT_SECONDS,
         f"the crowd got {dict(statuses)}": not allowed.issuperset(statuses),
         f"another client's GETs got {Counter(status for status, _ in others)}": any(
             it != 200 for it, _ in others

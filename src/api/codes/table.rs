@@ -301,7 +301,7 @@ pub static ABOUT: [About; 63] = [
         "The key has too many siblings",
         [
             "This write would leave more versions than max_siblings, or versions that together are larger \
-             than eight times max_value_bytes. Nothing was written.",
+             than eight times max_value_bytes, or less on a node with little memory. Nothing was written.",
             "Read the key, merge what is there, and write the result with the context of that \
              read.",
         ],

@@ -56,7 +56,7 @@ pub(super) fn take_body(
 ) -> Result<(), Failure> {
     // The quota may have filled during a slow upload.
     if call.may_be_limited {
-        app.check_quota(&write.mutation.path.bucket)?;
+        app.limiter.check_quota(&write.mutation.path.bucket)?;
     }
     if let Content::Value(value) = &mut write.mutation.content {
         value.body = bytes;

@@ -22,12 +22,19 @@ pub(super) fn pick<'j>(json: &'j str, paths: &[&[String]]) -> Option<Vec<Option<
         from.deserialize_ignored_any(IgnoredAny).ok()?;
     }
     from.end().ok()?;
-    for (child, path) in children.iter_mut().zip(paths) {
-        *child = match path {
-            [] => Some(json),
-            [_] => *child,
-            [_, rest @ ..] => child.and_then(|child| pick(child, &[rest])?[0]),
-        };
+    let steps_on = |place: &usize| paths[*place].len() > 1;
+    let mut deeper: Vec<usize> = (0..paths.len()).filter(steps_on).collect();
+    deeper.sort_by_key(|place| &paths[*place][0]);
+    // Parse each child once for all paths that lead through it: it may have megabytes.
+    for places in deeper.chunk_by(|one, other| paths[*one][0] == paths[*other][0]) {
+        let rests: Vec<&[String]> = places.iter().map(|place| &paths[*place][1..]).collect();
+        let found = children[places[0]].and_then(|child| pick(child, &rests));
+        for (index, place) in places.iter().enumerate() {
+            children[*place] = found.as_ref().and_then(|found| found[index]);
+        }
+    }
+    for (child, _) in children.iter_mut().zip(paths).filter(|(_, path)| path.is_empty()) {
+        *child = Some(json);
     }
     Some(children)
 }

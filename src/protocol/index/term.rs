@@ -218,19 +218,24 @@ fn text_of(value: &Value) -> Option<&str> {
 }
 
 /// The terms of an index's fields, and whether an array was truncated.
-fn terms_of<'a>(fields: &[Option<&'a str>], rules: NumberRules) -> (Vec<Term>, bool) {
-    let scalar = |json: Option<&'a str>| json.and_then(Scalar::of).unwrap_or(Scalar::Null);
-    let mut scalars: Vec<Scalar<'a>> = fields.iter().copied().map(scalar).collect();
+fn terms_of(fields: &[Option<&str>], rules: NumberRules) -> (Vec<Term>, bool) {
+    // Encode each field once, not for each element: a field may have megabytes.
+    let encoded = |json: Option<&str>| {
+        let mut bytes = Vec::with_capacity(32);
+        json.and_then(Scalar::of).unwrap_or(Scalar::Null).write(rules, &mut bytes);
+        bytes
+    };
+    let mut scalars: Vec<Vec<u8>> = fields.iter().copied().map(encoded).collect();
     let Some(array) = fields.iter().position(|it| it.is_some_and(|json| json.starts_with('[')))
     else {
-        return (Vec::from_iter(term_of(&scalars, rules)), false);
+        return (Vec::from_iter(term_of(&scalars)), false);
     };
     let (mut first, is_cut) =
         fields[array].and_then(|json| elements(json, MOST_ELEMENTS)).unwrap_or_default();
     first.extend(first.is_empty().then_some("null"));
     let with_element = |element| {
-        scalars[array] = scalar(Some(element));
-        term_of(&scalars, rules)
+        scalars[array] = encoded(Some(element));
+        term_of(&scalars)
     };
     let mut terms: Vec<Term> = first.into_iter().filter_map(with_element).collect();
     terms.sort_unstable();
@@ -238,12 +243,9 @@ fn terms_of<'a>(fields: &[Option<&'a str>], rules: NumberRules) -> (Vec<Term>, b
     (terms, is_cut)
 }
 
-/// `None` if the term begins with `null`.
-fn term_of(scalars: &[Scalar<'_>], rules: NumberRules) -> Option<Term> {
-    if scalars.first() == Some(&Scalar::Null) {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(64);
-    scalars.iter().for_each(|scalar| scalar.write(rules, &mut bytes));
-    Some(Term { bytes, has_null: scalars.contains(&Scalar::Null) })
+/// Joins encoded scalars. `None` if the term begins with `null`.
+fn term_of(scalars: &[Vec<u8>]) -> Option<Term> {
+    let is_null = |scalar: &Vec<u8>| *scalar == [NULL];
+    let term = || Term { bytes: scalars.concat(), has_null: scalars.iter().any(is_null) };
+    (!scalars.first().is_some_and(is_null)).then(term)
 }
