@@ -34,7 +34,7 @@ const PARTS: [(&str, &[&str]); 16] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
     ("disk", &["runtime"]),
-    ("replica", &["runtime", "layout", "disk"]),
+    ("replica", &["runtime", "layout", "disk", "memory"]),
     ("peers", &["runtime", "layout"]),
     ("reach", &["parts", "runtime", "layout", "replica", "peers"]),
     (
@@ -93,8 +93,19 @@ const PARTS: [(&str, &[&str]); 16] = [
     (
         "overview",
         &[
-            "parts", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
-            "cluster", "exact", "quotas", "links",
+            "operation",
+            "parts",
+            "runtime",
+            "layout",
+            "disk",
+            "replica",
+            "peers",
+            "repair",
+            "transfer",
+            "cluster",
+            "exact",
+            "quotas",
+            "links",
         ],
     ),
 ];

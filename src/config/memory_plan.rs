@@ -20,6 +20,9 @@ const UNCOUNTED_VALUES: usize = 16;
 /// A write has its whole record in memory many times: as it is read, encoded, sent, logged, flushed and compacted.
 const RECORDS_IN_MEMORY: u64 = 16;
 
+/// The memory of the node for each connection. A connection may keep a buffer of 64 KiB, even if it is refused.
+const MEMORY_PER_CONNECTION: u64 = 256 << 10;
+
 /// The share of the memory that is left to the system, for sockets and files.
 const LEFT_TO_SYSTEM: f64 = 1.0 / 8.0;
 
@@ -84,6 +87,8 @@ pub struct MemoryPlan {
     pub memtable_bytes: usize,
     /// `max_in_flight_bytes`.
     pub max_in_flight_bytes: usize,
+    /// `max_connections`.
+    pub max_connections: usize,
 }
 
 impl Loaded {
@@ -91,8 +96,7 @@ impl Loaded {
     /// unchanged. Adds a warning if the node still does not fit.
     pub fn fit_into(&mut self, limit: MemoryLimit) -> MemoryPlan {
         let taken = |parts: &[Part<'_>]| parts.iter().map(Part::taken_bytes).sum::<f64>();
-        self.settings.affordable_record_bytes =
-            usize::try_from(limit.bytes / RECORDS_IN_MEMORY).unwrap_or(usize::MAX);
+        self.lower_limits(limit);
         let uncounted = UNCOUNTED_VALUES * self.settings.max_value_bytes;
         let rest = IDLE_BYTES as f64 + uncounted as f64;
         let usable = limit.bytes as f64 * (1.0 - LEFT_TO_SYSTEM);
@@ -110,6 +114,7 @@ impl Loaded {
             block_cache_bytes: settings.storage.block_cache_bytes,
             memtable_bytes: settings.storage.memtable_bytes,
             max_in_flight_bytes: settings.max_in_flight_bytes,
+            max_connections: settings.max_connections,
         };
         if needed > limit.bytes {
             self.warnings.push(format!(
@@ -123,6 +128,20 @@ impl Loaded {
         }
         plan
     }
+
+    /// Lowers the limits whose memory no budget covers.
+    fn lower_limits(&mut self, limit: MemoryLimit) {
+        let part = |divisor: u64| usize::try_from(limit.bytes / divisor).unwrap_or(usize::MAX);
+        let settings = &mut self.settings;
+        settings.affordable_record_bytes = part(RECORDS_IN_MEMORY);
+        let connections = part(MEMORY_PER_CONNECTION);
+        // An operator who has set either number expects the connections for it.
+        if connections < settings.max_connections
+            && !["max_connections", "max_watchers"].iter().any(|key| self.given.contains(*key))
+        {
+            (settings.max_connections, settings.max_watchers) = (connections, connections / 2);
+        }
+    }
 }
 
 impl fmt::Display for MemoryPlan {
@@ -131,12 +150,13 @@ impl fmt::Display for MemoryPlan {
         write!(
             f,
             "{} has {} MiB of memory: storage.block_cache_bytes is {} MiB, storage.memtable_bytes {} MiB, \
-             max_in_flight_bytes {} MiB",
+             max_in_flight_bytes {} MiB, max_connections {}",
             self.limit.set_by,
             self.limit.bytes / MIB,
             mib(self.block_cache_bytes),
             mib(self.memtable_bytes),
-            mib(self.max_in_flight_bytes)
+            mib(self.max_in_flight_bytes),
+            self.max_connections
         )
     }
 }
@@ -178,6 +198,13 @@ mod tests {
             loaded.fit_into(MemoryLimit { bytes: limit * MIB, set_by: SetBy::Cgroup });
             assert_eq!(loaded.settings.max_siblings_bytes(), siblings << 20);
         }
+    }
+
+    #[test]
+    fn a_small_node_takes_fewer_connections_unless_they_are_set() {
+        let connections = |limit, variables| plan(limit, variables).0.max_connections;
+        assert_eq!([512, 1_024].map(|limit| connections(limit, &[])), [2_048, 4_096]);
+        assert_eq!(connections(512, &[("STARLING_MAX_CONNECTIONS", "5000")]), 5_000);
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub struct Settings {
     pub max_siblings: usize,
     /// The largest record that the node's memory allows. No setting: [`Loaded::fit_into`](crate::Loaded::fit_into) lowers it.
     pub affordable_record_bytes: usize,
-    /// `max_connections`: client connections at once. Default 4,096. More are answered with 503, except for
+    /// `max_connections`: client connections at once. Default 4,096, or less with little memory. More are answered with 503, except for
     /// `/healthz`, `/readyz` and `/metrics`.
     pub max_connections: usize,
     /// `max_requests`: concurrent client requests; more get 429. The limit is lowered while all requests are slow.

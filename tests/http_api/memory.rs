@@ -63,7 +63,7 @@ async fn a_body_of_unknown_length_counts_as_the_largest_until_it_is_whole() {
     client.send(head("PUT", "/v1/kv/b/k", &[("Transfer-Encoding", "chunked")])).await;
     client.send("1d4c0\r\n").await;
     client.send(vec![0; 0x1d4c0]).await;
-    while server.script.memory.held_bytes() < 1_000_000 {
+    while server.script.memory.held_bytes() < LARGE {
         sleep(Duration::from_millis(1)).await;
     }
     client.send("\r\n0\r\n\r\n").await;
@@ -157,6 +157,7 @@ async fn a_slow_upload_of_unknown_length_gives_way_soon() {
 async fn a_slow_download_gives_way_once_others_wait() {
     const WHOLE: usize = 64 << 20;
     let server = Server::within(Memory::new(2 * WHOLE), impatient()).await;
+    let _spare = server.script.memory.clients.try_take(WHOLE / 8).expect("it is free");
     server.script.then(one(vec![0; WHOLE]));
     let mut slow = server.client().await;
     slow.send(head("GET", "/v1/kv/b/k", &[])).await;
@@ -183,6 +184,7 @@ async fn a_slow_download_gives_way_once_others_wait() {
 #[tokio::test]
 async fn a_slow_reader_of_a_streamed_response_gives_way_too() {
     let server = Server::within(Memory::new(64 << 20), impatient()).await;
+    let _spare = server.script.memory.clients.try_take(4 << 20).expect("it is free");
     // Exceed the socket buffers, which may hold 32 MiB.
     server.script.partitions.store(1_000_000, Ordering::Relaxed);
     let mut slow = server.client().await;

@@ -245,6 +245,6 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_an_error_and_not_damage() {
-        assert!(unseal::<Value>(&wrap(br#"{"format":3}"#)).is_err());
+        assert!(unseal::<Value>(&wrap(br#"{"format":4}"#)).is_err());
     }
 }

@@ -27,7 +27,7 @@ async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
     shell.ends(0, &format!("export docs {}", file.display())).await;
     let name = shell.json(&format!("backup create {}", target.display())).await["name"].take();
     let plan = target.join("backups").join(name.as_str().expect("a name")).join("plan.json");
-    assert!(std::fs::read_to_string(plan).expect("it is there").contains(r#""format":2"#));
+    assert!(std::fs::read_to_string(plan).expect("it is there").contains(r#""format":3"#));
 
     let new =
         Cluster::with(1, "default_bucket.resolve = \"lww\"\ndefault_bucket.sloppy = true\n").await;
