@@ -50,6 +50,8 @@ struct ObserverState {
     /// The machines that have persisted a cluster state.
     formed: BTreeSet<usize>,
     batches: u64,
+    /// Batches without changes. They only fsync.
+    syncs: u64,
     /// Batches by node.
     by_node: BTreeMap<usize, u64>,
     contradictions: Vec<String>,
@@ -74,6 +76,7 @@ impl Observer {
     pub fn saw(&self, node: usize, batch: &Batch) {
         let mut state = self.lock();
         state.batches += u64::from(!batch.is_empty());
+        state.syncs += u64::from(batch.is_empty());
         // Don't count writes to change lists: they record expiries, which continue even in a quiet cluster.
         let is_of_lists = |change: &BatchEntry| {
             matches!(
@@ -126,6 +129,11 @@ impl Observer {
     /// How many machines have persisted a cluster state.
     pub fn formed(&self) -> usize {
         self.lock().formed.len()
+    }
+
+    /// Counts the empty batches of all machines.
+    pub fn syncs(&self) -> u64 {
+        self.lock().syncs
     }
 
     /// Counts the batches queued on a machine's disk, except empty ones and updates of change lists.

@@ -256,7 +256,13 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
     trees_are_right(world, violations).await;
     // An operator's request may be decided late. In that case, check everything again.
     for _ in 0..3 {
-        let found = quiet(world).await;
+        let syncs = world.observer.syncs();
+        let mut found = quiet(world).await;
+        // After a failed batch, the next sweep of indexes fsyncs once, however late it comes. Peers note that disk position.
+        if !found.is_empty() && world.observer.syncs() != syncs {
+            sleep(LONGEST_OPERATION).await;
+            found = quiet(world).await;
+        }
         if epoch == self::epoch(world) {
             violations.extend(found);
             break;
