@@ -50,8 +50,8 @@ struct ObserverState {
     /// The machines that have persisted a cluster state.
     formed: BTreeSet<usize>,
     batches: u64,
-    /// Batches without changes. They only fsync.
-    syncs: u64,
+    /// Batches that only fsync, or only delete rows of indexes.
+    sweep_batches: u64,
     /// Batches by node.
     by_node: BTreeMap<usize, u64>,
     contradictions: Vec<String>,
@@ -76,7 +76,9 @@ impl Observer {
     pub fn saw(&self, node: usize, batch: &Batch) {
         let mut state = self.lock();
         state.batches += u64::from(!batch.is_empty());
-        state.syncs += u64::from(batch.is_empty());
+        let deletes_row =
+            |it: &BatchEntry| matches!(it, BatchEntry::Delete { space: Space::Index, .. });
+        state.sweep_batches += u64::from(batch.changes().iter().all(deletes_row));
         // Don't count writes to change lists: they record expiries, which continue even in a quiet cluster.
         let is_of_lists = |change: &BatchEntry| {
             matches!(
@@ -131,9 +133,9 @@ impl Observer {
         self.lock().formed.len()
     }
 
-    /// Counts the empty batches of all machines.
-    pub fn syncs(&self) -> u64 {
-        self.lock().syncs
+    /// Counts the batches of all machines that a sweep of indexes may have written.
+    pub fn sweep_batches(&self) -> u64 {
+        self.lock().sweep_batches
     }
 
     /// Counts the batches queued on a machine's disk, except empty ones and updates of change lists.

@@ -256,10 +256,11 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
     trees_are_right(world, violations).await;
     // An operator's request may be decided late. In that case, check everything again.
     for _ in 0..3 {
-        let syncs = world.observer.syncs();
+        let swept = world.observer.sweep_batches();
         let mut found = quiet(world).await;
-        // After a failed batch, the next sweep of indexes fsyncs once, however late it comes. Peers note that disk position.
-        if !found.is_empty() && world.observer.syncs() != syncs {
+        // The sweep of indexes follows a scrub, so it may come late. It fsyncs once after a failed batch, and deletes the
+        // stale rows that faults have left.
+        if !found.is_empty() && world.observer.sweep_batches() != swept {
             sleep(LONGEST_OPERATION).await;
             found = quiet(world).await;
         }
