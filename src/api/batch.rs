@@ -20,6 +20,11 @@ use super::siblings::Sibling;
 /// The maximum number of operations in a batch.
 pub const MOST_OPERATIONS: usize = 1_000;
 
+pub use starling_protocol::causality::WRITTEN;
+
+/// The maximum length of the metadata [`WRITTEN`]: a date with nanoseconds and an offset.
+pub const MOST_DATE_BYTES: usize = 35;
+
 /// The maximum size of a value's metadata, names and values together.
 pub const MOST_META_BYTES: usize = 4 * 1024;
 
@@ -398,6 +403,10 @@ pub struct FoundValue<'a> {
     /// When it was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
+    /// For a restored or imported value: the date of its original write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub written: Option<String>,
     /// When it expires; `null`: never.
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,

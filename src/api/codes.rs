@@ -75,6 +75,8 @@ pub enum Code {
     TokenConflict,
     /// The request breaks a rule of sharing buckets.
     SiteConflict,
+    /// The site was restored from older copies of its disks.
+    SiteRolledBack,
     /// The cluster's feature level is too low, or can't rise yet.
     UpgradeUnfinished,
     /// The bucket's change feed is turned off.

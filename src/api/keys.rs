@@ -47,6 +47,10 @@ pub struct KeyView {
     /// When the latest version was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
+    /// For a restored or imported value: the date of its original write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub written: Option<String>,
     /// When the key expires; `null` if it does not.
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,

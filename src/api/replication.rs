@@ -10,6 +10,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::sites::ReversePull;
 use starling_types::{ClusterId, Key};
 
 /// The maximum number of keys in a request or a response.
@@ -24,6 +25,13 @@ pub struct ReplicationRequest {
     pub to: HexClusterId,
     /// The feature level of the cluster that asks.
     pub feature_level: u8,
+    /// The last position that the cluster that asks has got for this bucket. It reveals a rollback of the asked cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub seen: Option<String>,
+    /// The cluster that asks only checks its own records. It gets a response even from a cluster that was rolled back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_check: bool,
     /// The question.
     #[serde(flatten)]
     pub ask: ReplicationAsk,
@@ -34,8 +42,12 @@ pub struct ReplicationRequest {
 #[serde(tag = "ask", rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum ReplicationAsk {
-    /// Asks whether this cluster holds nothing of the bucket and has never shared it.
-    Describe,
+    /// Asks whether this cluster holds nothing of the bucket, and has never exchanged a record of it.
+    Describe {
+        /// Whether to count the bucket's keys too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        count: bool,
+    },
     /// Which keys have changed? The response waits up to a second for a change.
     Changes {
         /// The `next` field of the previous page. If absent, the feed starts with a full copy of all keys.
@@ -47,7 +59,7 @@ pub enum ReplicationAsk {
         /// The keys.
         keys64: Vec<Base64Key>,
     },
-    /// For each key: does every replica hold one of the two expected records?
+    /// For each key: does every replica hold one of the two expected records? In a check: does a quorum hold the first?
     Holds {
         /// The keys and their records.
         keys: Vec<ExpectedRecord>,
@@ -61,18 +73,46 @@ pub struct ReplicationResponse {
     pub sites: BTreeSet<HexClusterId>,
     /// Whether the bucket holds documents.
     pub documents: bool,
-    /// For `describe`: this cluster holds nothing of the bucket, and has never shared it.
+    /// The responding node's clock, in ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub now_ms: Option<u64>,
+    /// The last position that this cluster has got from the one that asks. It reveals a rollback of that cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub seen: Option<String>,
+    /// This cluster's pull from the one that asks, as it was before the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ReversePull")]
+    pub pull: Option<ReversePull>,
+    /// For a check: the position up to which that pull has stored all records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub position: Option<String>,
+    /// For `describe`: this cluster holds nothing of the bucket, and has never exchanged a record of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub is_new: Option<bool>,
+    /// For `describe`: this cluster may have exchanged records of the bucket, so a drop would not make it new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub has_exchanged: Option<bool>,
+    /// For `describe` with `count`: about how many keys have a value. Absent if they can't be counted now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub keys: Option<u64>,
     /// For `changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DigestsPage")]
     pub page: Option<DigestsPage>,
-    /// For `records`: the records of the requested keys, in order. The list may stop early, but has at least one item.
-    /// `null` for a key without versions.
+    /// For `records`: the records of the requested keys, in order. The list may stop early. It has at least one item,
+    /// unless `unread` is set. `null` for a key without versions; in a check, only for a key without a record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Option<Base64Record>>,
+    /// For `records`: the key after the last record is damaged, and this is the error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub unread: Option<String>,
     /// For `holds`: one result for each key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<bool>,
@@ -100,7 +140,7 @@ pub struct DigestsPage {
 pub struct KeyDigest {
     /// The key.
     pub key64: Base64Key,
-    /// The digest of its record; `null` if its replicas differ.
+    /// The digest of its record; `null` if its replicas differ, or can't be read.
     pub digest: Option<HexDigest>,
 }
 

@@ -31,6 +31,10 @@ pub struct Sibling {
     /// When it was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
+    /// For a restored or imported value: the date of its original write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub written: Option<String>,
     /// When the value expires; absent: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]

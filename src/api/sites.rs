@@ -49,6 +49,10 @@ pub struct SiteView {
     pub urls: Vec<String>,
     /// The buckets that are shared with it.
     pub buckets: BTreeMap<Bucket, PullView>,
+    /// How far its clock is ahead of this site's; negative if it is behind. Absent unless they differ by over 2 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "f64")]
+    pub clock_ahead_seconds: Option<f64>,
 }
 
 /// The pull of one bucket from one site.
@@ -63,6 +67,41 @@ pub struct PullView {
     pub behind_seconds: Option<f64>,
     /// The node that pulls.
     pub node: NodeId,
+    /// The cause of the state `failing`.
+    pub error: Option<String>,
+    /// Present while a rollback stops the pull: the site that has to rejoin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "RolledBack")]
+    pub rolled_back: Option<RolledBack>,
+    /// Whether the bucket at the other site named this site when it last responded. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub named_there: Option<bool>,
+    /// The other site's pull from this one. Absent until that site has reported it; release 0.4.0 does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ReversePull")]
+    pub reverse: Option<ReversePull>,
+}
+
+/// The site that was restored from older copies of its disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum RolledBack {
+    /// This site.
+    Here,
+    /// The other site.
+    There,
+}
+
+/// A pull, as the site that is pulled from knows it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReversePull {
+    /// The state of the pull; `null` while the pulling site does not respond.
+    pub state: Option<PullState>,
+    /// The pulling site has all writes that were acknowledged at `quorum` this long ago. `null` until its first copy
+    /// ends.
+    pub behind_seconds: Option<f64>,
     /// The cause of the state `failing`.
     pub error: Option<String>,
 }

@@ -69,9 +69,8 @@ pub(super) struct BucketArgs {
 pub(super) struct SetArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Really end the sharing with the sites that --sites leaves out
-    #[arg(long, requires = "sites")]
-    yes: bool,
+    #[command(flatten)]
+    ending: site::list::EndingArgs,
     #[command(flatten)]
     of: BucketArgs,
 }
@@ -177,7 +176,10 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
     })
 }
 
-async fn set(SetArgs { change, yes, of }: SetArgs, declared: Option<bool>) -> anyhow::Result<()> {
+async fn set(
+    SetArgs { change, ending, of }: SetArgs,
+    declared: Option<bool>,
+) -> anyhow::Result<()> {
     let ChangeArgs {
         n,
         r,
@@ -194,8 +196,8 @@ async fn set(SetArgs { change, yes, of }: SetArgs, declared: Option<bool>) -> an
         min_revision,
     } = change;
     let client = of.node.client()?;
-    if let Some(wanted) = sites.as_ref().filter(|_| !yes) {
-        site::list::refuse_dropping(&client, &of.bucket, wanted).await?;
+    if let Some(wanted) = &sites {
+        ending.prepare(&client, &of.bucket, wanted).await?;
     }
     let patch = BucketPatch {
         n: n.map(Some),

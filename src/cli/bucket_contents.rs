@@ -129,7 +129,7 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
 }
 
 async fn delete_all(client: &Client, args: &ClearArgs, bar: &ProgressBar) -> anyhow::Result<()> {
-    let mut pages = Pages::new(client.clone(), &args.bucket, Some(args.consistency));
+    let mut pages = Pages::new(client.clone(), &args.bucket, Some(args.consistency)).unrepaired();
     let parameters = format!("consistency={}", args.consistency);
     let deletion = |view: KeyView| -> Value {
         json!({"method": "DELETE", "bucket": args.bucket, "key": view.key, "key64": view.key64})

@@ -30,7 +30,7 @@ pub(super) struct Entry {
     pub content_encoding: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
-    /// When the value was written.
+    /// When the value was written. Restores and imports keep this date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub modified: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,7 @@ impl TryFrom<KeyView> for Entry {
             content_type: version.content_type,
             content_encoding: version.content_encoding,
             meta: version.meta,
-            modified: Some(version.modified),
+            modified: Some(version.written.unwrap_or(version.modified)),
             expires: version.expires,
             value: version.value,
             ..Self::default()
@@ -88,7 +88,7 @@ impl TryFrom<KeyView> for Entry {
             content_type: view.content_type,
             content_encoding: view.content_encoding,
             meta: view.meta,
-            modified: Some(view.modified),
+            modified: Some(view.written.unwrap_or(view.modified)),
             // Siblings have dates of their own.
             expires: view.expires.filter(|_| view.siblings == 1),
             value: view.value,

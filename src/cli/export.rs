@@ -76,6 +76,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let pages = Pages::new(client, &args.bucket, args.consistency)
+        .unrepaired()
         .with("prefix", args.prefix.as_deref())
         .with("values", Some("true".as_ref()));
     let bar = ProgressBar::new_spinner();

@@ -40,19 +40,20 @@ pub(super) struct Pages {
     /// The cursor of the next page; `None` for the first page.
     cursor: Option<String>,
     is_done: bool,
+    is_unrepaired: bool,
 }
 
 impl Pages {
     pub(super) fn new(client: Client, bucket: &Bucket, level: Option<Level>) -> Self {
         let level = level.map_or_else(String::new, |level| format!("&consistency={level}"));
         let path = format!("/v1/keys/{bucket}?timeout=30s{level}");
-        Self { client, path, cursor: None, is_done: false }
+        Self { client, path, cursor: None, is_done: false, is_unrepaired: false }
     }
 
     /// Pages through the results of an index query. Queries take no consistency level.
     pub(super) fn of_index(client: Client, bucket: &Bucket, index: &IndexName) -> Self {
         let path = format!("/v1/index/{bucket}/{index}?timeout=30s");
-        Self { client, path, cursor: None, is_done: false }
+        Self { client, path, cursor: None, is_done: false, is_unrepaired: false }
     }
 
     /// Adds a parameter that can be any bytes.
@@ -61,6 +62,13 @@ impl Pages {
         if let Some(value) = value {
             self.path += &format!("&{name}={}", percent_encode(value.as_bytes(), NON_ALPHANUMERIC));
         }
+        self
+    }
+
+    /// Lists keys even if full disks refuse their read repair.
+    #[must_use]
+    pub(super) const fn unrepaired(mut self) -> Self {
+        self.is_unrepaired = true;
         self
     }
 
@@ -80,8 +88,17 @@ impl Pages {
         if let Some(cursor) = &self.cursor {
             path += &format!("&cursor={cursor}");
         }
-        let request = || Ok(self.client.request("GET", &path).timeout(LONGEST));
-        let page: KeysView = read(&json(&send_again(request).await?)?)?;
+        let fetch = async |path: &str| {
+            send_again(|| Ok(self.client.request("GET", path).timeout(LONGEST))).await
+        };
+        let flag = if self.is_unrepaired { "&unrepaired=true" } else { "" };
+        let mut response = fetch(&format!("{path}{flag}")).await?;
+        // Releases before 0.5.0 reject the flag.
+        if self.is_unrepaired && response.status == StatusCode::BAD_REQUEST {
+            response = fetch(&path).await?;
+            self.is_unrepaired = false;
+        }
+        let page: KeysView = read(&json(&response)?)?;
         self.cursor.clone_from(&page.next);
         self.is_done = page.next.is_none();
         Ok(Some(page))

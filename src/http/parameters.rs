@@ -167,7 +167,7 @@ impl<'a> RawParameters<'a> {
             }
             Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness",
             Kind::List => {
-                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness"
+                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness, unrepaired"
             }
         };
         let slot = self

@@ -150,7 +150,7 @@ const SITE: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 46] = [
+pub static ROUTES: [Route; 47] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", RouteKind::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", RouteKind::Keys, KEY)),
     route(
@@ -258,6 +258,11 @@ pub static ROUTES: [Route; 46] = [
         "/v1/sites",
         RouteKind::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(sites::list(app, call)))],
+    ),
+    route(
+        "/v1/cluster/rejoin",
+        RouteKind::Cluster,
+        &[(POST, TO_RULE, |app, call, _| Box::pin(sites::rejoin(app, call)))],
     ),
     route("/v1/sites/{name}", RouteKind::Cluster, SITE),
     route(

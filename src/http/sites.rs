@@ -50,16 +50,27 @@ pub async fn remove(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/sites/{name}/copy`.
 ///
 /// # Errors
-/// `no-such-site`, `unavailable`.
+/// `no-such-site`, `site-conflict`, `unavailable`.
 pub async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     app.service.change_site(name_in_path(call, Code::NoSuchSite)?, SiteOrder::Copy).await?;
+    Ok(answer::no_content())
+}
+
+/// `POST /v1/cluster/rejoin`.
+///
+/// # Errors
+/// `site-conflict`, `upgrade-unfinished`, `unavailable`.
+pub async fn rejoin(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    app.service.rejoin_sites().await?;
     Ok(answer::no_content())
 }
 
 /// `POST /v1/replication/{bucket}`.
 ///
 /// # Errors
-/// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `upgrade-unfinished`, and the errors of a read.
+/// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `site-rolled-back`, `site-unreachable`,
+/// `upgrade-unfinished`, and the errors of a read.
 pub async fn replicate(
     app: &App,
     call: &Call<'_>,

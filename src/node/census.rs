@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::layout::Layout;
+use crate::peers::Peers;
 use starling_api::buckets::BucketContents;
 use starling_peer::messages::{Answer, BucketCount, Refusal, Reply, Request};
 use starling_protocol::causality::{Liveness, Record};
@@ -56,39 +57,49 @@ impl BucketSample {
     }
 }
 
+/// Counts the keys of all buckets except exact ones. The partitions of a node that fails are counted by their next
+/// replicas.
+pub(crate) async fn count_keys(
+    peers: &Arc<Peers>,
+    layout: &Layout,
+) -> Result<BTreeMap<Bucket, BucketCount>, OperationError> {
+    let state = &layout.state;
+    if state.features.level() < CENSUS_SINCE {
+        return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
+    }
+    let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
+    let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
+    let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
+    let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCount>::new());
+    while !left.is_empty() {
+        let shares = share_out(layout, std::mem::take(&mut left), &failed)?;
+        let asked = shares.iter().map(|(id, vnodes)| async {
+            let (peer, request) = (layout.peer(id)?, Request::Census(vnodes.clone()));
+            let deadline = Instant::now() + COUNT_WITHIN;
+            peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()
+        });
+        let answers = join_all(asked).await;
+        for ((id, vnodes), answer) in shares.into_iter().zip(answers) {
+            let Some(Answer::Census(counts)) = answer else {
+                failed.insert(id);
+                left.extend(vnodes);
+                continue;
+            };
+            for (bucket, count) in counts {
+                *all.entry(bucket).or_default() += count;
+            }
+        }
+    }
+    Ok(all)
+}
+
 impl Node {
-    /// The buckets that hold keys. The partitions of a node that fails are counted by their next replicas.
+    /// The buckets that hold keys.
     pub(super) async fn census(
         self: &Arc<Self>,
     ) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
         let layout = self.layout.serving()?;
-        let state = &layout.state;
-        if state.features.level() < CENSUS_SINCE {
-            return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
-        }
-        let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
-        let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
-        let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
-        let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCount>::new());
-        while !left.is_empty() {
-            let shares = share_out(&layout, std::mem::take(&mut left), &failed)?;
-            let asked = shares.iter().map(|(id, vnodes)| async {
-                let (peer, request) = (layout.peer(id)?, Request::Census(vnodes.clone()));
-                let deadline = Instant::now() + COUNT_WITHIN;
-                self.peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()
-            });
-            let answers = join_all(asked).await;
-            for ((id, vnodes), answer) in shares.into_iter().zip(answers) {
-                let Some(Answer::Census(counts)) = answer else {
-                    failed.insert(id);
-                    left.extend(vnodes);
-                    continue;
-                };
-                for (bucket, count) in counts {
-                    *all.entry(bucket).or_default() += count;
-                }
-            }
-        }
+        let mut all = count_keys(&self.peers, &layout).await?;
         all.extend(self.count_exact(&layout).await?);
         let view = |(bucket, BucketCount { keys, bytes, is_estimated })| {
             (bucket, BucketContents { keys, bytes, estimated: is_estimated })

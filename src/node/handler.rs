@@ -186,8 +186,10 @@ impl Node {
         if !self.peers.starts.admit(envelope.incarnation, aside.mark) {
             return Err(Refusal::OtherStart);
         }
-        if let Some(time_ms) = aside.time_ms {
-            self.runtime.hear_time(time_ms, envelope.from.as_str());
+        if let Some(time_ms) = aside.time_ms
+            && let Some(drift) = self.runtime.hear_time(time_ms, envelope.from.as_str())
+        {
+            self.runtime.metrics.clock_drift(&envelope.from, drift.ahead_ms);
         }
         let request_id = envelope.request_id;
         // A request id means that the peer is serving a client, so count this request as client load.
@@ -337,7 +339,8 @@ impl Node {
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }
-            Request::PullNotes => Ok(Answer::PullNotes(self.sharing.links.notes.all())),
+            Request::PullNotes => Ok(Answer::PullNotes(self.sharing.links.notes.all().pulls)),
+            Request::AllNotes => Ok(Answer::AllNotes(Box::new(self.sharing.links.notes.all()))),
             Request::Dropped => self.cluster.drops.answer(&at).await,
             Request::Progress => {
                 let mut progress = self.transfer.progress().await;

@@ -297,7 +297,7 @@ impl Node {
         let ForwardedWrite { mutation, level, sloppy, .. } = write;
         let drawn = || RequestId::from_random(self.runtime.random.u128());
         let request_id = terms.request_id.clone().unwrap_or_else(drawn);
-        let freshness = Freshness { session, max_staleness_ms: None };
+        let freshness = Freshness { session, ..Freshness::default() };
         let terms = RequestOptions {
             level: Some(level),
             sloppy: Some(sloppy),

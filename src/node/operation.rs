@@ -86,6 +86,8 @@ pub struct Freshness {
     pub session: Option<Arc<Session>>,
     /// `max_staleness` of a read. It overrides the level.
     pub max_staleness_ms: Option<NonZeroU32>,
+    /// A list does not wait for read repair, which full disks refuse.
+    pub is_unrepaired: bool,
 }
 
 impl Freshness {
@@ -541,6 +543,11 @@ pub trait Service: Send + Sync + 'static {
         _: SiteOrder,
     ) -> BoxFuture<'_, Result<(), TopologyError>> {
         Box::pin(std::future::ready(Err(SiteError::Unknown(name).into())))
+    }
+
+    /// Resumes sharing after this site was restored from older copies of its disks.
+    fn rejoin_sites(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// Handles another site's request about a bucket.

@@ -375,10 +375,17 @@ impl Service for Arc<Node> {
                     let cluster = self.sharing.identify(&name, &address).await?;
                     topology.put_site(&name, cluster, &address).await
                 }
-                SiteOrder::Copy => topology.copy_again(Some(&name)).await,
+                SiteOrder::Copy => {
+                    self.sharing.refuse_copy()?;
+                    topology.copy_again(Some(&name)).await
+                }
                 SiteOrder::Remove => topology.remove_site(&name).await,
             }
         })
+    }
+
+    fn rejoin_sites(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(self.sharing.rejoin())
     }
 
     fn answer_site(

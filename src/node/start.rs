@@ -190,8 +190,9 @@ impl Node {
         let coordinator = Arc::new(Coordinator::new(&parts, &links));
         let quotas = Arc::new(Quotas::new(&parts, &exact));
         let changes = Arc::new(Changes::new(&parts, &coordinator, &exact));
+        let sharing = Sharing::new(&parts, &links, &coordinator, &changes, &cluster, &transfer);
         let node = Arc::new(Self {
-            sharing: Arc::new(Sharing::new(&parts, &links, &coordinator, &changes)),
+            sharing: Arc::new(sharing),
             changes,
             coordinator,
             handoff: Arc::new(Handoff::new(&parts)),
@@ -254,12 +255,18 @@ impl Node {
         }
         let greeted = self.cluster.greetings.greet_all().await?;
         let is_clean = self.retire_unless_clean(&greeted).await?;
+        let has_lost_data = self.has_lost_data || !self.doubts.are_none();
+        self.sharing.prepare(has_lost_data || self.runtime.opened.boot.may_lack_writes).await?;
         self.mark_what_may_lack_writes().await?;
         let is_behind = self.cluster.greetings.past.behind().is_some();
         self.exact.retire_after_loss(is_behind, self.has_lost_data, self.doubts.ranges()).await?;
         self.cluster.greetings.start();
         catch_up(&self.cluster.epochs, &greeted).await;
         self.cluster.restoration.prepare().await?;
+        if is_behind {
+            self.sharing.report_restored_disk().await;
+        }
+        self.cluster.restoration.start();
         if self.runtime.phase.borrow().is_over() {
             return self.cluster.greetings.past.check_when_stored().await;
         }

@@ -58,7 +58,9 @@ pub use list::ListAsk;
 pub use mint::{ExtendedMint, Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
-pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
+pub use starts::{
+    Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport, lacks_unnoticed,
+};
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use upgrade::{Abilities, UpgradeAsk};
 
@@ -266,6 +268,8 @@ pub enum Request {
     Sizes(Vec<Bucket>, Vec<VnodeId>),
     /// Asks for the progress of the pulls from other sites. Since version 14.
     PullNotes,
+    /// Takes the place of [`Request::PullNotes`], and also asks for the notes of the links. Since version 15.
+    AllNotes,
 }
 
 impl Request {

@@ -391,6 +391,14 @@ impl OperationError {
         self
     }
 
+    /// Whether a replica's full disk has kept the operation from its level. A read fails so if it can't repair a replica.
+    pub fn has_met_full_disk(&self) -> bool {
+        let (Self::Timeout { reached, .. } | Self::LevelNotReached { reached, .. }) = self else {
+            return false;
+        };
+        reached.replicas.iter().any(|replica| replica.outcome == ReplicaOutcome::DiskFull)
+    }
+
     /// Whether the write may have been applied despite the error. False for reads.
     pub fn maybe_applied(&self) -> bool {
         match self {

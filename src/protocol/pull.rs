@@ -7,6 +7,9 @@ use starling_types::{Bucket, ClusterId, RecoveryNumber};
 /// After failing for this long, a node hands the pull to the next node, whose link to the other site may work.
 const HAND_OVER_AFTER_MS: u64 = 10_000;
 
+/// The greatest difference between two sites' clocks that is never reported.
+pub const CLOCKS_MAY_DIFFER_MS: u64 = 2_000;
+
 /// Identifies the pull of one bucket from one site. The id changes after data loss, which invalidates earlier notes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId {
@@ -74,6 +77,16 @@ impl PullNote {
         self.copy_ms.is_some() || self.behind_ms.is_none()
     }
 
+    /// How long the running copy has lasted, in ms.
+    pub const fn copy_ms(&self) -> Option<u64> {
+        self.copy_ms
+    }
+
+    /// Whether the last attempt has failed.
+    pub const fn is_failing(&self) -> bool {
+        matches!(self.trouble, Some((PullTrouble::Failing(_), _)))
+    }
+
     /// Whether this note is newer than another note of the same pull. Resuming from any note is safe; an older one only
     /// repeats work.
     ///
@@ -111,6 +124,25 @@ impl PullNote {
         self.with_trouble((!page.has_same_sites).then_some(PullTrouble::Differs))
     }
 
+    /// The note after an attempt that has succeeded without moving the position.
+    #[must_use]
+    pub fn after_success(mut self) -> Self {
+        (self.pages, self.failures, self.failing_ms) = (self.pages + 1, 0, None);
+        self.with_trouble(None)
+    }
+
+    /// The note of another site's pull, after that site has reported on it.
+    #[must_use]
+    pub fn after_report(
+        self,
+        trouble: Option<PullTrouble>,
+        is_copying: bool,
+        behind_ms: Option<u64>,
+    ) -> Self {
+        let copy_ms = is_copying.then(|| self.copy_ms.unwrap_or(0));
+        Self { copy_ms, behind_ms, ..self }.with_trouble(trouble)
+    }
+
     /// The note after an attempt that brought no page.
     #[must_use]
     pub fn after_failure(mut self, trouble: PullTrouble) -> Self {
@@ -128,6 +160,79 @@ impl PullNote {
         self.trouble = trouble.map(|trouble| (trouble, age_ms));
         self
     }
+}
+
+/// Identifies a link: a shared bucket, and the other site.
+pub type LinkId = (Bucket, ClusterId);
+
+impl PullId {
+    /// The link that this pull uses.
+    pub fn link(&self) -> LinkId {
+        (self.bucket.clone(), self.cluster)
+    }
+}
+
+/// How far the puller's last request got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Contact {
+    /// The site sent an error, or nothing.
+    #[default]
+    None,
+    /// The site has refused, because it was rolled back.
+    RolledBack,
+    /// The site has responded.
+    Reached,
+    /// The site has sent a page, and has the same list of sites.
+    Open,
+}
+
+/// The facts about a link that stay true when a pull starts over. Only the puller changes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkNote {
+    /// The time since the puller wrote this note. The youngest note wins.
+    pub age_ms: u64,
+    pub contact: Contact,
+    /// The position after the last page, merged or not. Its witnesses let the other site notice a rollback.
+    pub seen: Option<String>,
+    /// The position from which the puller goes on while a key holds up the pull's own position.
+    pub ahead: Option<String>,
+    /// The last era of this site in which the bucket was rejoined with the other site.
+    pub rejoined_era: u64,
+    /// The era of a running rejoin, and the point at which it continues.
+    pub rejoin: Option<(u64, String)>,
+    /// Whether the bucket at the other site names this one. `None` until that site has responded.
+    pub is_named: Option<bool>,
+    /// The other site's pull from this one, as that site last reported it.
+    pub reverse: Option<PullNote>,
+    /// A lower bound on how far the other site's clock is ahead; negative if it is behind.
+    pub clock_ahead_ms: Option<i64>,
+}
+
+impl LinkNote {
+    /// Adds `by_ms` to every age in the note.
+    #[must_use]
+    pub fn aged(self, by_ms: u64) -> Self {
+        let reverse = self.reverse.map(|note| note.aged(by_ms));
+        Self { age_ms: self.age_ms.saturating_add(by_ms), reverse, ..self }
+    }
+
+    /// How far the other site's clock is ahead, if the difference matters and is current.
+    pub fn wrong_clock_ms(&self) -> Option<i64> {
+        self.clock_ahead_ms
+            .filter(|ms| self.is_reached() && ms.unsigned_abs() > CLOCKS_MAY_DIFFER_MS)
+    }
+
+    /// Whether the other site has responded to the last request.
+    pub const fn is_reached(&self) -> bool {
+        matches!(self.contact, Contact::Reached | Contact::Open)
+    }
+}
+
+/// The notes of all pulls and links, as nodes store and exchange them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct AllNotes {
+    pub pulls: Vec<(PullId, PullNote)>,
+    pub links: Vec<(LinkId, LinkNote)>,
 }
 
 #[cfg(test)]

@@ -72,8 +72,13 @@ impl<'a> RecordView<'a> {
 fn joined(record: &Record, expires_ms: Option<u64>, now_ms: u64) -> Option<Version> {
     let latest = record.heads().max_by_key(|head| (head.stamp, head.dot))?;
     let body = DocumentState::of_record(record, now_ms).ok()?.to_json().into();
-    let value =
-        Value { content_type: Some(Text::from_static(JSON_TYPE)), body, ..Value::default() };
+    // The date of an original write holds only for a document that has met no other write.
+    let meta = match record.versions() {
+        [only] => only.value().map(|value| value.meta.clone()).unwrap_or_default(),
+        _ => Vec::new(),
+    };
+    let content_type = Some(Text::from_static(JSON_TYPE));
+    let value = Value { content_type, meta, body, ..Value::default() };
     let new = New { expires_ms: expires_ms.unwrap_or(0), ..New::from(Content::Value(value)) };
     Some(Version::new(latest.dot, latest.stamp, new))
 }

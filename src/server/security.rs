@@ -6,6 +6,7 @@ use anyhow::Context as _;
 
 use starling_config::Settings;
 use starling_peer::http::HttpOptions;
+use starling_protocol::cluster::sites::MOST_SITES;
 use starling_tls::Credentials;
 use starling_types::AuthMode;
 
@@ -38,10 +39,10 @@ pub(super) fn peer_options(
 }
 
 /// The size limit of a peer frame. A frame holds one record, or a page of small ones. A record holds at most
-/// `max_siblings` + 1 values, each with its metadata.
+/// `max_siblings` + 1 values of each site, each with its metadata.
 pub(super) fn max_frame_bytes(settings: &Settings) -> usize {
     let record = (settings.max_value_bytes + (16 << 10)) * (settings.max_siblings + 1);
-    record.clamp(64 << 20, u32::MAX as usize)
+    record.saturating_mul(MOST_SITES + 1).clamp(64 << 20, u32::MAX as usize)
 }
 
 /// Warns about ports that other machines can use without authentication.

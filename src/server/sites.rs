@@ -207,7 +207,7 @@ async fn read_body(
     let (mut chunks, mut body) = (pin!(chunks), Vec::new());
     while let Some(chunk) = within(silence, chunks.try_next()).await? {
         if body.len() + chunk.len() > most_bytes {
-            return Err(SiteFailure::Failed(format!(
+            return Err(SiteFailure::TooLarge(format!(
                 "the response is above {} MiB; give all sites the same max_value_bytes and max_siblings",
                 most_bytes >> 20
             )));
@@ -270,6 +270,9 @@ fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailur
     };
     if code == Code::SiteConflict.name() {
         return SiteFailure::Conflict(quoted(&detail));
+    }
+    if code == Code::SiteRolledBack.name() {
+        return SiteFailure::RolledBack;
     }
     if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return SiteFailure::Failed(quoted(&format!("{detail} ({code})")));

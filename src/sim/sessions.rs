@@ -109,6 +109,7 @@ impl AskedFreshness {
             deadline: Instant::now() + Duration::from_secs(1),
             request_id: RequestId::from_random(id),
             freshness: Freshness {
+                is_unrepaired: false,
                 session,
                 max_staleness_ms: self.bound_ms.and_then(NonZeroU32::new),
             },

@@ -105,6 +105,8 @@ pub enum MetaKey {
     Drop,
     /// How far this cluster has pulled from other sites.
     PullNotes,
+    /// Present while this node may have lost records of shared buckets, and the pulls have not started over yet.
+    UnreportedLoss,
 }
 
 impl MetaKey {
@@ -133,6 +135,7 @@ impl MetaKey {
             Self::Renewal => Bytes::from_static(b"renewal"),
             Self::Drop => Bytes::from_static(b"drop"),
             Self::PullNotes => Bytes::from_static(b"pull-notes"),
+            Self::UnreportedLoss => Bytes::from_static(b"unreported-loss"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -155,6 +158,7 @@ impl MetaKey {
             b"probe" => Some(Self::Probe),
             b"lineage" => Some(Self::Lineage),
             b"pull-notes" => Some(Self::PullNotes),
+            b"unreported-loss" => Some(Self::UnreportedLoss),
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
             b"drop" => Some(Self::Drop),
@@ -487,6 +491,7 @@ mod tests {
             MetaKey::Renewal,
             MetaKey::Drop,
             MetaKey::PullNotes,
+            MetaKey::UnreportedLoss,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -75,6 +75,15 @@ pub const LENIENT_JSON_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, an exact bucket counts the whole size of its receipts, also for each token prefix.
 pub const ACCOUNTS_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, a site records its rollbacks and unused shared buckets, and nodes pass on what other sites report.
+pub const SITE_HISTORY_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a change list records its latest expiry mark.
+pub const LATEST_MARK_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a restored or imported value keeps the date of its original write.
+pub const WRITTEN_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry for each code, in the order of [`Code`].
-pub static ABOUT: [About; 63] = [
+pub static ABOUT: [About; 64] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -367,6 +367,17 @@ pub static ABOUT: [About; 63] = [
             "A site can join a bucket only while it holds nothing of it. A shared bucket keeps its kind and `changes`, and \
              can't be dropped. A site's name stands for one other cluster.",
             "Follow the advice in `detail`. Nothing was changed.",
+        ],
+    ),
+    about(
+        Code::SiteRolledBack,
+        "site-rolled-back",
+        StatusCode::CONFLICT,
+        "The site was rolled back",
+        [
+            "All nodes of this site were restored from older copies of their disks. It may hold keys that other sites have \
+             deleted since, so it shares nothing until it has rejoined them.",
+            "Run `starling site rejoin` at the restored site.",
         ],
     ),
     about(

@@ -13,11 +13,14 @@ use crate::node_clock::{NodeClock, TOLERANCE};
 use crate::output::{span, tell};
 use crate::pages::send_again;
 use starling_api::cluster::LimitsView;
+use starling_types::WRITTEN_SINCE;
 
 pub(crate) struct Cluster {
     pub cluster_id: String,
     pub limits: Limits,
     pub clock: NodeClock,
+    /// The cluster stores the date of a value's original write.
+    pub keeps_dates: bool,
 }
 
 /// Some fields of the cluster view. Older releases lack the optional ones.
@@ -27,6 +30,8 @@ struct ClusterFields {
     limits: Option<LimitsView>,
     time: Option<String>,
     #[serde(default)]
+    feature_level: u8,
+    #[serde(default)]
     nodes: Vec<Value>,
 }
 
@@ -35,7 +40,7 @@ impl Cluster {
     pub(crate) async fn fetch(client: &Client) -> anyhow::Result<Self> {
         let asked = Instant::now();
         let response = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
-        let ClusterFields { cluster_id, limits, time, nodes } =
+        let ClusterFields { cluster_id, limits, time, feature_level, nodes } =
             serde_json::from_value(json(&response)?)?;
         let clock = match time {
             Some(time) => {
@@ -50,7 +55,7 @@ impl Cluster {
             tell!("starling: warning: the clock of {node} is wrong by {}", span(seconds));
             limits = limits.with_wrong_clock();
         }
-        Ok(Self { cluster_id, limits, clock })
+        Ok(Self { cluster_id, limits, clock, keeps_dates: feature_level >= WRITTEN_SINCE.get() })
     }
 }
 

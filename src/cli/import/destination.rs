@@ -27,6 +27,8 @@ pub(crate) struct Destination {
     pub is_lww: bool,
     pub is_exact: bool,
     pub clock: NodeClock,
+    /// See [`super::Cluster::keeps_dates`].
+    pub keeps_dates: bool,
 }
 
 /// A written batch. All earlier batches are written too.
@@ -68,7 +70,8 @@ impl Destination {
             self.level,
             has_ended,
         );
-        let writer = writer.map_err(before_batch)?;
+        let mut writer = writer.map_err(before_batch)?;
+        writer.lists_conflicts = self.replacing == Replacing::NothingButListing;
         writer.look_at_node().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
@@ -86,6 +89,9 @@ impl Destination {
                     writer.wait_for_turn(&batch).await?;
                     let place = (&this.client, &this.bucket, this.level);
                     let left_out = this.replacing.select(place, before, &mut batch).await?;
+                    if this.keeps_dates {
+                        batch.writes.values_mut().flatten().for_each(Write::keep_date);
+                    }
                     Ok((left_out, writer.write(batch).await?))
                 };
                 let stopped = |error| Stopped { error, is_within_batch: true };

@@ -85,6 +85,9 @@ pub(super) struct ImportArgs {
     /// Leave keys alone that were modified after their entries in the export
     #[arg(long, conflicts_with = "key")]
     keep_newer: bool,
+    /// Write only keys that the bucket has never had. List the keys that differ or were deleted, and leave them alone
+    #[arg(long, conflicts_with = "keep_newer")]
+    only_missing: bool,
     /// How many requests are sent at once, each with up to 100 keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = at_once())]
     jobs: u16,
@@ -96,6 +99,14 @@ pub(super) struct ImportArgs {
 }
 
 impl ImportArgs {
+    const fn replacing(&self) -> Replacing {
+        match (self.keep_newer, self.only_missing) {
+            (true, _) => Replacing::Older,
+            (_, true) => Replacing::NothingButListing,
+            _ => Replacing::Everything,
+        }
+    }
+
     fn about(&self) -> About<'_> {
         let types = ColumnTypes {
             numbers: &self.number,
@@ -123,25 +134,25 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
-    let about = args.about();
+    let (about, replacing) = (args.about(), args.replacing());
     let opened = Opened::open(path, about, args.skip_footer)?;
-    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
+    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let drop_before = last_drop(&client, &args.bucket).await?;
     let target = Target {
         cluster: &cluster_id,
         bucket: &args.bucket,
         last_drop: drop_before,
-        keeps_newer: args.keep_newer,
+        replacing,
         about,
     };
     let limits = limits.needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
-    site::wait::before_bulk_writes(&client, &args.bucket, args.keep_newer).await?;
+    site::wait::before_bulk_writes(&client, &args.bucket, replacing != Replacing::Everything)
+        .await?;
     let mut progress = resume(&client, path, target, args.fresh).await?;
     let done = progress.done();
     let FileReading { found, tally } = opened.read(limits)?;
-    let ImportArgs { bucket, consistency: level, jobs, keep_newer, .. } = args;
-    let replacing = if keep_newer { Replacing::Older } else { Replacing::Everything };
+    let ImportArgs { bucket, consistency: level, jobs, .. } = args;
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let (mut last_written, mut in_doubt) = (None, 0);
@@ -154,6 +165,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         is_lww: limits.is_lww,
         is_exact: limits.is_exact,
         clock,
+        keeps_dates,
     };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
@@ -184,7 +196,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     for warning in tally.warnings() {
         tell!("starling: {warning}");
     }
-    tell!("starling: {}", sum_up(count - in_doubt, done, expired, older));
+    tell!("starling: {}", sum_up(count - in_doubt, done, expired, (older, replacing)));
     tally.check_end()?;
     check_doubt(in_doubt)?;
     Ok(Outcome::Done)
@@ -225,7 +237,7 @@ async fn resume(
 }
 
 /// Summarizes how many entries this run has imported. An earlier run wrote the first `done`.
-fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
+fn sum_up(count: u64, done: u64, expired: u64, (older, replacing): (u64, Replacing)) -> String {
     let before = done.min(count);
     let imported = counted(count - before - expired - older, "entry", "entries");
     let mut text = format!("imported {imported}");
@@ -236,8 +248,12 @@ fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
         let were = if expired == 1 { "was" } else { "were" };
         text += &format!("; {expired} had expired and {were} left out");
     }
-    if older > 0 {
-        text += &format!("; kept {}", counted(older, "newer key", "newer keys"));
+    match replacing {
+        _ if older == 0 => {}
+        Replacing::Older => {
+            text += &format!("; kept {}", counted(older, "newer key", "newer keys"))
+        }
+        _ => text += &format!("; left {} alone", counted(older, "existing key", "existing keys")),
     }
     text
 }

@@ -6,11 +6,14 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::dump::Entry;
 
-/// When the latest version of an entry was written.
+/// When the latest value of an entry was written. Deletions among its siblings don't count, because restores and imports
+/// date them again.
 pub(super) fn modified(entry: &Entry) -> anyhow::Result<OffsetDateTime> {
-    let dates = entry.versions.iter().chain([entry]).filter_map(|it| it.modified.as_deref());
-    let dates = dates.map(parse).collect::<anyhow::Result<Vec<_>>>()?;
-    dates.into_iter().max().context("--keep-newer needs the field modified, which exports have")
+    let values = entry.versions.iter().filter(|version| version.has_value());
+    let dates = values.filter_map(|it| it.modified.as_deref()).map(parse);
+    let latest = dates.collect::<anyhow::Result<Vec<_>>>()?.into_iter().max();
+    let own = entry.modified.as_deref().map(parse).transpose()?;
+    latest.or(own).context("--keep-newer needs the field modified, which exports have")
 }
 
 pub(super) fn parse(date: &str) -> anyhow::Result<OffsetDateTime> {

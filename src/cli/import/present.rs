@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 
 use anyhow::{anyhow, bail};
 use serde_json::json;
+use time::OffsetDateTime;
 
 use super::batches::Batch;
 use super::newer::parse;
 use super::write::{Write, WriteCondition};
 use crate::client::Client;
+use crate::output;
 use crate::pages::run_batch;
 use starling_api::batch::{KeyName, OperationResult};
 use starling_api::siblings::Sibling;
@@ -27,12 +29,18 @@ pub(crate) enum Replacing {
     },
     /// Only half-written keys.
     Nothing,
+    /// Like `Nothing`, but deleted keys stay deleted. Lists the keys that differ.
+    NothingButListing,
 }
+
+pub(super) const DIFFERS: &str = "differs";
+
+/// The start of the error for a deleted key. Results of batches have no field for that.
+const WAS_DELETED: &str = "the value was deleted";
 
 /// The state of a key that has a value.
 struct PresentKey {
     etag: String,
-    modified: String,
     versions: Vec<Sibling>,
 }
 
@@ -67,6 +75,11 @@ impl Replacing {
                 let found = read(client, bucket, Level::Quorum, with_siblings).await?;
                 keep_present(found, batch);
             }
+            Self::NothingButListing => {
+                let keys: Vec<Key> = keys.collect();
+                let results = get_all(client, bucket, Level::Quorum, &keys).await?;
+                add_missing(keys.into_iter().zip(results), batch)?;
+            }
             Self::Everything | Self::Differing { .. } => {}
         }
         Ok((count - batch.writes.len()) as u64)
@@ -88,19 +101,25 @@ impl PresentKey {
                         .into_iter()
                         .map(|(name, text)| (name.into(), text.into()))
                         .collect(),
-                    modified: found.modified.clone(),
+                    modified: found.modified,
+                    written: found.written,
                     expires: found.expires,
                     value: Some(found.value),
                 };
-                Self { etag: found.etag, modified: found.modified, versions: vec![version] }
+                Self { etag: found.etag, versions: vec![version] }
             }
-            OperationResult::Siblings(found) => {
-                Self { etag: found.etag, modified: found.modified, versions: found.versions }
-            }
+            OperationResult::Siblings(found) => Self { etag: found.etag, versions: found.versions },
             OperationResult::Failed(failed) if failed.status == 404 => return Ok(None),
             OperationResult::Failed(failed) => bail!("{} ({})", failed.detail, failed.code),
             OperationResult::Done(_) => bail!("the response has no value"),
         }))
+    }
+
+    /// The date of the latest write. A restored or imported value counts with its original date.
+    fn modified(&self) -> anyhow::Result<Option<OffsetDateTime>> {
+        let dates =
+            self.versions.iter().map(|it| parse(it.written.as_ref().unwrap_or(&it.modified)));
+        Ok(dates.collect::<anyhow::Result<Vec<_>>>()?.into_iter().max())
     }
 
     /// Whether the key holds exactly what the first few of these writes would store, or all of them.
@@ -127,6 +146,16 @@ async fn read(
     level: Level,
     keys: Vec<Key>,
 ) -> anyhow::Result<ReadKeys> {
+    let results = get_all(client, bucket, level, &keys).await?;
+    Ok(keys.into_iter().zip(results.into_iter().map(PresentKey::of)).collect())
+}
+
+async fn get_all(
+    client: &Client,
+    bucket: &Bucket,
+    level: Level,
+    keys: &[Key],
+) -> anyhow::Result<Vec<OperationResult<'static>>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -135,9 +164,40 @@ async fn read(
         (read["method"], read["bucket"]) = ("GET".into(), bucket.as_str().into());
         read
     };
-    let results =
-        run_batch(client, &format!("consistency={level}"), keys.iter().map(read).collect()).await?;
-    Ok(keys.into_iter().zip(results.into_iter().map(PresentKey::of)).collect())
+    run_batch(client, &format!("consistency={level}"), keys.iter().map(read).collect()).await
+}
+
+/// Keeps the writes of keys that were never written, or are half written. Lists the other keys unless they are equal.
+fn add_missing(
+    results: impl Iterator<Item = (Key, OperationResult<'static>)>,
+    batch: &mut Batch,
+) -> anyhow::Result<()> {
+    for (key, result) in results {
+        let Some(writes) = batch.writes.get_mut(&key) else { continue };
+        let is_deleted =
+            matches!(&result, OperationResult::Failed(it) if it.detail.starts_with(WAS_DELETED));
+        let condition = match PresentKey::of(result)
+            .map_err(|error| anyhow!("{}: {error}", writes[0].place))?
+        {
+            None if is_deleted => list_key("deleted", &writes[0]).map(|()| None)?,
+            None => Some(WriteCondition::NoValue),
+            Some(present) if present.is_half_written(writes) => {
+                Some(WriteCondition::Unchanged(present.etag))
+            }
+            Some(present) if present.begins(writes) => None,
+            Some(_) => list_key(DIFFERS, &writes[0]).map(|()| None)?,
+        };
+        match condition {
+            Some(_) => writes[0].condition = condition,
+            None => drop(batch.writes.remove(&key)),
+        }
+    }
+    Ok(())
+}
+
+/// Writes a line about a key that `--only-missing` leaves alone.
+pub(super) fn list_key(reason: &str, write: &Write) -> anyhow::Result<()> {
+    Ok(output::write_line(&format!("{reason} {}", write.quoted_key()))?)
 }
 
 /// Removes a key's writes from the batch if the bucket has a newer value. Each other key is written only if it has not
@@ -148,8 +208,7 @@ fn leave_out_newer(found: ReadKeys, batch: &mut Batch) -> anyhow::Result<()> {
         match present.map_err(|error| anyhow!("{}: {error}", writes[0].place))? {
             None => writes[0].condition = Some(WriteCondition::NoValue),
             Some(present)
-                if Some(parse(&present.modified)?) <= writes[0].modified
-                    || present.is_half_written(writes) =>
+                if present.modified()? <= writes[0].modified || present.is_half_written(writes) =>
             {
                 writes[0].condition = Some(WriteCondition::Unchanged(present.etag));
             }

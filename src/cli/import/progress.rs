@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::present::Replacing;
 use super::reading::{About, KEY_SEPARATOR};
 use starling_types::Bucket;
 
@@ -24,6 +25,8 @@ struct KeptProgress {
     last_drop: u64,
     #[serde(default)]
     keeps_newer: bool,
+    #[serde(default)]
+    only_missing: bool,
     /// The options with which the file was read.
     #[serde(default)]
     key: Option<String>,
@@ -52,8 +55,8 @@ pub(super) struct Target<'a> {
     pub(super) bucket: &'a Bucket,
     /// The number of the bucket's last drop, or 0.
     pub(super) last_drop: u64,
-    /// With `--keep-newer`, an entry may count as done although it was not written.
-    pub(super) keeps_newer: bool,
+    /// Unless it replaces everything, an entry may count as done although it was not written.
+    pub(super) replacing: Replacing,
     pub(super) about: About<'a>,
 }
 
@@ -77,7 +80,8 @@ impl Progress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
                 last_drop: target.last_drop,
-                keeps_newer: target.keeps_newer,
+                keeps_newer: target.replacing == Replacing::Older,
+                only_missing: target.replacing == Replacing::NothingButListing,
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
                 sheet: sheet.map(str::to_owned),
                 encoding: encoding.map(|encoding| encoding.name().to_owned()),
@@ -153,7 +157,7 @@ mod tests {
             cluster: "c1",
             bucket,
             last_drop: 0,
-            keeps_newer: true,
+            replacing: Replacing::Older,
             about: About::default(),
         };
         let of = |bucket, is_fresh| Progress::of(Some(&path), target(bucket), is_fresh);
@@ -163,7 +167,8 @@ mod tests {
         assert_eq!((of(&other, false).done(), of(&bucket, true).done()), (0, 0));
         for other in [
             Target { last_drop: 1, ..target(&bucket) },
-            Target { keeps_newer: false, ..target(&bucket) },
+            Target { replacing: Replacing::Everything, ..target(&bucket) },
+            Target { replacing: Replacing::NothingButListing, ..target(&bucket) },
             Target { cluster: "c2", ..target(&bucket) },
             Target { about: About { keys: &["id".into()], ..About::default() }, ..target(&bucket) },
             Target { about: About { sheet: Some("A"), ..About::default() }, ..target(&bucket) },

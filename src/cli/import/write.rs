@@ -14,7 +14,7 @@ use super::reading::FoundEntry;
 use crate::client::{self, Client, LONGEST};
 use crate::dump::Entry;
 use crate::exit::NotUnique;
-use starling_api::batch::KeyName;
+use starling_api::batch::{KeyName, MOST_DATE_BYTES, WRITTEN};
 use starling_api::siblings::Sibling;
 use starling_types::{Bucket, Key, Ttl};
 
@@ -121,6 +121,18 @@ impl Write {
             writes.drain(..newest);
             writes[0].version_number = 0;
         }
+    }
+
+    /// Makes the write store the date of its value, so that a later `--keep-newer` compares that date.
+    pub(super) fn keep_date(&mut self) {
+        let is_stored =
+            |date: &String| date.len() <= MOST_DATE_BYTES && super::newer::parse(date).is_ok();
+        let date = self
+            .version
+            .modified
+            .clone()
+            .filter(|date| self.version.has_value() && is_stored(date));
+        self.version.meta.extend(date.map(|date| (WRITTEN.to_owned(), date)));
     }
 
     /// Whether the bucket has what this write would store.

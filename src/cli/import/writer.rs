@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 
 use super::batches::Batch;
+use super::present::{DIFFERS, list_key};
 use super::write::Write;
 use crate::client::{Client, MAYBE_DONE, doubted, problem, send};
 use crate::exit::NotUnique;
@@ -42,6 +43,8 @@ pub(super) struct Writer {
     import: u128,
     /// Nodes of release 0.1.0 know no batches.
     takes_batches: AtomicBool,
+    /// Whether a key whose condition fails is listed as differing.
+    pub(super) lists_conflicts: bool,
     /// How many batches have ended.
     ended: watch::Receiver<u64>,
 }
@@ -62,6 +65,7 @@ impl Writer {
             parameters: format!("timeout=30s{level}"),
             import: StdRng::try_from_rng(&mut SysRng)?.random(),
             takes_batches: AtomicBool::new(true),
+            lists_conflicts: false,
             ended,
         })
     }
@@ -108,6 +112,9 @@ impl Writer {
             } else if is_limited {
                 limits::wait(None).await;
             }
+        }
+        if self.lists_conflicts {
+            conflicting.iter().try_for_each(|write| list_key(DIFFERS, write))?;
         }
         Ok(self.count(&conflicting))
     }

@@ -1,6 +1,8 @@
 //! `starling site`.
 
+mod drain;
 pub(crate) mod list;
+mod rejoin;
 mod status;
 pub(crate) mod wait;
 
@@ -28,13 +30,17 @@ pub(super) enum SiteCommand {
     /// A repeated command replaces the URLs, the certificate authority and the token together.
     /// Share buckets with `starling bucket set BUCKET --sites NAME`.
     Add(AddSiteArgs),
-    /// Show how far this site is behind the others, for each shared bucket
+    /// Show how far this site and the others are behind each other, for each shared bucket
     Status(status::SiteStatusArgs),
     /// Wait until this site has all writes that another one had acknowledged at quorum before this command
     Wait(wait::SiteWaitArgs),
     /// Pull all keys from a site again
     Copy(SiteArgs),
-    /// End all sharing with a site for good. The keys stay
+    /// Resume sharing after this site was restored from older copies of its disks
+    ///
+    /// Removes the keys that other sites have deleted since, and keeps the writes made after the restore.
+    Rejoin(rejoin::RejoinArgs),
+    /// End all sharing with a site for good, after both sites have each other's writes. The keys stay
     Remove(RemoveSiteArgs),
 }
 
@@ -70,6 +76,9 @@ pub(super) struct RemoveSiteArgs {
     /// Really remove it. Without this, the command only names the shared buckets
     #[arg(long)]
     yes: bool,
+    /// Don't wait for the last writes
+    #[arg(long, requires = "yes")]
+    no_wait: bool,
     #[command(flatten)]
     site: SiteArgs,
 }
@@ -80,6 +89,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<Outcome> {
         SiteCommand::Status(args) => status::run(&args).await?,
         SiteCommand::Wait(args) => wait::run(&args).await?,
         SiteCommand::Copy(args) => copy(&args).await?,
+        SiteCommand::Rejoin(args) => rejoin::run(&args).await?,
         SiteCommand::Remove(args) => remove(&args).await?,
     }
     Ok(Outcome::Done)
@@ -126,14 +136,15 @@ async fn remove(args: &RemoveSiteArgs) -> anyhow::Result<()> {
         let effect = match list::join(site.buckets.keys()).as_str() {
             "" => "It shares no bucket".into(),
             buckets => format!(
-                "That ends the sharing of {buckets} for good. If {name} still runs, get its last writes first with \
-                 `starling site wait {name}`"
+                "That ends the sharing of {buckets} for good. If {name} still runs, stop its clients first. The command \
+                 waits for their writes"
             ),
         };
         bail!(WrongUsage(format!(
             "nothing was removed: say --yes to remove site {name}. {effect}"
         )));
     }
+    drain::drain(&client, (&[name.clone()].into(), None), !args.no_wait).await?;
     change(&client, client.request("DELETE", &path(name))).await?;
     Ok(output::write_line(&format!("removed site {name}"))?)
 }

@@ -18,6 +18,9 @@ use starling_types::{Bucket, SiteName, Ttl};
 /// How long a restore or an import waits for other sites. A lost site must not hold up the other buckets.
 const BULK_PATIENCE: &str = "1m";
 
+/// How long a node may show an outdated state of a pull.
+const STALE_STATUS: Duration = Duration::from_secs(5);
+
 #[derive(Args, Debug)]
 pub(crate) struct SiteWaitArgs {
     /// Fail after this time, such as 30s or 2h [default: no limit]
@@ -49,10 +52,12 @@ pub(crate) async fn check(
     };
     let site = find(read(&response)?, name)?;
     require_shared(name, &site)?;
-    if let Some(missing) = missing(name, &site, waited) {
-        bail!(NotYet(missing));
+    let Some(missing) = missing(name, &site, waited) else { return Ok(site) };
+    // Only an operator ends a rollback's halt. Allow for a status from just before the rejoin.
+    if waited > STALE_STATUS && site.buckets.values().any(|pull| pull.rolled_back.is_some()) {
+        bail!(missing);
     }
-    Ok(site)
+    bail!(NotYet(missing))
 }
 
 /// Waits until this site has the other sites' writes to `bucket`, if the outcome of a restore or an import depends on

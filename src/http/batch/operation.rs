@@ -105,6 +105,7 @@ impl<'a> Requested<'a> {
                 deadline: call.complete + terms.timeout,
                 request_id: call.request_id.clone(),
                 freshness: Freshness {
+                    is_unrepaired: false,
                     session: None,
                     max_staleness_ms: asked.max_staleness_ms(kind)?,
                 },

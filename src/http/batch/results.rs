@@ -226,7 +226,7 @@ fn put_found(
         && let Some(value) = version.value()
     {
         let meta =
-            value.meta.iter().map(|(name, text)| (name.as_str().into(), text.as_str().into()));
+            value.shown_meta().map(|(name, text)| (name.as_str().into(), text.as_str().into()));
         let found = FoundValue {
             status: 200,
             key,
@@ -237,6 +237,7 @@ fn put_found(
             staleness,
             siblings: got.siblings,
             modified: answer::rfc3339(version.stamp().wall_ms()),
+            written: value.written().map(ToString::to_string),
             expires: got.expires_ms.map(answer::rfc3339),
             revision: got.exact.map(|read| read.revision),
             bytes: value.body.len(),

@@ -325,6 +325,7 @@ impl From<TopologyError> for Failure {
             TopologyError::Token(_) => Code::TokenConflict,
             TopologyError::Site(SiteError::Unknown(_)) => Code::NoSuchSite,
             TopologyError::Site(SiteError::Conflict(_)) => Code::SiteConflict,
+            TopologyError::Site(SiteError::RolledBack) => Code::SiteRolledBack,
             TopologyError::Site(SiteError::Unreachable(_)) => Code::SiteUnreachable,
         };
         let is_open = matches!(error, TopologyError::NoMajority(_) | TopologyError::Unconfirmed(_));

@@ -290,7 +290,7 @@ fn put_metadata(headers: &mut HeaderMap, value: &Value) {
     if let Some(Ok(encoding)) = said(&value.content_encoding).map(HeaderValue::from_str) {
         headers.insert(CONTENT_ENCODING, encoding);
     }
-    for (name, value) in &value.meta {
+    for (name, value) in value.shown_meta() {
         let name = HeaderName::try_from(format!("starling-meta-{name}"));
         if let (Ok(name), Ok(value)) = (name, HeaderValue::from_str(value)) {
             headers.insert(name, value);

@@ -45,7 +45,7 @@ pub fn terms(
         sloppy: terms.sloppy,
         deadline: call.started + terms.timeout,
         request_id: call.request_id.clone(),
-        freshness: Freshness { session, max_staleness_ms },
+        freshness: Freshness { session, max_staleness_ms, is_unrepaired: false },
     })
 }
 

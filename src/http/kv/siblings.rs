@@ -33,14 +33,15 @@ pub fn negotiate(headers: &HeaderMap) -> Option<Form> {
 /// A sibling's metadata for JSON. The `value` field is an empty placeholder, which the caller fills in.
 pub fn describe(version: &Version) -> Sibling {
     let value = version.value();
-    let meta = value.map(|value| &value.meta[..]).unwrap_or_default();
+    let meta = value.into_iter().flat_map(Value::shown_meta);
     Sibling {
         version: version.dot().to_string(),
         deleted: value.is_none(),
         content_type: value.map(|value| type_of(value).to_owned()),
         content_encoding: value.and_then(|value| said(&value.content_encoding)).map(str::to_owned),
-        meta: meta.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        meta: meta.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         modified: answer::rfc3339(version.stamp().wall_ms()),
+        written: value.and_then(Value::written).map(ToString::to_string),
         expires: version.expires_ms().map(answer::rfc3339),
         value: value.map(|_| String::new()),
     }
@@ -118,7 +119,7 @@ fn part_head(version: &Version) -> String {
             if let Some(encoding) = said(&value.content_encoding) {
                 line("Content-Encoding", encoding);
             }
-            for (name, value) in &value.meta {
+            for (name, value) in value.shown_meta() {
                 line(&format!("Starling-Meta-{name}"), value);
             }
         }

@@ -144,7 +144,10 @@ async fn write_again(
     let date = date_s.map(|date_s| before::unchanged_since(date_s, &found, &mutation.seen));
     mutation.conditions.extend(date);
     mutation.conditions.push(Condition::SetIsOneOf(vec![found.set]));
-    mutation.content = value;
+    mutation.content = match value {
+        Content::Value(value) => Content::Value(value.rewritten()),
+        other => other,
+    };
     // Ignore the client's context. It may cover a newer write that this read missed, and writing the old value back
     // must not replace that write.
     mutation.seen = Seen::OwnRead;

@@ -15,10 +15,12 @@ use crate::error::{Code, Failure};
 use crate::headers;
 use crate::parameters::{Kind, RawParameters, text};
 use crate::{preconditions, usage};
-use starling_api::batch::MOST_META_BYTES;
+use starling_api::batch::{MOST_DATE_BYTES, MOST_META_BYTES, WRITTEN};
 use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer};
 use starling_protocol::causality::{Content, Text, Value};
 use starling_types::KeyPath;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The maximum length of a context token.
 const MAX_CONTEXT_BYTES: usize = 8 * 1024;
@@ -177,7 +179,16 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
 
 /// Checks the metadata and sorts it by name, so that equal metadata is stored identically.
 fn sorted(mut pairs: Vec<(&str, &str)>) -> Result<Vec<(Text, Text)>, Failure> {
-    let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let (dates, others): (Vec<_>, Vec<_>) = pairs.iter().partition(|(name, _)| *name == WRITTEN);
+    if dates.iter().any(|(_, date)| {
+        date.len() > MOST_DATE_BYTES || OffsetDateTime::parse(date, &Rfc3339).is_err()
+    }) {
+        let detail = format!(
+            "the metadata {WRITTEN} is reserved for the RFC 3339 date of a value's original write"
+        );
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
+    let bytes: usize = others.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > MOST_META_BYTES {
         let detail = format!(
             "the Starling-Meta-* headers have {bytes} bytes; at most {MOST_META_BYTES} are stored"

@@ -9,7 +9,7 @@ use http::header::CONTENT_TYPE;
 
 use tokio::time::Instant;
 
-use self::options::{ListOptions, Options, QueryOptions};
+use self::options::{KeyOptions, ListOptions, QueryOptions};
 use super::accept;
 use super::answer::{self, Answer};
 use super::app::{App, Call};
@@ -67,13 +67,15 @@ fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
 pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     let head = call.head;
-    let mut options = Options::default();
+    let mut options = KeyOptions::default();
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let ListOptions { selection, limit, with_values, cursor } = options.parse(bucket)?;
+    let (ListOptions { selection, limit, with_values, cursor }, is_unrepaired) =
+        options.parse(bucket)?;
     app.judge_keys(call, &selection.prefix)?;
-    let terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
+    let mut terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
+    terms.freshness.is_unrepaired = is_unrepaired;
     respond(
         app,
         call,

@@ -80,6 +80,37 @@ impl<'a> Options<'a> {
     }
 }
 
+/// The unparsed options of a list of keys.
+#[derive(Debug, Default)]
+pub struct KeyOptions<'a> {
+    unrepaired: Option<Given<'a>>,
+    others: Options<'a>,
+}
+
+impl<'a> KeyOptions<'a> {
+    /// Stores an option. Returns false if its name is unknown.
+    ///
+    /// # Errors
+    /// Those of [`Options::take`].
+    pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
+        match name {
+            "unrepaired" if !is_header => {
+                give(&mut self.unrepaired, "unrepaired", Cow::Borrowed(text)).map(|()| true)
+            }
+            _ => self.others.take(name, is_header, text),
+        }
+    }
+
+    /// Parses the options. The flag is `unrepaired`.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn parse(&self, bucket: Bucket) -> Result<(ListOptions, bool), Failure> {
+        let is_unrepaired = self.unrepaired.as_ref().map(parse_flag).transpose()?;
+        Ok((self.others.parse(bucket)?, is_unrepaired.unwrap_or_default()))
+    }
+}
+
 /// The unparsed options of an index query. Here `prefix`, `start` and `end` apply to an indexed field instead of the
 /// key.
 #[derive(Debug, Default)]

@@ -108,6 +108,7 @@ fn view_of(listed: &ListedKey) -> KeyView {
         context: listed.context.clone(),
         siblings: versions.len(),
         modified: answer::rfc3339(newest.unwrap_or_default()),
+        written: about.as_ref().and_then(|about| about.written.clone()),
         expires: listed.expires_ms.map(answer::rfc3339),
         bytes,
         content_type: about.as_ref().and_then(|about| about.content_type.clone()),

@@ -32,8 +32,14 @@ fn list() -> Value {
         ("start", "The least key; + is a space"),
         ("end", "The first key that is left out; + is a space"),
     ];
-    let parameters =
+    let mut parameters =
         with_paging(&shared, &own, "The greatest key first; only within a group of keys");
+    if let Some(parameters) = parameters.as_array_mut() {
+        parameters.push(json!({
+            "name": "unrepaired", "in": "query", "schema": {"enum": ["true", "false"], "default": "false"},
+            "description": "Don't wait for read repair, which full disks refuse. A later read may then return older data"
+        }));
+    }
     let responses =
         with_errors(pages_of("The keys that have values"), &[400, 405, 409, 429, 500, 503, 504]);
     operation("keys", "getKeys", "List the keys of a bucket", parameters, responses)

@@ -12,6 +12,7 @@ use starling_peer::messages::ChangesAsk;
 use starling_protocol::causality::{Shown, Version};
 use starling_protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
 use starling_protocol::listing::CopyPoint;
+use starling_types::Level;
 
 impl Asking<'_> {
     /// The current end of each node's change list. A new reader gets the changes after these stamps.
@@ -76,7 +77,7 @@ impl Asking<'_> {
         let (digests, next) = self
             .changes
             .coordinator
-            .list_digests(self.layout, &self.terms, self.bucket, at, limit)
+            .list_digests(self.layout, &self.terms, (self.bucket, Level::Quorum), at, limit)
             .await?;
         position.phase = next.map_or(FeedPhase::Behind, |next| FeedPhase::Copying(next.to_text()));
         Ok(Some(digests))

@@ -15,7 +15,9 @@ use crate::operation::{
     BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
 };
 use starling_api::replication::{Base64Key, DigestsPage, HexDigest, KeyDigest};
-use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Witnesses};
+use starling_protocol::changes::{
+    DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Wanted, Witnesses,
+};
 
 /// The retry delay after a round that could not fetch every node's change list.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
@@ -44,6 +46,7 @@ enum Resume {
 /// The result of one check for changes: a page, which may be empty, and the new position.
 struct Stride {
     position: FeedPosition,
+    /// Empty if the reader is another site.
     changes: Vec<Arc<KeyChange>>,
     /// The digests of the changed keys. Empty unless the reader is another site.
     digests: KeyDigests,
@@ -63,6 +66,10 @@ impl Stride {
             is_due: false,
             resume: Resume::AtOnce,
         }
+    }
+
+    const fn has_keys(&self) -> bool {
+        !self.changes.is_empty() || !self.digests.is_empty()
     }
 }
 
@@ -167,7 +174,7 @@ impl FeedReader {
             let stride = self.step().await?;
             (self.standpoint, self.resume) =
                 (Standpoint::At(stride.position.clone()), stride.resume);
-            if stride.is_due || !stride.changes.is_empty() || patience.is_over() {
+            if stride.is_due || stride.has_keys() || patience.is_over() {
                 self.is_stream = true;
                 return Ok(stride);
             }
@@ -286,18 +293,26 @@ impl FeedReader {
             SharedRound::Lists(finished) => finished,
             SharedRound::Log(round) => return Ok(self.stride_in_log(round, position)),
         };
-        let page = finished.round.page(&position.stamps, prefix, *limit);
+        let wanted = if self.audience == Audience::Site { Wanted::Keys } else { Wanted::Values };
+        let page = finished.round.page(&position.stamps, (prefix, wanted), *limit);
         let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
             return Ok(None);
         };
+        // Only a node that is down could prove the position. A site copies instead of waiting for that node.
+        if wanted == Wanted::Keys && page.is_undecided && finished.has_all_lists {
+            return Ok(None);
+        }
         // Return a key's read error only once there are no readable keys left to deliver.
         if let Some(key) = page.unread.as_ref().filter(|_| page.keys.is_empty() && !page.has_more) {
             finished.reads[key].clone()?;
         }
-        let changes =
-            page.keys.iter().map(|key| finished.reads[key].clone()).collect::<Result<_, _>>()?;
-        let of_site = page.keys.iter().filter(|_| self.audience == Audience::Site);
-        let digests = of_site.map(|key| (key.clone(), finished.round.keys[key].digest())).collect();
+        let (mut changes, mut digests) = (Vec::new(), Vec::new());
+        for key in &page.keys {
+            match wanted {
+                Wanted::Values => changes.push(finished.reads[key].clone()?),
+                Wanted::Keys => digests.push((key.clone(), finished.round.keys[key].digest())),
+            }
+        }
         let listed = || layout.state.nodes.iter().chain(layout.state.joining());
         page.stamps
             .0
@@ -333,6 +348,7 @@ impl FeedReader {
 }
 
 /// Whether a step found nothing because too few nodes responded.
-fn is_blocked(Stride { position, changes, resume, .. }: &Stride) -> bool {
-    changes.is_empty() && position.phase == FeedPhase::Behind && matches!(resume, Resume::Soon(_))
+fn is_blocked(stride: &Stride) -> bool {
+    let is_behind = stride.position.phase == FeedPhase::Behind;
+    !stride.has_keys() && is_behind && matches!(stride.resume, Resume::Soon(_))
 }

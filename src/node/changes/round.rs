@@ -134,10 +134,13 @@ impl Asking<'_> {
         let deadline = self.terms.deadline.min(Instant::now() + SECOND_READ);
         let terms = CallTerms { deadline, ..self.terms.clone() };
         let found = coordinator.read_changed(self.layout, &terms, &second).await;
-        for ((path, included), read) in
-            second.into_iter().zip(found).filter(|(_, read)| read.is_ok())
-        {
-            note_read(keys.get_mut(&path.key).expect("it was listed"), &read, included);
+        for ((path, included), read) in second.into_iter().zip(found) {
+            let round_key = keys.get_mut(&path.key).expect("it was listed");
+            if let Err(error) = &read {
+                round_key.is_obstructed = is_obstruction(error);
+                continue;
+            }
+            note_read(round_key, &read, included);
             reads.insert(path.key, read);
         }
         reads
@@ -178,7 +181,7 @@ fn note_read(
 ) -> Places {
     let mut lacked = Places::default();
     let Ok(ChangedRecord { record, time_ms, .. }) = read else {
-        key.read = KeyRead::Failed;
+        (key.read, key.is_obstructed) = (KeyRead::Failed, read.as_ref().is_err_and(is_obstruction));
         return lacked;
     };
     let (summary, expiries) = (Summary::from(record), Expiries::of(record, *time_ms));
@@ -193,10 +196,13 @@ fn note_read(
         }
         let shows_expired =
             expiries.next_ms.is_some_and(|date_ms| date_ms <= held.state.expired_ms);
-        (replica.is_in_read, replica.has_later_mark) =
-            (has_record && !shows_expired, shows_expired);
+        (replica.is_in_read, replica.has_later_mark) = (has_record, shows_expired);
     }
     lacked
+}
+
+fn is_obstruction(error: &OperationError) -> bool {
+    matches!(error, OperationError::Damaged(_)) || error.has_met_full_disk()
 }
 
 /// Whether a record covers everything that a replica holds.

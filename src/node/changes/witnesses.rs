@@ -25,20 +25,8 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 impl Changes {
     /// Returns this node's current witness, or `None` if its disk was rolled back to before `seen`.
     pub fn answer_witness(&self, seen: Witness) -> Option<Witness> {
-        let (opened, own) = (&self.runtime.opened, self.peers.starts.own_mark().to_witness());
-        let mut ends = opened.lineage.ends.iter().map(|end| end.to_witness());
-        let is_whole = match ends.find(|end| end.is_of_same_start(&seen)) {
-            Some(end) => end.sequence >= seen.sequence,
-            // The data directory records only its most recent boots. Accept a witness from the current boot, or from
-            // one too old to be recorded.
-            None => {
-                let oldest = opened.lineage.ends.last().map_or(own, |end| end.to_witness());
-                own.is_of_same_start(&seen) || seen.start < oldest.start
-            }
-        };
-        // Also accept the witness if the rollback was detected at a later boot, because the node has then received the
-        // current data from its peers.
-        (is_whole || opened.lineage.restored.get() > seen.start).then_some(own)
+        let starts = &self.peers.starts;
+        (!starts.lacks_here(seen)).then(|| starts.own_mark().to_witness())
     }
 }
 

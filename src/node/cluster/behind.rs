@@ -136,10 +136,14 @@ impl Restoration {
             }
             sleep(ASK_AGAIN).await;
         }
-        if past.behind().is_some() {
-            runtime.run(NextEpoch(Arc::clone(self)));
-        }
         Ok(())
+    }
+
+    /// Gets this node its vote back, if it is behind. Call this after [`Self::prepare`].
+    pub fn start(self: &Arc<Self>) {
+        if self.greetings.past.behind().is_some() {
+            self.parts.runtime.run(NextEpoch(Arc::clone(self)));
+        }
     }
 
     /// Reports this node's purge numbers to a peer that is behind.

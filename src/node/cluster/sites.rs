@@ -1,9 +1,10 @@
-//! Edits the list of other sites in the cluster state.
+//! Edits the other sites and this site's history in the cluster state.
 
 use crate::cluster::Topology;
 use crate::operation::TopologyError;
+use starling_protocol::cluster::site_history::SiteHistory;
 use starling_protocol::cluster::sites::{SiteAddress, Sites};
-use starling_types::{ClusterId, SiteName};
+use starling_types::{Bucket, ClusterId, SiteName};
 
 impl Topology {
     pub async fn put_site(
@@ -30,6 +31,61 @@ impl Topology {
             return Ok(());
         }
         self.edit_sites(|sites| sites.copy_again(only)).await
+    }
+
+    /// Records that a bucket is about to send or receive its first record.
+    pub async fn note_exchange(&self, bucket: &Bucket) -> Result<(), TopologyError> {
+        self.edit_history(|history| history.unused.retain(|other| other != bucket)).await
+    }
+
+    /// Stops all sharing because of a rollback, unless the era `era` has ended. Another site has seen the era `seen`.
+    pub async fn halt_sharing(&self, era: u64, seen: u64) -> Result<(), TopologyError> {
+        self.edit_history(|history| {
+            if history.era == era {
+                history.halt = history.halt.max(Some(seen));
+            }
+        })
+        .await
+    }
+
+    /// Ends a halt with an era above `seen`. Each pull then rejoins its site, and copies all keys.
+    pub async fn rejoin_sites(&self, seen: u64) -> Result<(), TopologyError> {
+        self.start_pulls_over(|history| {
+            history.begin_era(seen);
+            history.halt = None;
+        })
+        .await
+    }
+
+    /// Makes all pulls copy again, because this node has lost records. If its disk may also have brought purged keys
+    /// back, the pulls first rejoin their sites.
+    pub async fn report_loss(&self, may_revive: bool) -> Result<(), TopologyError> {
+        self.start_pulls_over(|history| {
+            if may_revive {
+                history.begin_era(0);
+            }
+        })
+        .await
+    }
+
+    async fn start_pulls_over(
+        &self,
+        change: impl Fn(&mut SiteHistory),
+    ) -> Result<(), TopologyError> {
+        self.edit(|features| {
+            features.change_site_history(&change);
+            features.change_sites(|sites| sites.copy_again(None));
+            Ok(())
+        })
+        .await
+    }
+
+    async fn edit_history(&self, change: impl Fn(&mut SiteHistory)) -> Result<(), TopologyError> {
+        self.edit(|features| {
+            features.change_site_history(&change);
+            Ok(())
+        })
+        .await
     }
 
     async fn edit_sites(&self, change: impl Fn(&mut Sites)) -> Result<(), TopologyError> {

@@ -16,7 +16,7 @@ use starling_protocol::quorum::{Places, Quorum, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
-/// A record that a majority holds.
+/// The result of a quorum read.
 pub struct ChangedRecord {
     pub record: Record,
     /// The time for expiry checks, in ms since 1970.
@@ -34,6 +34,18 @@ impl Coordinator {
         terms: &CallTerms,
         keys: &[(KeyPath, Places)],
     ) -> Vec<Result<ChangedRecord, OperationError>> {
+        // Always repair before responding, whatever `read_repair` says, so that a later read can't return older data.
+        self.read_records(layout, terms, keys, RepairMode::Blocking).await
+    }
+
+    /// Like [`Self::read_changed`], with another kind of read repair.
+    pub async fn read_records(
+        &self,
+        layout: &Layout,
+        terms: &CallTerms,
+        keys: &[(KeyPath, Places)],
+        mut repair: RepairMode,
+    ) -> Vec<Result<ChangedRecord, OperationError>> {
         let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(keys.len());
         let mut prepared = Vec::with_capacity(keys.len());
         for (path, members) in keys {
@@ -43,9 +55,6 @@ impl Coordinator {
                 (members.count() > 0)
                     .then(|| Quorum { members: *members, required: members.count() }),
             );
-            // Always repair before responding, whatever `read_repair` says, so that a later read can't return older
-            // data.
-            let mut repair = RepairMode::Blocking;
             if self.runtime.instruments.has(PlantedBug::ListersRecordTold) {
                 quorums.drain(..quorums.len() - 1);
                 repair = RepairMode::Off;

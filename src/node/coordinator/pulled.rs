@@ -32,17 +32,18 @@ pub enum PulledMergeError {
 struct KeyQuorum {
     path: KeyPath,
     set: ReplicaSet,
+    level: Level,
     holders: Places,
     others: Places,
 }
 
 impl KeyQuorum {
-    fn new(layout: &Layout, path: KeyPath) -> Self {
+    fn new(layout: &Layout, path: KeyPath, level: Level) -> Self {
         let (set, mut others) = (layout.replica_set(&path), Places::default());
         set.indices()
             .filter(|replica| !set.is_up(*replica))
             .for_each(|replica| others.insert(replica));
-        Self { path, set, holders: Places::default(), others }
+        Self { path, set, level, holders: Places::default(), others }
     }
 
     fn live(&self) -> impl Iterator<Item = ReplicaIndex> {
@@ -51,7 +52,7 @@ impl KeyQuorum {
 
     fn is_met(&self) -> bool {
         self.set
-            .write_quorums(Level::Quorum)
+            .write_quorums(self.level)
             .iter()
             .all(|quorum| quorum.members.among(self.holders).count() >= quorum.required)
     }
@@ -60,7 +61,7 @@ impl KeyQuorum {
         let is_lost = |quorum: &Quorum| {
             quorum.members.count() - quorum.members.among(self.others).count() < quorum.required
         };
-        self.is_met() || self.set.write_quorums(Level::Quorum).iter().any(is_lost)
+        self.is_met() || self.set.write_quorums(self.level).iter().any(is_lost)
     }
 
     /// Counts a replica's response. Returns whether this response settled the key's outcome.
@@ -86,7 +87,7 @@ impl Coordinator {
         let mut calls = Calls::new(&self.peers, terms.clone(), expected.len());
         let (mut keys, mut open) = (Vec::with_capacity(expected.len()), 0);
         for (path, digest) in expected {
-            let key = KeyQuorum::new(layout, path);
+            let key = KeyQuorum::new(layout, path, Level::Quorum);
             if let Some(digest) = digest.filter(|_| !key.is_decided()) {
                 open += 1;
                 for replica in key.live() {
@@ -122,19 +123,19 @@ impl Coordinator {
         }
     }
 
-    /// Writes pulled records to a quorum. `numbers` has each vnode's purge number from before the fetch, and is updated
+    /// Writes pulled records at a level. `numbers` has each vnode's purge number from before the fetch, and is updated
     /// if a replica reports a newer purge.
     pub async fn merge_pulled(
         &self,
         layout: &Layout,
         terms: &CallTerms,
-        records: Vec<(KeyPath, Bytes)>,
+        (records, level): (Vec<(KeyPath, Bytes)>, Level),
         numbers: &mut PurgeNumbers,
     ) -> Result<(), PulledMergeError> {
         let mut calls = Calls::new(&self.peers, terms.clone(), records.len());
         let mut keys = Vec::with_capacity(records.len());
         for (path, record) in records {
-            let key = KeyQuorum::new(layout, path);
+            let key = KeyQuorum::new(layout, path, level);
             let carried =
                 Carried { record, purge: numbers.get(&key.set.vnode).copied().unwrap_or_default() };
             key.live().for_each(|replica| {

@@ -266,6 +266,22 @@ impl<'a> Directory<'a> {
         self.write(MetaKey::Boot, &Boot { may_lack_writes: false, ..boot.clone() }).await
     }
 
+    /// Whether this node may have lost records of shared buckets, and the pulls have not started over yet.
+    pub(crate) async fn has_unreported_loss(self) -> Result<bool, DirectoryError> {
+        Ok(self.read::<()>(&MetaKey::UnreportedLoss).await?.is_some())
+    }
+
+    /// Sets the result of [`Self::has_unreported_loss`]; fsynced.
+    pub(crate) async fn note_unreported_loss(self, has_loss: bool) -> Result<(), CommitError> {
+        let mut batch = Batch::default();
+        if has_loss {
+            put(&mut batch, MetaKey::UnreportedLoss, &());
+        } else {
+            batch.delete(Space::Meta, MetaKey::UnreportedLoss.to_bytes());
+        }
+        self.store.commit(batch, Syncing::Always).await
+    }
+
     /// Retires all actors that were created before boot number `era`; fsynced.
     pub(crate) async fn retire_actors_before(self, era: BootNumber) -> Result<(), CommitError> {
         self.write(MetaKey::ActorEra, &era).await

@@ -175,6 +175,11 @@ impl CurrentLayout {
         u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Whether a bucket has other sites.
+    pub fn is_shared(&self, bucket: &Bucket) -> bool {
+        self.get().is_some_and(|layout| layout.state.features.sites().is_shared(bucket))
+    }
+
     /// The key that seals context tokens, once the cluster is known.
     pub fn token_key(&self) -> Result<&TokenKey, OperationError> {
         self.serving().map(|layout| self.token_key_of(&layout))

@@ -1,6 +1,7 @@
 //! Calls other sites, and knows how far this site has pulled from each (correctness, section 19).
 
 mod notes;
+mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 pub use self::notes::PullNotes;
+pub use self::rollback::{NoticedRollback, Rollback};
 use crate::layout::{Layout, Peer};
 use crate::operation::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteFailure, SiteTransport,
@@ -20,7 +22,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{ExpectedRecord, HexClusterId};
 use starling_protocol::cluster::groups::partition_of_exact;
 use starling_protocol::cluster::sites::Site;
-use starling_protocol::pull::{PullId, PullNote};
+use starling_protocol::pull::{Contact, PullId, PullNote};
 use starling_types::{Bucket, ClusterId, SiteName};
 
 /// The total timeout of a call whose response is arriving slowly. If no data arrives at all, the transport times out
@@ -38,6 +40,7 @@ pub struct Links {
     runtime: Arc<Runtime>,
     transport: Option<Arc<dyn SiteTransport>>,
     pub notes: PullNotes,
+    pub rollback: Rollback,
     /// For each site, the index of the URL to try first.
     first_urls: Mutex<BTreeMap<ClusterId, usize>>,
 }
@@ -54,6 +57,7 @@ impl Links {
             runtime: Arc::clone(&parts.runtime),
             transport,
             notes: PullNotes::new(parts),
+            rollback: Rollback::new(parts),
             first_urls: Mutex::default(),
         }
     }
@@ -117,12 +121,37 @@ impl Links {
         })
     }
 
-    /// Whether all pulls of a bucket are healthy and past their full copy. Only then is it worth asking the other sites
-    /// to confirm a purge.
-    pub fn is_following(&self, layout: &Layout, bucket: &Bucket) -> bool {
+    /// Whether all pulls of a bucket get pages, even if they can't store all records. Only then is it worth asking the
+    /// other sites to confirm a purge, and only then would their rollback be noticed.
+    pub fn may_purge(&self, layout: &Layout, bucket: &Bucket) -> bool {
+        let gets_pages = |pull: &Pull<'_>| match self.notes.get(&pull.id) {
+            note if note.is_failing() => self.notes.link(&pull.id).contact == Contact::Open,
+            note => note.trouble.is_none() && !note.is_copying(),
+        };
         self.runtime.instruments.has(PlantedBug::ListsNotCompared)
             || self.runtime.instruments.has(PlantedBug::PurgeAlone)
-            || self.all_notes(layout, bucket, |note| note.trouble.is_none() && !note.is_copying())
+            || self.pulls_of(layout, bucket).iter().all(gets_pages)
+    }
+
+    /// The pull of a bucket from a cluster; `None` if the two don't share it.
+    pub fn pull_of(&self, layout: &Layout, bucket: &Bucket, cluster: ClusterId) -> Option<PullId> {
+        self.pulls_of(layout, bucket)
+            .into_iter()
+            .map(|pull| pull.id)
+            .find(|id| id.cluster == cluster)
+    }
+
+    /// The last position that a pull has got from its site.
+    pub fn seen(&self, id: &PullId) -> Option<String> {
+        self.notes.link(id).seen.or_else(|| self.notes.get(id).position)
+    }
+
+    /// Whether a bucket has yet to rejoin its sites in this era. Until then no record of it passes in either direction.
+    pub fn is_rejoining(&self, layout: &Layout, bucket: &Bucket) -> bool {
+        let era = layout.state.features.site_history().era;
+        self.pulls_of(layout, bucket)
+            .iter()
+            .all(|pull| self.notes.link(&pull.id).rejoined_era < era)
     }
 
     /// Calls a site, trying its URLs in turn. A stop of this node cancels the call.
@@ -133,13 +162,44 @@ impl Links {
         bucket: &Bucket,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, SiteFailure> {
-        let (from, to) = (HexClusterId(layout.state.cluster), HexClusterId(site.cluster));
-        let request = ReplicationRequest {
-            from,
-            to,
+        self.send(site, bucket, self.request(layout, site, bucket, ask)).await
+    }
+
+    /// Like [`Self::ask`], in order to check this site's own records. A site responds to that even after its rollback.
+    pub async fn ask_for_check(
+        &self,
+        layout: &Layout,
+        site: &Site,
+        bucket: &Bucket,
+        ask: ReplicationAsk,
+    ) -> Result<ReplicationResponse, SiteFailure> {
+        let request = self.request(layout, site, bucket, ask);
+        self.send(site, bucket, ReplicationRequest { is_check: true, ..request }).await
+    }
+
+    fn request(
+        &self,
+        layout: &Layout,
+        site: &Site,
+        bucket: &Bucket,
+        ask: ReplicationAsk,
+    ) -> ReplicationRequest {
+        ReplicationRequest {
+            from: HexClusterId(layout.state.cluster),
+            to: HexClusterId(site.cluster),
             feature_level: layout.state.features.level().get(),
+            seen: self.pull_of(layout, bucket, site.cluster).and_then(|id| self.seen(&id)),
+            is_check: false,
             ask,
-        };
+        }
+    }
+
+    async fn send(
+        &self,
+        site: &Site,
+        bucket: &Bucket,
+        request: ReplicationRequest,
+    ) -> Result<ReplicationResponse, SiteFailure> {
         tokio::select! {
             biased;
             () = self.runtime.phase.wait_for(|phase| phase.is_over()) => Err(SiteFailure::Failed("this node is stopping".into())),
@@ -158,7 +218,7 @@ impl Links {
             .first_urls()
             .entry(site.cluster)
             .or_insert_with(|| self.runtime.random.u64() as usize % urls.len().max(1));
-        let (mut conflict, mut failures) = (None, BTreeMap::new());
+        let (mut refusal, mut failures) = (None, BTreeMap::new());
         for (index, url) in urls.iter().enumerate().cycle().skip(first).take(urls.len()) {
             let call =
                 timeout(LONGEST_CALL, self.transport()?.ask(&site.address, url, bucket, request));
@@ -170,16 +230,19 @@ impl Links {
                     self.first_urls().insert(site.cluster, index);
                     return Ok(response);
                 }
-                // Try the next URL even after a conflict: the responder may have an outdated cluster state, or belong to
+                // Try the next URL even after a refusal: the responder may have an outdated cluster state, or belong to
                 // another cluster.
-                Err(SiteFailure::Conflict(why)) => conflict = Some(format!("{url}: {why}")),
+                Err(SiteFailure::Conflict(why)) => {
+                    refusal = Some(SiteFailure::Conflict(format!("{url}: {why}")));
+                }
+                Err(failure @ SiteFailure::RolledBack) => refusal = Some(failure),
+                Err(failure @ SiteFailure::TooLarge(_)) => return Err(failure),
                 Err(SiteFailure::Failed(why)) => drop(failures.entry(why).or_insert(url)),
             }
         }
         let failures: Vec<String> =
             failures.iter().map(|(why, url)| format!("{url}: {why}")).collect();
-        Err(conflict
-            .map_or_else(|| SiteFailure::Failed(failures.join(". ")), SiteFailure::Conflict))
+        Err(refusal.unwrap_or_else(|| SiteFailure::Failed(failures.join(". "))))
     }
 
     /// For each key, whether every replica at every other site holds a record that matches its `ExpectedRecord`.

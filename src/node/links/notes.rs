@@ -1,9 +1,9 @@
-//! This node's copy of the notes of all pulls.
+//! This node's copy of the notes of all pulls and links.
 //!
 //! A note contains durations, such as the pull's lag, that grow as time passes. A note fetched from a peer is dated
 //! from when the request was sent, so a slow response never understates the lag.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,113 +13,183 @@ use tokio::time::Instant;
 use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
 use starling_peer::messages::{Answer, Request};
-use starling_protocol::pull::{PullId, PullNote};
+use starling_protocol::pull::{AllNotes, LinkId, LinkNote, PullId, PullNote};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, Space, Syncing, frame};
+use starling_types::SITE_HISTORY_SINCE;
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-const FORMAT: u8 = 1;
+/// The format of stored notes below feature level 4, which have no links.
+const PULLS_FORMAT: u8 = 1;
+
+const FORMAT: u8 = 2;
 
 /// The notes, and both clocks at the time of storing.
-#[derive(Default, Serialize, Deserialize)]
-struct StoredNotes {
+#[derive(Serialize, Deserialize)]
+struct StoredNotes<T> {
     wall_ms: u64,
     steady: Duration,
-    notes: Vec<(PullId, PullNote)>,
+    notes: T,
 }
 
-/// A pull's progress note, and the monotonic time at which its durations were measured.
-struct DatedNote {
-    note: PullNote,
+/// A note, and the monotonic time at which its durations were measured.
+struct Dated<T> {
+    note: T,
     at: Duration,
+}
+
+#[derive(Default)]
+struct KnownNotes {
+    pulls: BTreeMap<PullId, Dated<PullNote>>,
+    links: BTreeMap<LinkId, Dated<LinkNote>>,
 }
 
 pub struct PullNotes {
     parts: CoreParts,
-    notes: Mutex<BTreeMap<PullId, DatedNote>>,
+    known: Mutex<KnownNotes>,
 }
 
 impl PullNotes {
     pub fn new(parts: &CoreParts) -> Self {
-        Self { parts: parts.clone(), notes: Mutex::default() }
+        Self { parts: parts.clone(), known: Mutex::default() }
     }
 
     /// A pull's progress note, with its durations advanced to now.
     pub fn get(&self, id: &PullId) -> PullNote {
-        self.lock().get(id).map(|dated| self.present(dated)).unwrap_or_default()
+        self.lock().pulls.get(id).map(|dated| self.present_pull(dated)).unwrap_or_default()
     }
 
-    pub fn all(&self) -> Vec<(PullId, PullNote)> {
-        self.lock().iter().map(|(id, dated)| (id.clone(), self.present(dated))).collect()
+    /// The note of a pull's link, with its durations advanced to now.
+    pub fn link(&self, id: &PullId) -> LinkNote {
+        self.lock().links.get(&id.link()).map(|dated| self.present_link(dated)).unwrap_or_default()
+    }
+
+    pub fn all(&self) -> AllNotes {
+        let KnownNotes { pulls, links } = &*self.lock();
+        AllNotes {
+            pulls: pulls.iter().map(|(id, it)| (id.clone(), self.present_pull(it))).collect(),
+            links: links.iter().map(|(id, it)| (id.clone(), self.present_link(it))).collect(),
+        }
     }
 
     /// Stores a progress note unless a newer one is known. `at` is the monotonic time at which its durations were
     /// measured.
     pub fn offer(&self, id: PullId, note: PullNote, at: Duration) {
-        let mut notes = self.lock();
-        if notes.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
-            notes.insert(id, DatedNote { note, at });
+        let pulls = &mut self.lock().pulls;
+        if pulls.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
+            pulls.insert(id, Dated { note, at });
         }
     }
 
-    pub fn retain(&self, is_needed: impl Fn(&PullId) -> bool) {
-        self.lock().retain(|id, _| is_needed(id));
+    /// Changes the note of a pull's link. Only its puller may do that.
+    pub fn change_link(&self, id: &PullId, change: impl FnOnce(&mut LinkNote)) {
+        let mut note = LinkNote { age_ms: 0, ..self.link(id) };
+        change(&mut note);
+        self.lock().links.insert(id.link(), Dated { note, at: self.now() });
+    }
+
+    /// Forgets all pulls except these.
+    pub fn retain(&self, needed: &BTreeSet<PullId>) {
+        let (known, links) =
+            (&mut *self.lock(), BTreeSet::from_iter(needed.iter().map(PullId::link)));
+        known.pulls.retain(|id, _| needed.contains(id));
+        known.links.retain(|id, _| links.contains(id));
     }
 
     /// Takes the newer notes of another node, if it responds.
     pub async fn learn_from(&self, layout: &Layout, peer: &Peer) {
-        let (asked_at, deadline) =
-            (self.parts.runtime.clock.steady(), Instant::now() + ASK_TIMEOUT);
-        let answer = self
-            .parts
-            .peers
-            .call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline)
-            .await;
-        if let Ok(Answer::PullNotes(notes)) = answer {
-            notes.into_iter().for_each(|(id, note)| self.offer(id, note, asked_at));
+        let (asked_at, deadline) = (self.now(), Instant::now() + ASK_TIMEOUT);
+        let request = if has_links(layout) { Request::AllNotes } else { Request::PullNotes };
+        match self.parts.peers.call_until_stop(&layout.stamp, peer, request, deadline).await {
+            Ok(Answer::AllNotes(notes)) => self.offer_all(*notes, 0, asked_at),
+            Ok(Answer::PullNotes(pulls)) => self.offer_all(without_links(pulls), 0, asked_at),
+            _ => {}
         }
     }
 
     /// Reads the stored notes. Unreadable notes are skipped: at worst, all keys are compared again.
     pub async fn load(&self) {
         let CoreParts { runtime, disk, .. } = &self.parts;
-        let stored =
-            disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await.ok().flatten();
-        let StoredNotes { wall_ms, steady, notes } =
-            stored.and_then(|bytes| frame::decode(&bytes, FORMAT).ok()).unwrap_or_default();
+        let stored = disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await;
+        let stored = stored.ok().flatten().and_then(|bytes| decode(&bytes));
+        let Some(StoredNotes { wall_ms, steady, notes }) = stored else { return };
         // Estimate the downtime with both clocks, and use the larger result. The wall clock may have been adjusted, and
         // the monotonic clock resets at a reboot.
-        let now = runtime.clock.steady();
+        let now = self.now();
         let steady_ms = now.checked_sub(steady).unwrap_or(now).as_millis() as u64 + 1;
-        let away_ms = runtime.clock.wall_ms().abs_diff(wall_ms).max(steady_ms);
-        notes.into_iter().for_each(|(id, note)| self.offer(id, note.aged(away_ms), now));
+        self.offer_all(notes, runtime.clock.wall_ms().abs_diff(wall_ms).max(steady_ms), now);
     }
 
-    /// Stores the notes without an fsync. If a note is lost, the pull only repeats some work.
-    pub async fn store(&self) {
+    /// Stores the notes without an fsync. If a note is lost, the pull only repeats some work. A full disk stores them
+    /// too, because it still purges.
+    pub async fn store(&self, layout: &Layout) {
         let CoreParts { runtime, disk, .. } = &self.parts;
-        if disk.refusal().is_some() {
+        if disk.refusal().is_some() && disk.refuse_deletions().is_err() {
             return;
         }
-        let notes = StoredNotes {
-            wall_ms: runtime.clock.wall_ms(),
-            steady: runtime.clock.steady(),
-            notes: self.all(),
+        let (wall_ms, steady, notes) = (runtime.clock.wall_ms(), self.now(), self.all());
+        let stored = match has_links(layout) {
+            true => frame::encode(FORMAT, &StoredNotes { wall_ms, steady, notes }),
+            false => {
+                frame::encode(PULLS_FORMAT, &StoredNotes { wall_ms, steady, notes: notes.pulls })
+            }
         };
         let mut batch = Batch::default();
-        batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), frame::encode(FORMAT, &notes));
+        batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), stored);
         if let Err(error) = disk.commit(batch, Syncing::Later).await {
             tracing::debug!(%error, "the positions of pulls were not stored");
         }
     }
 
-    fn present(&self, DatedNote { note, at }: &DatedNote) -> PullNote {
-        let passed = self.parts.runtime.clock.steady().saturating_sub(*at);
-        note.clone().aged(passed.as_nanos().div_ceil(1_000_000) as u64)
+    /// Takes the newer of these notes. Their durations were measured `age_ms` before `at`.
+    fn offer_all(&self, AllNotes { pulls, links }: AllNotes, age_ms: u64, at: Duration) {
+        pulls.into_iter().for_each(|(id, note)| self.offer(id, note.aged(age_ms), at));
+        let known = &mut self.lock().links;
+        for (id, note) in links {
+            let offered = Dated { note: note.aged(age_ms), at };
+            let age_of =
+                |dated: &Dated<LinkNote>| dated.note.age_ms.saturating_add(self.ms_since(dated.at));
+            if known.get(&id).is_none_or(|known| age_of(&offered) < age_of(known)) {
+                known.insert(id, offered);
+            }
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PullId, DatedNote>> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn present_pull(&self, Dated { note, at }: &Dated<PullNote>) -> PullNote {
+        note.clone().aged(self.ms_since(*at))
     }
+
+    fn present_link(&self, Dated { note, at }: &Dated<LinkNote>) -> LinkNote {
+        note.clone().aged(self.ms_since(*at))
+    }
+
+    fn ms_since(&self, at: Duration) -> u64 {
+        self.now().saturating_sub(at).as_nanos().div_ceil(1_000_000) as u64
+    }
+
+    fn now(&self) -> Duration {
+        self.parts.runtime.clock.steady()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, KnownNotes> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether all nodes know the notes of links.
+fn has_links(layout: &Layout) -> bool {
+    layout.state.features.level() >= SITE_HISTORY_SINCE
+}
+
+const fn without_links(pulls: Vec<(PullId, PullNote)>) -> AllNotes {
+    AllNotes { pulls, links: Vec::new() }
+}
+
+fn decode(bytes: &[u8]) -> Option<StoredNotes<AllNotes>> {
+    if bytes.first() != Some(&PULLS_FORMAT) {
+        return frame::decode(bytes, FORMAT).ok();
+    }
+    let StoredNotes { wall_ms, steady, notes } = frame::decode(bytes, PULLS_FORMAT).ok()?;
+    Some(StoredNotes { wall_ms, steady, notes: without_links(notes) })
 }

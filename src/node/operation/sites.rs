@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::BoxFuture;
+use super::{BoxFuture, TopologyError};
 pub use starling_api::replication::{ReplicationAsk, ReplicationRequest, ReplicationResponse};
 pub use starling_api::sites::SiteChange;
 pub use starling_protocol::cluster::sites::{SiteAddress, SiteError};
@@ -52,6 +52,15 @@ pub enum SiteFailure {
     /// The response was `site-conflict`.
     #[error("{0}")]
     Conflict(String),
+    /// The response was `site-rolled-back`.
+    #[error(
+        "that site was restored from older copies of its disks, so sharing has stopped in both directions; run \
+         `starling site rejoin` there"
+    )]
+    RolledBack,
+    /// The response is larger than this node accepts.
+    #[error("{0}")]
+    TooLarge(String),
     /// Any other error, or no response.
     #[error("{0}")]
     Failed(String),
@@ -64,6 +73,17 @@ impl SiteFailure {
             "no response for {} s; check the node and the network",
             time.as_secs()
         ))
+    }
+}
+
+/// The failure that a site's refusal is for its caller, where no HTTP lies between them.
+impl From<TopologyError> for SiteFailure {
+    fn from(error: TopologyError) -> Self {
+        match error {
+            TopologyError::Site(SiteError::Conflict(why)) => Self::Conflict(why),
+            TopologyError::Site(SiteError::RolledBack) => Self::RolledBack,
+            other => Self::Failed(other.to_string()),
+        }
     }
 }
 

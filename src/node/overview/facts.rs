@@ -322,6 +322,7 @@ impl Overview {
             indexes: look.unready_indexes(),
             over_quota: self.quotas.exceeded(look.layout),
             pulls: self.pulls(look.layout),
+            is_rolled_back: self.links.rollback.is_halted(look.layout),
             dropping: state.features.drops().running().cloned(),
         }
     }
@@ -330,6 +331,7 @@ impl Overview {
         let facts = |Pull { id, name, .. }| PullFacts {
             site: name.clone(),
             note: self.links.notes.get(&id),
+            link: self.links.notes.link(&id),
             bucket: id.bucket,
         };
         self.links.pulls(layout).into_iter().map(facts).collect()

@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use crate::layout::{Layout, Peer};
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::opened::PeerNote;
+use crate::runtime::opened::{Lineage, PeerNote};
 use starling_peer::PeerAddress;
-use starling_peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport};
+use starling_peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport, lacks_unnoticed};
+use starling_protocol::changes::Witness;
 use starling_protocol::cluster::ClusterNode;
 use starling_storage::Store;
 use starling_types::{DataIncarnation, STARTS_SINCE};
@@ -130,6 +131,20 @@ impl Starts {
         let synced = self.store.synced_sequence();
         let position = if untold.contains(&synced) { *untold.start() } else { synced };
         Mark { start: self.runtime.opened.boot.this, position }
+    }
+
+    /// Whether this node's disk has lost writes up to a witness, and no peer has noticed that.
+    pub fn lacks_here(&self, seen: Witness) -> bool {
+        let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
+        lacks_unnoticed(ends, *restored, self.own_mark().to_witness(), seen)
+    }
+
+    /// Like [`Self::lacks_here`], for a peer. `None` until the two have greeted, and while the peer is known to be behind.
+    pub fn lacks_at(&self, peer: &Peer, seen: Witness) -> Option<bool> {
+        self.with(peer.incarnation, |KnownStart { note, greeted, .. }| {
+            let (_, report) = greeted.as_ref().filter(|_| !note.is_lacking)?;
+            Some(lacks_unnoticed(&report.ends, report.restored, note.mark.to_witness(), seen))
+        })?
     }
 
     /// Keeps the next write to the store from advancing this node's reported disk position.

@@ -205,7 +205,7 @@ impl Repair {
                 found.misdated.push((path, key.clone()));
                 continue;
             }
-            if found.len() >= KEYS_AT_ONCE || !self.links.is_following(&layout, &path.bucket) {
+            if found.len() >= KEYS_AT_ONCE || !self.links.may_purge(&layout, &path.bucket) {
                 continue;
             }
             match deleted.kind {

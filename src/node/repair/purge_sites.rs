@@ -46,7 +46,7 @@ impl Repair {
             for asked in of_bucket.chunks(MOST_KEYS) {
                 // Skip the bucket if a site has become unreachable. Otherwise the purge of every vnode would wait for
                 // that site.
-                if !self.links.is_following(layout, bucket) {
+                if !self.links.may_purge(layout, bucket) {
                     break;
                 }
                 let mut expected = Vec::with_capacity(asked.len());

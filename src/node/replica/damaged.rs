@@ -5,11 +5,12 @@ use crate::replica::Replica;
 use crate::replica::change::Queued;
 use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
 use crate::replica::locks::KeyGuard;
-use crate::replica::quarantine::Quarantine;
+use crate::replica::quarantine::{LostRecord, Quarantine};
 use crate::replica::sizes::SizeChange;
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use starling_peer::messages::Refusal;
 use starling_storage::{Batch, Space, Syncing};
+use starling_types::SITE_HISTORY_SINCE;
 use std::sync::Arc;
 
 impl Replica {
@@ -20,6 +21,7 @@ impl Replica {
         _held: &KeyGuard,
     ) -> Result<(), Refusal> {
         self.note_corrupt(place.vnode);
+        let is_first = !self.quarantine.has(place);
         // Update memory first, so that reads of the key stop counting towards a quorum at once.
         self.quarantine.add(place);
         self.vnodes.note_finding();
@@ -36,7 +38,9 @@ impl Replica {
         let mut batch = Batch::default();
         batch.delete(Space::Records, place.key().clone());
         change.add_to(&mut batch, place, self.layout.shape(), self.runtime.time());
-        batch.put(Space::Quarantine, place.key().clone(), Quarantine::entry());
+        // After a second damage, the traces would describe only one of two lost records.
+        let lost = if is_first { self.traces_of(place, before).await } else { None };
+        batch.put(Space::Quarantine, place.key().clone(), Quarantine::entry(lost));
         let outcome = self.disk.queue(batch, Syncing::Always).await;
         let queued = Queued {
             place: place.clone(),
@@ -50,6 +54,27 @@ impl Replica {
         self.runtime.metrics.quarantined_keys(self.quarantine.count());
         self.runtime.due.mend();
         Ok(())
+    }
+
+    /// The traces of a record that is about to be dropped. `None` unless its bucket is shared.
+    async fn traces_of(&self, place: &Place, entry: TreeEntry) -> Option<LostRecord> {
+        let level = self.layout.get()?.state.features.level();
+        if level < SITE_HISTORY_SINCE || !self.layout.is_shared(&place.path.bucket) {
+            return None;
+        }
+        let digest = match entry {
+            TreeEntry::Live(digest)
+            | TreeEntry::Dated(digest, _)
+            | TreeEntry::Tombstones(digest) => Some(digest),
+            TreeEntry::Husk(_) | TreeEntry::Absent => None,
+        };
+        Some(LostRecord { digest, listed: self.listed_since(place).await })
+    }
+
+    /// The traces of a quarantined key's record.
+    pub async fn lost_record(&self, place: &Place) -> LostRecord {
+        let entry = self.disk.store.get(Space::Quarantine, place.key().clone()).await;
+        entry.ok().flatten().map(|entry| LostRecord::of_entry(&entry)).unwrap_or_default()
     }
 
     /// Accepts the loss of all damaged records here: releases their keys, and returns how many.

@@ -31,6 +31,7 @@ pub use disposal::{Disposal, former_of_this};
 #[cfg(any(test, feature = "sim"))]
 pub use disposal::{is_left_over, is_to_be_dropped};
 pub use hint_store::{HintStore, KeptHint, Unchanged};
+pub use quarantine::LostRecord;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

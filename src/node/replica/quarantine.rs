@@ -6,16 +6,36 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::directory::{Directory, DirectoryError};
 use crate::layout::Place;
+use starling_protocol::changes::ChangeStamp;
 use starling_storage::Space;
 use starling_storage::frame;
 use starling_storage::schema::{parse_record_key, vnode_range};
 use starling_types::{KeyRange, Order, VnodeId};
 
-/// The format of a stored entry, which has no payload.
+/// The format of a stored entry without a payload.
 const FORMAT: u8 = 1;
+
+/// The format of a stored entry with a [`LostRecord`].
+const LOST_FORMAT: u8 = 2;
+
+/// The traces of a damaged record. They show whether another site had received it.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct LostRecord {
+    pub digest: Option<u64>,
+    /// The stamp of its entry in this node's change list.
+    pub listed: Option<ChangeStamp>,
+}
+
+impl LostRecord {
+    /// Reads the value that is stored for a quarantined key.
+    pub(super) fn of_entry(entry: &[u8]) -> Self {
+        frame::decode(entry, LOST_FORMAT).unwrap_or_default()
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Quarantine {
@@ -30,8 +50,8 @@ impl Quarantine {
     }
 
     /// The value stored for a quarantined key.
-    pub(super) fn entry() -> Bytes {
-        frame::encode(FORMAT, &())
+    pub(super) fn entry(lost: Option<LostRecord>) -> Bytes {
+        lost.map_or_else(|| frame::encode(FORMAT, &()), |lost| frame::encode(LOST_FORMAT, &lost))
     }
 
     /// Adds a key whose record was found damaged.

@@ -99,7 +99,12 @@ impl Replica {
                 {
                     Box::pin(self.meet_number_of(place, carried.purge)).await?;
                 }
-                self.runtime.observe(incoming, from);
+                // In a shared bucket, the stamp may be of another site, and `from` has only passed it on.
+                if let Some(drift) = self.runtime.observe(incoming)
+                    && !self.layout.is_shared(&place.path.bucket)
+                {
+                    self.runtime.report_drift(from, drift);
+                }
                 let here = too_early.as_deref().unwrap_or(&stored.record);
                 if self.look_for_lost_history(place, here, incoming.context()) {
                     Box::pin(self.mark_incomplete(place.vnode)).await?;

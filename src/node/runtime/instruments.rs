@@ -258,6 +258,14 @@ pub enum PlantedBug {
     JoinsWithData,
     /// A site that has shared a bucket before is treated as if it never had, provided that its bucket is empty.
     JoinsAgain,
+    /// A site goes on sharing after all its disks were restored to an earlier time.
+    RollbackIgnored,
+    /// A site that rejoins keeps the values that the other sites have deleted and purged.
+    RejoinKeepsAll,
+    /// A site that rejoins also removes the values that were written after its rollback.
+    RejoinRemovesNew,
+    /// A node that has lost its only copy of pulled records starts no copy.
+    LossUnreported,
 }
 
 impl PlantedBug {
@@ -327,7 +335,7 @@ impl PlantedBug {
     pub const OF_EXACT_SESSIONS: [Self; 2] = [Self::RevisionTakenBeforeRead, Self::FollowerTrusted];
 
     /// The bugs that affect only runs with several sites.
-    pub const OF_SITES: [Self; 14] = [
+    pub const OF_SITES: [Self; 18] = [
         Self::NumberNotedLate,
         Self::EpochNotNoted,
         Self::PositionStoredFirst,
@@ -342,6 +350,10 @@ impl PlantedBug {
         Self::ConfirmsWhileCopying,
         Self::JoinsWithData,
         Self::JoinsAgain,
+        Self::RollbackIgnored,
+        Self::RejoinKeepsAll,
+        Self::RejoinRemovesNew,
+        Self::LossUnreported,
     ];
 
     /// All others.

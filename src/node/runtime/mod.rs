@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::memory::Memory;
 use crate::runtime::opened::Opened;
 use starling_config::Settings;
-use starling_protocol::causality::{Hlc, Record};
+use starling_protocol::causality::{Drift, Hlc, Record};
 use starling_telemetry::{Metrics, Tracer};
 use starling_types::{HlcStamp, NodeId, Release};
 
@@ -194,30 +194,31 @@ impl Runtime {
         hlc.now_ms(self.clock.wall_ms())
     }
 
-    /// Adopts the time that a peer has sent with a read, unless it is too far ahead.
-    pub fn hear_time(&self, theirs_ms: u64, from: &str) {
-        let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Err(drift) = hlc.observe(HlcStamp::new(theirs_ms, 0), self.clock.wall_ms()) {
-            drop(hlc);
-            // Every read carries the time, so warnings would flood the log.
-            tracing::debug!(from, %drift, "a peer's clock is ahead of this node's");
-        }
+    /// Adopts the time that a peer has sent with a read. Returns the drift instead if that time is too far ahead.
+    pub fn hear_time(&self, theirs_ms: u64, from: &str) -> Option<Drift> {
+        let drift = self.adopt(HlcStamp::new(theirs_ms, 0))?;
+        // Every read carries the time, so warnings would flood the log.
+        tracing::debug!(from, %drift, "a peer's clock is ahead of this node's");
+        Some(drift)
     }
 
-    /// Moves the hybrid logical clock past the stamps of a record, unless they are too far ahead.
-    pub fn observe(&self, record: &Record, from: &NodeId) {
-        let Some(latest) = record.versions().iter().map(|version| version.stamp()).max() else {
-            return;
-        };
+    /// Moves the hybrid logical clock past the stamps of a record. Returns the drift instead if they are too far ahead.
+    pub fn observe(&self, record: &Record) -> Option<Drift> {
+        self.adopt(record.versions().iter().map(|version| version.stamp()).max()?)
+    }
+
+    fn adopt(&self, stamp: HlcStamp) -> Option<Drift> {
         let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Err(drift) = hlc.observe(latest, self.clock.wall_ms()) {
-            drop(hlc);
-            // This can happen on every write, so the warning is rate-limited.
-            if self.is_drift_to_be_told() {
-                tracing::warn!(%from, %drift, "a version is stamped ahead of this node's clock");
-            }
-            self.metrics.clock_drift(from, drift.ahead_ms);
+        hlc.observe(stamp, self.clock.wall_ms()).err()
+    }
+
+    /// Reports that a peer has sent a version whose stamp is too far ahead.
+    pub fn report_drift(&self, from: &NodeId, drift: Drift) {
+        // This can happen on every write, so the warning is rate-limited.
+        if self.is_drift_to_be_told() {
+            tracing::warn!(%from, %drift, "a version is stamped ahead of this node's clock");
         }
+        self.metrics.clock_drift(from, drift.ahead_ms);
     }
 
     /// Whether a clock drift warning is due. If so, restarts the interval.

@@ -1,7 +1,7 @@
 //! Checks a site before it is added to the cluster, or to a bucket.
 //!
 //! When two sites begin to share a bucket, one has to be *new* to it: that site has no data in the bucket, and has
-//! never shared it. Otherwise one site may hold a value whose deletion the other has purged.
+//! never exchanged a record of it. Otherwise one site may hold a value whose deletion the other has purged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
+use super::advice::{Holdings, advice};
+use super::contact::DESCRIBE;
 use super::{LOCAL_TIMEOUT, Sharing};
+use crate::census::count_keys;
 use crate::layout::Layout;
 use crate::operation::{
     BucketPatch, ReplicationAsk, ReplicationResponse, SiteAddress, SiteError, SiteFailure,
@@ -139,18 +142,12 @@ impl Sharing {
         let theirs =
             self.describe(layout, bucket, name, layout.state.features.sites().named(name)?).await?;
         if theirs.is_new == Some(true) {
-            return Ok(());
-        }
-        if !self.is_new(bucket).await? {
-            let advice = match layout.state.features.sites().has_ever_shared(bucket) {
-                true => format!(
-                    "If {name} has never shared it, export and drop it there. Otherwise use a new bucket or a new cluster"
-                ),
-                false => "Export it here, drop it here, and share it. After `starling site wait`, `starling import --keep-newer` adds the exported keys, and replaces older values at all sites".into(),
-            };
-            return Err(conflict(format!(
-                "neither this site nor {name} is new to bucket {bucket}: each holds keys or deletions of it, or has shared it before. {advice}"
-            )));
+            // Once both sites name each other, records flow. So their lists and properties are checked now.
+            if !theirs.sites.contains(&HexClusterId(layout.state.cluster)) {
+                return Ok(());
+            }
+        } else if !self.is_new(bucket).await? {
+            return Err(conflict(self.advise(layout, bucket, name).await?));
         }
         let own: BTreeSet<_> = change
             .after
@@ -161,7 +158,9 @@ impl Sharing {
             .collect();
         if let Some(HexClusterId(missing)) = theirs.sites.difference(&own).next() {
             return Err(conflict(format!(
-                "site {name} shares bucket {bucket} with cluster {missing} too; add that site here, and name it in the list"
+                "site {name} shares bucket {bucket} with cluster {missing} too. If that cluster still exists, add it \
+                 here, and name it in the list. If this cluster replaces it, run `starling site remove` for it at \
+                 {name}, add this cluster there, and share the bucket there first"
             )));
         }
         if theirs.sites != own {
@@ -178,6 +177,37 @@ impl Sharing {
         Ok(())
     }
 
+    /// Explains a join in which neither site is new.
+    async fn advise(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        name: &SiteName,
+    ) -> Result<String, TopologyError> {
+        let features = &layout.state.features;
+        let ask = ReplicationAsk::Describe { count: true };
+        let asked = self.ask_in_time(layout, bucket, (name, features.sites().named(name)?), ask);
+        let (theirs, keys) = tokio::join!(asked, self.count_keys(layout, bucket));
+        let theirs = theirs?;
+        let here = Holdings {
+            keys,
+            has_exchanged: Some(features.has_exchanged(bucket)),
+            names_sites: features.sites().is_shared(bucket),
+        };
+        let there = Holdings {
+            keys: theirs.keys,
+            has_exchanged: theirs.has_exchanged,
+            names_sites: theirs.sites.len() > 1,
+        };
+        Ok(advice(bucket, name, here, there))
+    }
+
+    /// About how many keys of a bucket have a value. `None` if they can't be counted now.
+    pub(super) async fn count_keys(&self, layout: &Layout, bucket: &Bucket) -> Option<u64> {
+        let counted = timeout(LOCAL_TIMEOUT, count_keys(&self.parts.peers, layout)).await;
+        Some(counted.ok()?.ok()?.get(bucket).map_or(0, |count| count.keys))
+    }
+
     async fn describe(
         &self,
         layout: &Layout,
@@ -185,20 +215,25 @@ impl Sharing {
         name: &SiteName,
         site: &Site,
     ) -> Result<ReplicationResponse, TopologyError> {
-        match timeout(
-            DESCRIBE_TIMEOUT,
-            self.links.ask(layout, site, bucket, ReplicationAsk::Describe),
-        )
-        .await
-        {
+        self.ask_in_time(layout, bucket, (name, site), DESCRIBE).await
+    }
+
+    async fn ask_in_time(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        (name, site): (&SiteName, &Site),
+        ask: ReplicationAsk,
+    ) -> Result<ReplicationResponse, TopologyError> {
+        match timeout(DESCRIBE_TIMEOUT, self.links.ask(layout, site, bucket, ask)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(SiteFailure::Conflict(why))) => Err(conflict(why)),
-            Ok(Err(SiteFailure::Failed(why))) => Err(unreachable(name, &why)),
+            Ok(Err(failure)) => Err(unreachable(name, &failure.to_string())),
             Err(_) => Err(unreachable(name, "no response")),
         }
     }
 
-    /// Whether this cluster holds nothing of a bucket, and has never shared it.
+    /// Whether this cluster holds nothing of a bucket, and has never exchanged a record of it.
     pub(super) async fn is_new(&self, bucket: &Bucket) -> Result<bool, TopologyError> {
         let deadline = Instant::now() + LOCAL_TIMEOUT;
         loop {
@@ -221,8 +256,7 @@ impl Sharing {
         if self.has(PlantedBug::JoinsWithData) {
             return Ok(true);
         }
-        let has_shared =
-            features.sites().has_ever_shared(bucket) && !self.has(PlantedBug::JoinsAgain);
+        let has_shared = features.has_exchanged(bucket) && !self.has(PlantedBug::JoinsAgain);
         if has_shared || features.exact(bucket).is_some() {
             return Ok(false);
         }

@@ -2,19 +2,32 @@
 //!
 //! ```text
 //! joining     checks a site before it is added to the cluster or to a bucket
+//! advice      explains a refused join
 //! upkeep      starts this node's pullers, and passes notes on
 //! puller      asks for changes, fetches the records that differ, and merges them
+//! contact     notes what each response says about the other site
+//! records     reads this site's records, and merges those of other sites
+//! rejoining   removes the keys that a rollback of this site has brought back
+//! losses      makes the pulls start over after this node has lost records
+//! healing     replaces damaged records with those of other sites
 //! responses   serves the pullers and the purges of other sites
 //! status      shows the pulls to operators
 //! ```
 
+mod advice;
+mod contact;
+mod healing;
 mod joining;
+mod losses;
 mod puller;
+mod records;
+mod rejoining;
 mod responses;
 mod status;
 mod upkeep;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,12 +35,14 @@ use tokio::time::Instant;
 use self::status::FetchCounts;
 use self::upkeep::SiteUpkeep;
 use crate::changes::Changes;
+use crate::cluster::{Cluster, Topology};
 use crate::coordinator::Coordinator;
 use crate::layout::Layout;
 use crate::links::Links;
 use crate::parts::CoreParts;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
+use crate::transfer::{Mending, Transfer};
 
 /// The timeout of a call to this site's own replicas.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +52,11 @@ pub struct Sharing {
     pub links: Arc<Links>,
     coordinator: Arc<Coordinator>,
     changes: Arc<Changes>,
+    topology: Arc<Topology>,
+    mending: Arc<Mending>,
     fetched: FetchCounts,
+    /// This node may have lost pulled records, and the pulls have not started over yet.
+    has_unreported_loss: AtomicBool,
 }
 
 impl Sharing {
@@ -46,13 +65,18 @@ impl Sharing {
         links: &Arc<Links>,
         coordinator: &Arc<Coordinator>,
         changes: &Arc<Changes>,
+        cluster: &Cluster,
+        transfer: &Transfer,
     ) -> Self {
         Self {
             parts: parts.clone(),
             links: Arc::clone(links),
             coordinator: Arc::clone(coordinator),
             changes: Arc::clone(changes),
+            topology: Arc::clone(&cluster.topology),
+            mending: Arc::clone(&transfer.mending),
             fetched: FetchCounts::default(),
+            has_unreported_loss: AtomicBool::new(false),
         }
     }
 

@@ -5,43 +5,63 @@
 //!                                           ▲                                 │
 //!                                           └───── a purge came between ──────┘
 //! ```
+//!
+//! A key that can't be fetched or stored is a *gap*. The position stays before it, and is retried. Between the retries
+//! the puller runs ahead, so that other keys keep flowing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use super::{LOCAL_TIMEOUT, Sharing};
+use super::Sharing;
+use super::contact::{DESCRIBE, halted, wrong_response};
 use crate::coordinator::{PulledMergeError, PurgeNumbers};
 use crate::layout::Layout;
 use crate::links::sites_of;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteFailure};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, DigestsPage, KeyDigest, MOST_KEYS};
-use starling_peer::messages::Request;
 use starling_protocol::cluster::sites::Site;
-use starling_protocol::pull::{PullId, PullTrouble, PulledPage};
-use starling_types::KeyPath;
+use starling_protocol::pull::{PullId, PullNote, PullTrouble, PulledPage};
+use starling_types::{KeyPath, Level};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// How many consecutive times purges may force a fetch to be repeated. After that, the attempt fails.
+const RETRY_GAP_AFTER: Duration = Duration::from_secs(2);
+
+/// How many consecutive times purges may force a fetch to be repeated. After that, the keys are a gap.
 const MOST_REFETCHES: u32 = 8;
+
+/// The records of the leading keys of a fetch.
+#[derive(Default)]
+struct Fetched {
+    records: Vec<Option<Bytes>>,
+    /// Set if the next key is a gap, with the reason.
+    gap: Option<String>,
+}
+
+/// The reaction to a gap within a page.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AtGap {
+    Skip,
+    Stop,
+}
 
 pub(super) struct Puller {
     sharing: Arc<Sharing>,
     id: PullId,
     /// How many records are asked for at once. Failures lower it, so that a slow link still makes progress.
     fetch_size: usize,
+    /// The reason for the gap that holds up the position, and the time of the next retry.
+    gap: Option<(String, Instant)>,
 }
 
 impl Puller {
     pub fn new(sharing: &Arc<Sharing>, id: PullId) -> Self {
-        Self { sharing: Arc::clone(sharing), id, fetch_size: MOST_KEYS }
+        Self { sharing: Arc::clone(sharing), id, fetch_size: MOST_KEYS, gap: None }
     }
 
     /// Pulls until the node stops, another node is the puller, or the pull has ended.
@@ -67,30 +87,81 @@ impl Puller {
             .then_some((layout, site))
     }
 
-    /// Pulls one page in one epoch, and notes the outcome.
+    /// Makes one step in one epoch, and notes the outcome.
     async fn attempt(&mut self, layout: &Layout, site: &Site) {
         let (sharing, id) = (Arc::clone(&self.sharing), self.id.clone());
-        let (notes, asked_at) = (&sharing.links.notes, sharing.parts.runtime.clock.steady());
-        let note = notes.get(&id);
-        let pulled = async {
-            let (changes, page) = self.next_page(layout, site, note.position.clone()).await?;
-            if sharing.has(PlantedBug::PositionStoredFirst) {
-                notes.offer(id.clone(), note.clone().after_page(page.clone()), asked_at);
-            }
-            self.take(layout, site, changes).await.map(|()| page)
+        let (links, asked_at) = (&sharing.links, sharing.parts.runtime.clock.steady());
+        let note = links.notes.get(&id);
+        let outcome = if links.rollback.is_halted(layout) {
+            // Stay in contact, so that the status can tell whether a rejoin is safe.
+            drop(sharing.contact(layout, (&id, site), DESCRIBE).await);
+            Err(halted())
+        } else if links.is_rejoining(layout, &id.bucket) {
+            self.rejoin(layout, site).await.map(|()| note.clone().after_success())
+        } else {
+            self.pull_page(layout, site, &note, asked_at).await
         };
-        match pulled.await {
-            Ok(page) => notes.offer(id, note.after_page(page), asked_at),
-            Err(_) if sharing.parts.layout.is_past(&layout.stamp) => {}
-            Err(trouble) => {
-                let was_failing = matches!(note.trouble, Some((PullTrouble::Failing(_), _)));
-                if let (PullTrouble::Failing(error), false) = (&trouble, was_failing) {
-                    tracing::warn!(bucket = %id.bucket, site = %id.cluster, error, "a pull from another site fails, and is retried");
-                }
-                notes.offer(id, note.after_failure(trouble), asked_at);
-                sleep(RETRY_AFTER).await;
-            }
+        let is_failure = outcome.is_err();
+        if sharing.parts.layout.is_past(&layout.stamp) && is_failure {
+            return;
         }
+        let next = outcome.unwrap_or_else(|trouble| note.clone().after_failure(trouble));
+        if let (Some((PullTrouble::Failing(error), _)), false) = (&next.trouble, note.is_failing())
+        {
+            tracing::warn!(bucket = %id.bucket, site = %id.cluster, error, "a pull from another site fails, and is retried");
+        }
+        links.notes.offer(id, next, asked_at);
+        if is_failure {
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// The first pull of a bucket rejoins all its sites. The other pulls wait for that.
+    async fn rejoin(&self, layout: &Layout, site: &Site) -> Result<(), PullTrouble> {
+        let pulls = self.sharing.links.pulls_of(layout, &self.id.bucket);
+        drop(self.sharing.contact(layout, (&self.id, site), DESCRIBE).await);
+        if pulls[0].id == self.id {
+            return self.sharing.rejoin_page(layout, &pulls).await;
+        }
+        sleep(RETRY_AFTER).await;
+        Ok(())
+    }
+
+    /// Pulls the page after the position, or the next page ahead of a gap. Returns the new note.
+    async fn pull_page(
+        &mut self,
+        layout: &Layout,
+        site: &Site,
+        note: &PullNote,
+        asked_at: Duration,
+    ) -> Result<PullNote, PullTrouble> {
+        let (sharing, id) = (Arc::clone(&self.sharing), self.id.clone());
+        let (notes, failing) =
+            (&sharing.links.notes, |why| note.clone().after_failure(PullTrouble::Failing(why)));
+        let ahead = notes.link(&id).ahead;
+        if let (Some(ahead), Some((why, retry_at))) = (&ahead, self.gap.clone())
+            && Instant::now() < retry_at
+        {
+            let (changes, page) = self.next_page(layout, site, Some(ahead.clone())).await?;
+            self.take(layout, site, changes, AtGap::Skip).await?;
+            notes.change_link(&id, |link| link.ahead = Some(page.next));
+            return Ok(failing(why));
+        }
+        let (changes, page) = self.next_page(layout, site, note.position.clone()).await?;
+        if sharing.has(PlantedBug::PositionStoredFirst) {
+            notes.offer(id.clone(), note.clone().after_page(page.clone()), asked_at);
+        }
+        let at_gap = if ahead.is_some() { AtGap::Stop } else { AtGap::Skip };
+        if at_gap == AtGap::Stop {
+            // Most retries fail at their first key, so don't fetch many records in vain.
+            self.fetch_size = 1;
+        }
+        let gap = self.take(layout, site, changes, at_gap).await?;
+        self.gap = gap.clone().map(|why| (why, Instant::now() + RETRY_GAP_AFTER));
+        notes.change_link(&id, |link| {
+            link.ahead = gap.is_some().then(|| ahead.unwrap_or_else(|| page.next.clone()));
+        });
+        Ok(gap.map_or_else(|| note.clone().after_page(page), failing))
     }
 
     async fn next_page(
@@ -115,13 +186,14 @@ impl Puller {
         ))
     }
 
-    /// Returns once a write quorum has the other site's record of each key.
+    /// Brings the other site's record of each key to a write quorum. Returns the reason for the first gap, if any.
     async fn take(
         &mut self,
         layout: &Layout,
         site: &Site,
         changes: Vec<KeyDigest>,
-    ) -> Result<(), PullTrouble> {
+        at_gap: AtGap,
+    ) -> Result<Option<String>, PullTrouble> {
         let sharing = Arc::clone(&self.sharing);
         let expected = |KeyDigest { key64, digest }| {
             (KeyPath { bucket: self.id.bucket.clone(), key: key64.0 }, digest.map(|it| it.0))
@@ -129,76 +201,74 @@ impl Puller {
         let expected = changes.into_iter().map(expected).collect();
         let mut lacking =
             sharing.coordinator.lacking(layout, &sharing.record_terms(layout), expected).await;
-        let (mut numbers, mut refetches) = (BTreeMap::new(), 0);
-        while !lacking.is_empty() {
+        if !lacking.is_empty() && !layout.state.features.has_exchanged(&self.id.bucket) {
+            // This begins a new epoch, in which the page is pulled again.
+            let noted = sharing.topology.note_exchange(&self.id.bucket).await;
+            let why = noted.map_or_else(
+                |error| error.to_string(),
+                |()| "the cluster state has changed".into(),
+            );
+            return Err(PullTrouble::Failing(why));
+        }
+        let (mut numbers, mut refetches, mut gap) = (BTreeMap::new(), 0, None);
+        while !lacking.is_empty() && (gap.is_none() || at_gap == AtGap::Skip) {
             let asked = &lacking[..lacking.len().min(self.fetch_size)];
             // Record the purge numbers before the fetch. If a purge happens during it, the merge then rejects the
             // fetched records, which may hold purged values.
             sharing.coordinator.note_purge_numbers(layout, asked, &mut numbers);
-            let fetched = self.fetch(layout, site, asked).await?;
-            let paths: Vec<KeyPath> = lacking.drain(..fetched.len()).collect();
+            let Fetched { records, gap: unread } = self.fetch(layout, site, asked).await?;
+            let paths: Vec<KeyPath> =
+                lacking.drain(..records.len() + usize::from(unread.is_some())).collect();
+            gap = gap.or(unread);
             if !sharing.has(PlantedBug::EpochNotNoted) {
-                self.confirm_epoch(layout).await?;
+                sharing.confirm_epoch(layout).await?;
             }
-            match self.merge(layout, paths, fetched, &mut numbers).await {
+            match self.merge(layout, paths, records, &mut numbers).await {
                 Ok(()) => refetches = 0,
                 Err(PulledMergeError::Overtaken(again)) if refetches < MOST_REFETCHES => {
                     lacking.extend(again);
                     refetches += 1;
                 }
-                Err(error) => return Err(PullTrouble::Failing(error.to_string())),
+                Err(error) if sharing.parts.layout.is_past(&layout.stamp) => {
+                    return Err(PullTrouble::Failing(error.to_string()));
+                }
+                Err(error) => gap = gap.or_else(|| Some(error.to_string())),
             }
         }
-        Ok(())
+        Ok(gap)
     }
 
-    /// Fetches the records of as many leading `paths` as fit into one response, at least one.
+    /// Fetches the records of as many leading `paths` as fit into one response.
     async fn fetch(
         &mut self,
         layout: &Layout,
         site: &Site,
         paths: &[KeyPath],
-    ) -> Result<Vec<Option<Bytes>>, PullTrouble> {
+    ) -> Result<Fetched, PullTrouble> {
         let keys64 = paths.iter().map(|path| Base64Key(path.key.clone())).collect();
-        let response = self.ask(layout, site, ReplicationAsk::Records { keys64 }).await;
+        let ask = ReplicationAsk::Records { keys64 };
+        let response = self.sharing.contact(layout, (&self.id, site), ask).await;
         let size = if response.is_ok() {
             self.fetch_size + self.fetch_size.div_ceil(4)
         } else {
             paths.len() / 4
         };
         self.fetch_size = size.clamp(1, MOST_KEYS);
-        let budget = &self.sharing.parts.runtime.memory.peers;
-        let records: Vec<_> =
-            response?.records.into_iter().map(|record| Some(budget.count(record?.0))).collect();
-        if !(1..=paths.len()).contains(&records.len()) {
+        if let Err(SiteFailure::TooLarge(why)) = response {
+            // Of several keys, fewer are fetched next.
+            return Ok(Fetched { gap: (paths.len() == 1).then_some(why), ..Fetched::default() });
+        }
+        let ReplicationResponse { records, unread, .. } =
+            self.accept(layout, site, response).await?;
+        if !(1..=paths.len()).contains(&(records.len() + usize::from(unread.is_some()))) {
             return Err(wrong_response());
         }
+        let budget = &self.sharing.parts.runtime.memory.peers;
+        let records: Vec<_> =
+            records.into_iter().map(|record| Some(budget.count(record?.0))).collect();
         self.sharing.fetched.add(&self.id, records.iter().flatten());
-        Ok(records)
-    }
-
-    /// Fails unless half of the voters are still in this epoch. Otherwise a node that is cut off could keep pulling a
-    /// bucket that is no longer shared.
-    async fn confirm_epoch(&self, layout: &Layout) -> Result<(), PullTrouble> {
-        let (peers, deadline) = (&self.sharing.parts.peers, Instant::now() + LOCAL_TIMEOUT);
-        let mut confirmations = FuturesUnordered::new();
-        for peer in layout.state.voters().filter_map(|voter| layout.peer(&voter.id)) {
-            // A node in a later epoch refuses the request.
-            let call = peers.call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline);
-            confirmations.push(async move {
-                peer.id == layout.this().id || peer.is_up() && call.await.is_ok()
-            });
-        }
-        let mut missing = layout.state.voters().count().div_ceil(2);
-        while missing > 0 {
-            let is_confirmed = confirmations.next().await.ok_or_else(|| {
-                let why =
-                    "fewer than half of this site's nodes respond; see `starling cluster status`";
-                PullTrouble::Failing(why.into())
-            })?;
-            missing -= usize::from(is_confirmed);
-        }
-        Ok(())
+        let gap = unread.map(|why| format!("a key can't be read at that site: {why}"));
+        Ok(Fetched { records, gap })
     }
 
     async fn merge(
@@ -218,9 +288,8 @@ impl Puller {
         }
         let records =
             paths.into_iter().zip(fetched).filter_map(|(path, record)| Some((path, record?)));
-        coordinator
-            .merge_pulled(layout, &self.sharing.record_terms(layout), records.collect(), numbers)
-            .await
+        let terms = self.sharing.record_terms(layout);
+        coordinator.merge_pulled(layout, &terms, (records.collect(), Level::Quorum), numbers).await
     }
 
     async fn ask(
@@ -229,30 +298,36 @@ impl Puller {
         site: &Site,
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, PullTrouble> {
-        let (links, bucket) = (&self.sharing.links, &self.id.bucket);
-        match links.ask(layout, site, bucket, ask).await {
-            Ok(response) if response.documents == layout.state.features.has_documents(bucket) => {
+        self.accept(layout, site, self.sharing.contact(layout, (&self.id, site), ask).await).await
+    }
+
+    /// Returns a response whose records may be merged. Otherwise explains the problem.
+    async fn accept(
+        &self,
+        layout: &Layout,
+        site: &Site,
+        outcome: Result<ReplicationResponse, SiteFailure>,
+    ) -> Result<ReplicationResponse, PullTrouble> {
+        match outcome {
+            Ok(_) if self.sharing.links.rollback.is_halted(layout) => Err(halted()),
+            Ok(response)
+                if response.documents == layout.state.features.has_documents(&self.id.bucket) =>
+            {
                 Ok(response)
             }
             Ok(_) => Err(PullTrouble::Failing(
                 "the bucket holds documents at only one of the two sites; share a new bucket"
                     .into(),
             )),
-            Err(SiteFailure::Failed(why)) => Err(PullTrouble::Failing(why)),
             // Find out why: a site that does not share the bucket yet still responds to `Describe`, but a wrong cluster
             // at that address refuses it.
             Err(SiteFailure::Conflict(_)) => {
-                match links.ask(layout, site, bucket, ReplicationAsk::Describe).await {
+                match self.sharing.contact(layout, (&self.id, site), DESCRIBE).await {
                     Err(SiteFailure::Conflict(why)) => Err(PullTrouble::Failing(why)),
                     _ => Err(PullTrouble::Waiting),
                 }
             }
+            Err(failure) => Err(PullTrouble::Failing(failure.to_string())),
         }
     }
-}
-
-fn wrong_response() -> PullTrouble {
-    PullTrouble::Failing(
-        "the site's response does not fit the request; check that its URLs lead to Starling".into(),
-    )
 }

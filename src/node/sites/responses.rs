@@ -1,6 +1,6 @@
 //! Handles the requests of other sites. None of them modifies a key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::records::RecordRun;
 use super::{LOCAL_TIMEOUT, Sharing};
 use crate::layout::{Layout, Peer};
 use crate::links::sites_of;
@@ -21,22 +22,16 @@ use starling_api::replication::{
     ReplicationRequest, ReplicationResponse,
 };
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeOrder, Request};
-use starling_protocol::pull::PullNote;
-use starling_protocol::quorum::Places;
-use starling_types::{Bucket, KeyPath, RequestId, SITES_SINCE, VnodeId};
+use starling_protocol::causality::Record;
+use starling_protocol::cluster::site_history::{position_in_era, split_era};
+use starling_protocol::pull::{PullId, PullNote};
+use starling_types::{Bucket, KeyPath, Level, RequestId, SITE_HISTORY_SINCE, SITES_SINCE, VnodeId};
 
 /// How long a request waits for a change.
 const CHANGES_WAIT: Duration = Duration::from_secs(1);
 
-/// A response is full once its records total this many bytes.
-const RESPONSE_BYTES: usize = 4 << 20;
-
-/// Records are read in growing batches, because their sizes are unknown. A batch has at most this many times the number
-/// of keys read so far.
-const STEP_GROWTH: usize = 4;
-
-/// If this site's pull lags by more than this, it does not let other sites purge. A purge would force the pull to start
-/// over.
+/// While this site's pull works off a lag of more than this, it does not let other sites purge. A purge would force the
+/// pull to start over.
 const MOST_BEHIND_MS: u64 = 60 * 60 * 1_000;
 
 impl Sharing {
@@ -45,35 +40,104 @@ impl Sharing {
         bucket: Bucket,
         request: ReplicationRequest,
     ) -> Result<ReplicationResponse, TopologyError> {
-        let layout = self.parts.layout.serving()?;
-        check_request(&layout, &bucket, &request)?;
+        let mut layout = self.admit(&bucket, &request)?;
+        let is_fetch = matches!(request.ask, ReplicationAsk::Records { .. });
+        if is_fetch && !layout.state.features.has_exchanged(&bucket) {
+            self.topology.note_exchange(&bucket).await?;
+            layout = self.admit(&bucket, &request)?;
+        }
         let (sites, documents) =
             (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
         let mut response = ReplicationResponse { sites, documents, ..<_>::default() };
-        match request.ask {
-            ReplicationAsk::Describe => response.is_new = Some(self.is_new(&bucket).await?),
+        if let Some(id) = self.links.pull_of(&layout, &bucket, request.from.0) {
+            self.report_pull(&layout, &id, request.is_check, &mut response).await;
+        }
+        match &request.ask {
+            ReplicationAsk::Describe { count } => {
+                response.is_new = Some(self.is_new(&bucket).await?);
+                response.has_exchanged = Some(layout.state.features.has_exchanged(&bucket));
+                if *count {
+                    response.keys = self.count_keys(&layout, &bucket).await;
+                }
+            }
             ReplicationAsk::Changes { since } => {
-                response.page = Some(self.page(bucket, since).await?)
+                response.page = Some(self.page(&layout, &bucket, since.as_deref()).await?);
+                // A node that was silent before may have revealed a rollback meanwhile. This page would then replace
+                // the only position that proves it.
+                self.admit(&bucket, &request)?;
             }
             ReplicationAsk::Records { keys64 } => {
-                response.records = self.records(&layout, &bucket, &keys64).await?
+                (response.records, response.unread) =
+                    self.records(&layout, &bucket, keys64, &request).await?;
+            }
+            ReplicationAsk::Holds { keys } if request.is_check => {
+                response.held = self.held_at_quorum(&layout, &bucket, keys).await
             }
             ReplicationAsk::Holds { keys } => {
                 response.held = self.held(&layout, &bucket, keys).await
             }
         }
+        response.now_ms = Some(self.parts.runtime.clock.wall_ms());
         Ok(response)
+    }
+
+    /// Checks a request, and looks for signs of a rollback in it. Returns the layout in which to serve it.
+    fn admit(
+        &self,
+        bucket: &Bucket,
+        request: &ReplicationRequest,
+    ) -> Result<Arc<Layout>, TopologyError> {
+        let (layout, links) = (self.parts.layout.serving()?, &self.links);
+        check_request(&layout, bucket, request)?;
+        if links.pull_of(&layout, bucket, request.from.0).is_some() {
+            links.rollback.check(&layout, bucket, request.seen.as_deref());
+            if let ReplicationAsk::Changes { since } = &request.ask {
+                links.rollback.check(&layout, bucket, since.as_deref());
+            }
+        }
+        if request.is_check || matches!(request.ask, ReplicationAsk::Describe { .. }) {
+            Ok(layout)
+        } else if links.rollback.is_halted(&layout) {
+            Err(SiteError::RolledBack.into())
+        } else if links.is_rejoining(&layout, bucket) {
+            let why =
+                "the site is checking its keys after a rollback; the pull continues by itself";
+            Err(SiteError::Unreachable(why.into()).into())
+        } else {
+            Ok(layout)
+        }
+    }
+
+    /// Tells the other site how far this one has pulled from it. This must precede the reads of the response.
+    async fn report_pull(
+        &self,
+        layout: &Layout,
+        id: &PullId,
+        is_check: bool,
+        response: &mut ReplicationResponse,
+    ) {
+        let notes = &self.links.notes;
+        if is_check {
+            // A check decides about keys, so it needs the newest note.
+            let up = layout.others().filter(|peer| peer.is_up());
+            join_all(up.map(|peer| notes.learn_from(layout, peer))).await;
+            response.position = self.proved_note(id).position;
+        }
+        (response.seen, response.pull) = (self.links.seen(id), Some(self.pull_for_site(id)));
     }
 
     async fn page(
         &self,
-        bucket: Bucket,
-        since: Option<String>,
+        layout: &Layout,
+        bucket: &Bucket,
+        since: Option<&str>,
     ) -> Result<DigestsPage, TopologyError> {
+        let era = layout.state.features.site_history().era;
+        let since = since.map(split_era).filter(|(of, _)| *of == era);
         let follow = Follow {
-            bucket,
+            bucket: bucket.clone(),
             prefix: Bytes::new(),
-            since: since.map_or(Since::Beginning, Since::Position),
+            since: since.map_or(Since::Beginning, |(_, position)| Since::Position(position.into())),
             limit: self.parts.runtime.instruments.site_page(MOST_KEYS),
             with_values: false,
             timeout: LOCAL_TIMEOUT,
@@ -81,66 +145,80 @@ impl Sharing {
         };
         let patience =
             Patience { until: Instant::now() + CHANGES_WAIT, stop: CancellationToken::new() };
-        self.changes.page_for_site(follow, &patience).await.map_err(|error| match error {
-            FollowError::Operation(error) => error.into(),
+        match self.changes.page_for_site(follow, &patience).await {
+            Ok(page) => Ok(DigestsPage { next: position_in_era(era, page.next), ..page }),
+            Err(FollowError::Operation(error)) => Err(error.into()),
             // The sharing has ended while the request waited.
-            FollowError::Off(bucket) => {
-                SiteError::Conflict(format!("bucket {bucket} is no longer shared")).into()
+            Err(FollowError::Off(bucket)) => {
+                Err(SiteError::Conflict(format!("bucket {bucket} is no longer shared")).into())
             }
-            FollowError::Position(_) => TopologyError::Wrong(error.to_string()),
-            _ => TopologyError::Silent(error.to_string()),
-        })
+            Err(error @ FollowError::Position(_)) => Err(TopologyError::Wrong(error.to_string())),
+            Err(error) => Err(TopologyError::Silent(error.to_string())),
+        }
     }
 
-    /// Reads the records of `keys` at quorum, until the response is full. Husks are not sent, because each site runs
-    /// its own purges.
+    /// Reads the records of the leading keys at quorum. Also returns the error of the next key, if that is damaged.
+    /// Only a check gets husks, because each site runs its own purges.
     async fn records(
         &self,
         layout: &Layout,
         bucket: &Bucket,
         keys: &[Base64Key],
-    ) -> Result<Vec<Option<Base64Record>>, OperationError> {
-        let (terms, budget) = (self.record_terms(layout), &self.parts.runtime.memory.clients);
-        let (mut records, mut bytes, mut largest) = (Vec::new(), 0, 1);
-        while records.len() < keys.len() && bytes < RESPONSE_BYTES {
-            let step = (STEP_GROWTH * records.len()).min(RESPONSE_BYTES / largest).max(1);
-            let path = |key: &Base64Key| {
-                (KeyPath { bucket: bucket.clone(), key: key.0.clone() }, Places::default())
-            };
-            let paths: Vec<_> = keys[records.len()..].iter().take(step).map(path).collect();
-            for read in self.coordinator.read_changed(layout, &terms, &paths).await {
-                let record = match read {
-                    Ok(read) if bytes < RESPONSE_BYTES => read.record,
-                    Err(error) if records.is_empty() => return Err(error),
-                    _ => return Ok(records),
-                };
-                let stored =
-                    (!record.versions().is_empty()).then(|| budget.count(record.to_stored_bytes()));
-                let length = stored.as_ref().map_or(0, Bytes::len);
-                (bytes, largest) = (bytes + length, largest.max(length));
-                records.push(stored.map(Base64Record));
+        request: &ReplicationRequest,
+    ) -> Result<(Vec<Option<Base64Record>>, Option<String>), OperationError> {
+        let paths: Vec<_> = keys.iter().map(|key| path_of(bucket, key)).collect();
+        let is_sent =
+            |record: &Record| !record.is_absent() && (request.is_check || !record.is_husk());
+        let RecordRun { records, error } =
+            self.read_run(layout, (&paths, Level::Quorum), is_sent).await;
+        let unread = match error {
+            Some(error @ OperationError::Damaged(_))
+                if request.feature_level >= SITE_HISTORY_SINCE.get() =>
+            {
+                Some(error.to_string())
             }
-        }
-        Ok(records)
+            Some(error) if records.is_empty() => return Err(error),
+            _ => None,
+        };
+        Ok((records.into_iter().map(|record| record.map(Base64Record)).collect(), unread))
+    }
+
+    /// For each key, whether a write quorum holds the record with the first expected digest.
+    async fn held_at_quorum(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        keys: &[ExpectedRecord],
+    ) -> Vec<bool> {
+        let expected = keys.iter().map(|it| (path_of(bucket, &it.key64), Some(it.digests[0].0)));
+        let lacking =
+            self.coordinator.lacking(layout, &self.record_terms(layout), expected.collect()).await;
+        let lacking: BTreeSet<_> = lacking.into_iter().map(|path| path.key).collect();
+        keys.iter().map(|it| !lacking.contains(&it.key64.0)).collect()
     }
 
     /// For each key, whether every replica's record has one of the two expected digests.
-    async fn held(&self, layout: &Layout, bucket: &Bucket, keys: Vec<ExpectedRecord>) -> Vec<bool> {
+    async fn held(&self, layout: &Layout, bucket: &Bucket, keys: &[ExpectedRecord]) -> Vec<bool> {
         let mut held = vec![false; keys.len()];
-        // During the initial copy from another site, a key may be absent only because it has not arrived yet.
-        let is_current =
-            |note: &PullNote| !note.is_copying() && note.behind_ms < Some(MOST_BEHIND_MS);
-        if !self.links.all_notes(layout, bucket, is_current)
-            && !self.has(PlantedBug::ConfirmsWhileCopying)
-        {
+        let all_notes = |test: fn(&PullNote) -> bool| {
+            self.links.all_notes(layout, bucket, test) || self.has(PlantedBug::ConfirmsWhileCopying)
+        };
+        // A stuck pull holds up no purge, because a full site needs purges in order to take records again.
+        if !all_notes(|note| {
+            note.trouble.is_some() || !note.is_copying() && note.behind_ms < Some(MOST_BEHIND_MS)
+        }) {
             return held;
         }
+        // Before the first copy from another site has ended, a key may be absent only because it has not arrived yet.
+        let (confirms_absence, absent) =
+            (all_notes(|note| note.behind_ms.is_some()), Record::absent().digest());
         let mut by_vnode: BTreeMap<VnodeId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
-        for (index, ExpectedRecord { key64, digests }) in keys.into_iter().enumerate() {
-            let path = KeyPath { bucket: bucket.clone(), key: key64.0 };
+        for (index, ExpectedRecord { key64, digests: [before, after] }) in keys.iter().enumerate() {
+            let path = path_of(bucket, key64);
             let (indices, expected) = by_vnode.entry(layout.state.vnode_of(&path)).or_default();
+            let after = if after.0 == absent && !confirms_absence { before } else { after };
             indices.push(index);
-            expected.push((path, digests.map(|digest| digest.0)));
+            expected.push((path, [before.0, after.0]));
         }
         let asked = by_vnode.into_iter().map(|(vnode, (indices, expected))| async move {
             indices.into_iter().zip(self.held_in(layout, vnode, expected).await)
@@ -186,6 +264,10 @@ impl Sharing {
     }
 }
 
+fn path_of(bucket: &Bucket, key: &Base64Key) -> KeyPath {
+    KeyPath { bucket: bucket.clone(), key: key.0.clone() }
+}
+
 fn check_request(
     layout: &Layout,
     bucket: &Bucket,
@@ -203,7 +285,7 @@ fn check_request(
         return Err(TopologyError::LevelTooLow("a cluster can share buckets".into()));
     }
     let keys = match &request.ask {
-        ReplicationAsk::Describe => return Ok(()),
+        ReplicationAsk::Describe { .. } => return Ok(()),
         ReplicationAsk::Changes { .. } => 0,
         ReplicationAsk::Records { keys64 } => keys64.len(),
         ReplicationAsk::Holds { keys } => keys.len(),

@@ -9,8 +9,8 @@ use super::Sharing;
 use crate::layout::Layout;
 use crate::links::Pull;
 use crate::operation::OperationError;
-use starling_api::sites::{PullState, PullView, SiteView, SitesView};
-use starling_protocol::pull::{PullId, PullTrouble};
+use starling_api::sites::{PullState, PullView, ReversePull, RolledBack, SiteView, SitesView};
+use starling_protocol::pull::{Contact, PullId, PullNote, PullTrouble};
 use starling_telemetry::Sample;
 use starling_types::{Bucket, ClusterId};
 
@@ -46,15 +46,19 @@ impl Sharing {
         let (pulls, mut sites) = (self.links.pulls(&layout), BTreeMap::new());
         for (name, site) in layout.state.features.sites().all() {
             let own = pulls.iter().filter(|pull| pull.name == name);
-            let buckets = own
-                .map(|pull| (pull.id.bucket.clone(), self.pull_view(&layout, &pull.id)))
-                .collect();
+            let view =
+                |pull: &Pull<'_>| (pull.id.bucket.clone(), self.pull_view(&layout, &pull.id));
+            let clocks =
+                own.clone().filter_map(|pull| self.links.notes.link(&pull.id).wrong_clock_ms());
             sites.insert(
                 name.clone(),
                 SiteView {
                     cluster_id: site.cluster.to_string(),
                     urls: site.address.urls.clone(),
-                    buckets,
+                    buckets: own.map(view).collect(),
+                    clock_ahead_seconds: clocks
+                        .max_by_key(|ms| ms.unsigned_abs())
+                        .map(|ms| ms as f64 / 1_000.0),
                 },
             );
         }
@@ -62,16 +66,31 @@ impl Sharing {
     }
 
     fn pull_view(&self, layout: &Layout, id: &PullId) -> PullView {
-        let note = self.links.notes.get(id);
-        let (state, error) = match &note.trouble {
-            Some((PullTrouble::Waiting, _)) => (PullState::Waiting, None),
-            Some((PullTrouble::Failing(error), _)) => (PullState::Failing, Some(error.clone())),
-            Some((PullTrouble::Differs, _)) => (PullState::Differs, None),
-            None if note.is_copying() => (PullState::Copying, None),
-            None => (PullState::Following, None),
+        let (note, link) = (self.proved_note(id), self.links.notes.link(id));
+        let (state, error) = state_of(&note);
+        let rolled_back = match link.contact {
+            _ if self.links.rollback.is_halted(layout) => Some(RolledBack::Here),
+            Contact::RolledBack => Some(RolledBack::There),
+            _ => None,
         };
-        let behind_seconds = note.behind_ms.map(|ms| ms as f64 / 1_000.0);
-        PullView { state, behind_seconds, node: self.links.puller_of(layout, id).id.clone(), error }
+        let reverse = link.reverse.as_ref().map(|note| match link.is_reached() {
+            true => reverse_pull(note),
+            false => ReversePull { state: None, error: None, ..reverse_pull(note) },
+        });
+        PullView {
+            state,
+            behind_seconds: behind_seconds(&note),
+            node: self.links.puller_of(layout, id).id.clone(),
+            error,
+            rolled_back,
+            named_there: link.is_named,
+            reverse,
+        }
+    }
+
+    /// A pull, as it is reported to the site that it pulls from.
+    pub(super) fn pull_for_site(&self, id: &PullId) -> ReversePull {
+        reverse_pull(&self.proved_note(id))
     }
 
     pub(super) fn samples(&self) -> Vec<Sample> {
@@ -98,6 +117,17 @@ impl Sharing {
             "This site has all writes that the other site had acknowledged this many seconds ago";
         let behind =
             view.behind_seconds.map(|seconds| Sample::gauge("site_behind_seconds", help, seconds));
+        let help =
+            "The other site has all writes that this site had acknowledged this many seconds ago";
+        let reverse = view.reverse.and_then(|reverse| reverse.behind_seconds);
+        let reverse =
+            reverse.map(|seconds| Sample::gauge("site_reverse_behind_seconds", help, seconds));
+        let help = "How far the other site's clock is ahead at least; negative if it is behind";
+        let link = self.links.notes.link(&pull.id);
+        let clock = link.clock_ahead_ms.filter(|_| link.is_reached());
+        let clock =
+            clock.map(|ms| Sample::gauge("site_clock_ahead_seconds", help, ms as f64 / 1_000.0));
+        let gauges = [behind, reverse, clock].into_iter().flatten();
         let counters = [
             Sample::counter(
                 "site_fetched_records",
@@ -110,6 +140,25 @@ impl Sharing {
                 fetched.bytes as f64,
             ),
         ];
-        states.into_iter().chain(behind.into_iter().chain(counters).map(label)).collect()
+        states.into_iter().chain(gauges.chain(counters).map(label)).collect()
     }
+}
+
+fn state_of(note: &PullNote) -> (PullState, Option<String>) {
+    match &note.trouble {
+        Some((PullTrouble::Waiting, _)) => (PullState::Waiting, None),
+        Some((PullTrouble::Failing(error), _)) => (PullState::Failing, Some(error.clone())),
+        Some((PullTrouble::Differs, _)) => (PullState::Differs, None),
+        None if note.is_copying() => (PullState::Copying, None),
+        None => (PullState::Following, None),
+    }
+}
+
+fn behind_seconds(note: &PullNote) -> Option<f64> {
+    note.behind_ms.map(|ms| ms as f64 / 1_000.0)
+}
+
+fn reverse_pull(note: &PullNote) -> ReversePull {
+    let (state, error) = state_of(note);
+    ReversePull { state: Some(state), behind_seconds: behind_seconds(note), error }
 }

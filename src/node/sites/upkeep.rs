@@ -1,4 +1,5 @@
-//! Once a second, fetches and stores the pullers' notes, and starts the pulls that are assigned to this node.
+//! Once a second, fetches and stores the pullers' notes, starts the pulls that are assigned to this node, and reports
+//! rollbacks and losses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,12 +12,16 @@ use tokio::time::sleep;
 use super::Sharing;
 use super::puller::Puller;
 use crate::layout::Layout;
+use crate::links::NoticedRollback;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::pull::PullId;
-use starling_types::NodeId;
+use starling_types::{NodeId, SITE_HISTORY_SINCE};
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
+
+/// Damaged keys are tried every so many rounds.
+const HEAL_EVERY: usize = 3;
 
 pub(super) struct SiteUpkeep {
     sharing: Arc<Sharing>,
@@ -25,6 +30,7 @@ pub(super) struct SiteUpkeep {
     /// How often this task has run while the cluster had pulls.
     rounds: usize,
     pullers: BTreeMap<PullId, JoinHandle<()>>,
+    healing: Option<JoinHandle<()>>,
 }
 
 impl Recurring for SiteUpkeep {
@@ -46,15 +52,17 @@ impl Recurring for SiteUpkeep {
             sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
         (self.seen, self.has_pulls) = (Some(layout.stamp), !pulls.is_empty());
         let notes = &sharing.links.notes;
-        notes.retain(|id| pulls.contains(id));
-        if self.has_pulls {
-            if self.rounds == 0 {
-                notes.load().await;
-            }
-            self.rounds += 1;
-            self.follow(&layout, pulls).await;
-            notes.store().await;
+        notes.retain(&pulls);
+        if !self.has_pulls {
+            sharing.links.rollback.forget();
+            return Stand::Done;
         }
+        self.rounds += 1;
+        self.store_halt(&layout).await;
+        sharing.report_loss().await;
+        self.follow(&layout, pulls).await;
+        notes.store(&layout).await;
+        self.heal(&layout);
         Stand::Done
     }
 }
@@ -67,6 +75,30 @@ impl SiteUpkeep {
             has_pulls: false,
             rounds: 0,
             pullers: BTreeMap::new(),
+            healing: None,
+        }
+    }
+
+    /// Puts a rollback that this node has noticed into the cluster state, where it stops all nodes.
+    async fn store_halt(&self, layout: &Layout) {
+        let features = &layout.state.features;
+        if let Some(NoticedRollback { era, seen }) = self.sharing.links.rollback.noticed(layout)
+            && features.site_history().halt < Some(seen)
+            && features.level() >= SITE_HISTORY_SINCE
+            && let Err(error) = self.sharing.topology.halt_sharing(era, seen).await
+        {
+            tracing::debug!(%error, "the rollback is not stored yet");
+        }
+    }
+
+    fn heal(&mut self, layout: &Layout) {
+        let sharing = &self.sharing;
+        let is_due = self.rounds.is_multiple_of(HEAL_EVERY)
+            && self.healing.as_ref().is_none_or(JoinHandle::is_finished);
+        if is_due && !sharing.links.rollback.is_halted(layout) {
+            let places = sharing.lost_places();
+            self.healing = (!places.is_empty())
+                .then(|| sharing.parts.runtime.tasks.spawn(Arc::clone(sharing).heal(places)));
         }
     }
 

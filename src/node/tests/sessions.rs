@@ -34,7 +34,7 @@ async fn started(world: World, properties: serde_json::Value) -> World {
 fn session(world: &World, token: &str) -> Freshness {
     let session =
         world.member(1).node.open_session(token, &key().bucket, Some(&key().key)).unwrap();
-    Freshness { session: Some(Arc::new(session)), max_staleness_ms: None }
+    Freshness { session: Some(Arc::new(session)), ..Freshness::default() }
 }
 
 /// Sends a write with a session token, and returns the new token.

@@ -63,12 +63,7 @@ impl SiteTransport for Internet {
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>> {
         Box::pin(async move {
             sleep(Duration::from_millis(50)).await;
-            self.node(url)?.answer_site(bucket.clone(), request.clone()).await.map_err(|error| {
-                match error {
-                    TopologyError::Site(SiteError::Conflict(why)) => SiteFailure::Conflict(why),
-                    other => SiteFailure::Failed(other.to_string()),
-                }
-            })
+            Ok(self.node(url)?.answer_site(bucket.clone(), request.clone()).await?)
         })
     }
 }

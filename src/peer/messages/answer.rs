@@ -9,7 +9,7 @@ use starling_protocol::cluster::register::Vote;
 use starling_protocol::listing::ListedPage;
 use starling_protocol::merkle::LeafIndex;
 use starling_protocol::operation::{OperationError, WriteAnswer};
-use starling_protocol::pull::{PullId, PullNote};
+use starling_protocol::pull::{AllNotes, PullId, PullNote};
 use starling_types::{HlcStamp, KeyPath, PurgeNumber, VnodeId};
 
 use super::{
@@ -134,6 +134,8 @@ pub enum Answer {
     Sizes(Vec<Option<u64>>),
     /// To [`Request::PullNotes`](super::Request::PullNotes). Since version 14.
     PullNotes(Vec<(PullId, PullNote)>),
+    /// To [`Request::AllNotes`](super::Request::AllNotes). Since version 15.
+    AllNotes(Box<AllNotes>),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -43,6 +43,7 @@ impl Request {
             | Self::Census(_)
             | Self::Sizes(..)
             | Self::PullNotes
+            | Self::AllNotes
             | Self::Witness(_)
             | Self::Dropped
             | Self::Index(_)

@@ -139,6 +139,7 @@ impl Versioned for Request {
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::Purge { order: super::PurgeOrder::Holds(_), .. } => 14,
+            Self::AllNotes => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -206,6 +207,7 @@ impl Versioned for Reply {
                 | Answer::Sizes(_)
                 | Answer::PullNotes(_),
             ) => 14,
+            Ok(Answer::AllNotes(_)) => 15,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

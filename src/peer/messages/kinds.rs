@@ -46,7 +46,7 @@ impl Request {
             Self::Changes(ask) => (ask.name(), Lane::Data),
             Self::Index(_) => ("index", Lane::Data),
             Self::Sizes(..) => ("sizes", Lane::Data),
-            Self::PullNotes => ("pull-notes", Lane::Data),
+            Self::PullNotes | Self::AllNotes => ("pull-notes", Lane::Data),
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),

@@ -74,6 +74,23 @@ impl StartReport {
     }
 }
 
+/// Whether a data directory has lost writes up to a witness, and no peer has noticed that. `now` names its present start.
+/// `ends` and `restored` are as in [`StartReport`].
+pub fn lacks_unnoticed(ends: &[Mark], restored: BootNumber, now: Witness, seen: Witness) -> bool {
+    let mut witnesses = ends.iter().map(|end| end.to_witness());
+    let is_whole = match witnesses.find(|end| end.is_of_same_start(&seen)) {
+        Some(end) => end.sequence >= seen.sequence,
+        // The directory records only its most recent boots. Accept a witness from the current boot, or from one too old
+        // to be recorded.
+        None => {
+            let oldest = ends.last().map_or(now, |end| end.to_witness());
+            now.is_of_same_start(&seen) || seen.start < oldest.start
+        }
+    };
+    // If the rollback was detected at a later boot, the node has received the current data from its peers.
+    !is_whole && restored.get() <= seen.start
+}
+
 /// A node's knowledge of a peer's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opinion {

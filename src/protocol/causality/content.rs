@@ -102,6 +102,9 @@ pub enum Content {
     Tombstone,
 }
 
+/// The reserved name of the metadata that keeps the date of a value's original write through restores and imports.
+pub const WRITTEN: &str = "starling-written";
+
 /// Bounds a decoder's allocation. Far more entries than fit into a request's 4 KiB of metadata.
 const MAX_META_ENTRIES: usize = 8_192;
 
@@ -131,12 +134,30 @@ impl Content {
 }
 
 impl Value {
+    /// The date of the original write, if a restore or an import has stored this value.
+    pub fn written(&self) -> Option<&Text> {
+        self.meta.iter().find(|(name, _)| name.0 == WRITTEN).map(|(_, date)| date)
+    }
+
+    /// Forgets the date of the original write, for a write that changes the value.
+    #[must_use]
+    pub fn rewritten(mut self) -> Self {
+        self.meta.retain(|(name, _)| name.0 != WRITTEN);
+        self
+    }
+
+    /// The metadata that clients see.
+    pub fn shown_meta(&self) -> impl Iterator<Item = &(Text, Text)> {
+        self.meta.iter().filter(|(name, _)| name.0 != WRITTEN)
+    }
+
     /// The size of the response headers for the value's type, encoding and metadata.
     pub fn header_bytes(&self) -> usize {
         let line = |name: &str, value: &str| name.len() + ": ".len() + value.len() + "\r\n".len();
         let content_type = self.content_type.iter().map(|text| line("content-type", text));
         let encoding = self.content_encoding.iter().map(|text| line("content-encoding", text));
-        let meta = self.meta.iter().map(|(name, value)| line("starling-meta-", value) + name.len());
+        let meta =
+            self.shown_meta().map(|(name, value)| line("starling-meta-", value) + name.len());
         content_type.chain(encoding).chain(meta).sum()
     }
 

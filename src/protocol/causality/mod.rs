@@ -42,7 +42,7 @@ mod tests;
 pub use codec::{
     DecodeError, FORMAT, decode_summary, decode_with_digest, encode_summary, encode_with_digest,
 };
-pub use content::{Content, Text, Value};
+pub use content::{Content, Text, Value, WRITTEN};
 pub use context::Context;
 pub use cover::{
     MAX_NEW_TOKEN_CHARS, TokenRoom, token_cover_after_write, token_cover_for_get,

@@ -135,6 +135,11 @@ impl<E: Entry> Survivors<E> {
         merge
     }
 
+    /// Drops the versions that fail a test. The context still covers them, so a merge removes them from other replicas.
+    pub fn retain_versions(&mut self, keeps: impl Fn(&E) -> bool) {
+        self.versions.retain(|version| keeps(version));
+    }
+
     /// Drops the versions that the other has seen and no longer holds.
     fn keep_ours(&mut self, other: &Self, merge: &mut Merge) {
         let before = self.versions.len();

@@ -16,7 +16,7 @@ pub use position::{
     ChangeStamp, DiskId, FeedId, FeedOrigin, FeedPhase, FeedPosition, PositionError, Stamps,
     Witness, Witnesses,
 };
-pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage};
+pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage, Wanted};
 
 use crate::causality::{Entry, Survivors};
 use starling_types::{Key, VnodeId};

@@ -11,8 +11,7 @@ use starling_types::Key;
 pub struct KeyReplica {
     /// The replica's state after the lists were read. `None` if it did not report one.
     pub held: Option<HeldKey>,
-    /// Whether the key's quorum read is at least as new as this replica: it includes the replica's record, and all
-    /// expiries that the replica has recorded.
+    /// Whether the key's quorum read includes the replica's record.
     pub is_in_read: bool,
     /// Whether the read shows a value that the replica has marked as expired. If so, the reading node's clock is
     /// behind.
@@ -37,13 +36,24 @@ pub struct RoundKey {
     /// One entry for each of `holders.places`.
     pub replicas: Vec<KeyReplica>,
     pub read: KeyRead,
+    /// A read has failed because of a full disk or a damaged record, so a retry will fail too.
+    pub is_obstructed: bool,
+}
+
+/// The kind of a reader's page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The keys' values, as they are shown now.
+    Values,
+    /// Only the names of the keys, for a site that fetches their records itself. Expiries don't change a record.
+    Keys,
 }
 
 impl RoundKey {
     /// A key of which nothing is known yet.
     pub fn new(holders: Holders) -> Self {
         let replicas = vec![KeyReplica::default(); holders.places.len()];
-        Self { holders, replicas, read: KeyRead::Skipped }
+        Self { holders, replicas, read: KeyRead::Skipped, is_obstructed: false }
     }
 
     /// The index of the replica that listed an entry. `None` if that vnode no longer holds the key.
@@ -54,8 +64,8 @@ impl RoundKey {
     /// The digest of the record that was read.
     pub const fn digest(&self) -> Option<u64> {
         match self.read {
-            KeyRead::Shows(state) => Some(state.digest),
-            KeyRead::Skipped | KeyRead::Failed => None,
+            KeyRead::Shows(state) if !self.is_obstructed => Some(state.digest),
+            _ => None,
         }
     }
 
@@ -97,6 +107,8 @@ pub struct RoundPage {
     pub has_more: bool,
     /// The reader can't advance in some node's change list now, but a retry may succeed soon.
     pub is_stuck: bool,
+    /// The nodes that have responded are a majority, but can't tell whether the position is still valid.
+    pub is_undecided: bool,
     /// A key that holds the position back, because its read has failed.
     pub unread: Option<Key>,
     /// The reader has all changes that were acknowledged before the round.
@@ -148,16 +160,24 @@ impl FeedRound {
 
     /// Computes the page for a reader whose request arrived before the round began. `None` if changes after `position`
     /// may be missing, so that the reader must start over.
-    pub fn page(&self, position: &Stamps, prefix: &[u8], limit: usize) -> Option<RoundPage> {
+    pub fn page(
+        &self,
+        position: &Stamps,
+        (prefix, wanted): (&[u8], Wanted),
+        limit: usize,
+    ) -> Option<RoundPage> {
         let mut stopped = self.coverage().left_out(position)?;
         let mut page = RoundPage { stamps: position.clone(), ..RoundPage::default() };
         page.is_stuck = !stopped.is_empty();
+        page.is_undecided = page.is_stuck
+            && self.has_majority
+            && !self.coverage().has_majority(|disk| !stopped.contains(&disk));
         let mut told = BTreeSet::new();
         for (disk, entry) in self.entries(position) {
             if stopped.contains(&disk) {
                 continue;
             }
-            match self.fate_of(disk, entry, position, prefix) {
+            match self.fate_of(disk, entry, position, (prefix, wanted)) {
                 EntryFate::Passed => continue,
                 EntryFate::Told if told.contains(&entry.key) => continue,
                 EntryFate::Told if told.len() < limit => {
@@ -186,7 +206,9 @@ impl FeedRound {
                 stopped.insert(*disk);
             }
         }
-        self.go_back_before_marks(&mut page);
+        if wanted == Wanted::Values {
+            self.go_back_before_marks(&mut page);
+        }
         let is_read_out = || match stopped.is_empty() {
             true => self.has_majority,
             false => self.coverage().has_majority(|disk| !stopped.contains(&disk)),
@@ -217,7 +239,7 @@ impl FeedRound {
         disk: DiskId,
         entry: &FeedEntry,
         position: &Stamps,
-        prefix: &[u8],
+        (prefix, wanted): (&[u8], Wanted),
     ) -> EntryFate {
         let key = self.keys.get(&entry.key).filter(|_| entry.key.as_bytes().starts_with(prefix));
         // Skip keys outside the prefix, and entries from a vnode that no longer holds the key. Such a vnode hands its
@@ -225,14 +247,17 @@ impl FeedRound {
         let Some((key, place)) = key.and_then(|key| Some((key, key.place_of(disk, entry)?))) else {
             return EntryFate::Passed;
         };
-        let KeyReplica { held: Some(held), is_in_read, .. } = &key.replicas[place] else {
+        let KeyReplica { held: Some(held), is_in_read, has_later_mark } = &key.replicas[place]
+        else {
             return EntryFate::Stuck;
         };
         match key.read {
             _ if key.is_known(held.state, position) => EntryFate::Passed,
+            _ if key.is_obstructed && wanted == Wanted::Keys => EntryFate::Told,
             KeyRead::Skipped => EntryFate::Postponed,
             KeyRead::Failed => EntryFate::Stuck,
             KeyRead::Shows(_) if !is_in_read => EntryFate::Stuck,
+            KeyRead::Shows(_) if *has_later_mark && wanted == Wanted::Values => EntryFate::Stuck,
             KeyRead::Shows(state) if key.is_known(state, position) => EntryFate::Passed,
             KeyRead::Shows(_) => EntryFate::Told,
         }

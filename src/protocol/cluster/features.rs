@@ -11,6 +11,7 @@ use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::indexes::INDEXES;
 use super::limits::LIMITS;
+use super::site_history::{SITE_HISTORY, SiteHistory};
 use super::sites::{SITES, Sites};
 use super::tokens::Tokens;
 use super::{Change, ChangeError, ClusterState};
@@ -64,6 +65,7 @@ pub struct Features {
     pub(super) limits: BTreeMap<Bucket, Limits>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) sites: Arc<Sites>,
+    pub(super) site_history: Arc<SiteHistory>,
     pub(super) drops: Drops,
     pub(super) declared: BTreeSet<Bucket>,
     pub(super) is_declared_only: bool,
@@ -82,6 +84,7 @@ impl From<Tagged> for Features {
             limits: fields.get(LIMITS).unwrap_or_default(),
             tokens: Arc::new(Tokens::in_fields(&fields)),
             sites: Arc::new(fields.get(SITES).unwrap_or_default()),
+            site_history: Arc::new(fields.get(SITE_HISTORY).unwrap_or_default()),
             drops: fields.get(DROPS).unwrap_or_default(),
             declared: fields.get(DECLARED).unwrap_or_default(),
             is_declared_only: fields.get(DECLARED_ONLY).unwrap_or_default(),

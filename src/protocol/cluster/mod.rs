@@ -22,6 +22,7 @@ mod moves;
 pub mod register;
 pub mod renewal;
 mod revoked;
+pub mod site_history;
 pub mod sites;
 mod state;
 mod tokens;

@@ -62,6 +62,12 @@ pub enum SiteError {
     /// The request breaks a rule of sharing.
     #[error("{0}")]
     Conflict(String),
+    /// This site was rolled back, and has not rejoined the others.
+    #[error(
+        "the site was restored from older copies of its disks, so sharing has stopped in both directions; run \
+         `starling site rejoin` at the restored site"
+    )]
+    RolledBack,
     /// The other site gave no usable response.
     #[error("{0}")]
     Unreachable(String),
@@ -109,7 +115,7 @@ impl Sites {
     }
 
     /// Whether a bucket has ever had other sites.
-    pub fn has_ever_shared(&self, bucket: &Bucket) -> bool {
+    pub(super) fn has_ever_named(&self, bucket: &Bucket) -> bool {
         self.lists.contains_key(bucket)
     }
 
@@ -176,6 +182,10 @@ impl Features {
         if sites != *self.sites {
             self.set(SITES, &sites);
             self.sites = Arc::new(sites);
+            if self.sites.shared().next().is_none() {
+                // A rollback can't harm the sites that join later.
+                self.change_site_history(|history| history.halt = None);
+            }
         }
         result
     }
@@ -217,6 +227,9 @@ pub fn with_sites(
         return Err(ChangeError::EpochChanged);
     }
     let mut next = state.or_next(next)?;
+    if !sites.has_ever_named(bucket) {
+        next.features.change_site_history(|history| history.unused.extend([bucket.clone()]));
+    }
     next.features.change_sites(|sites| {
         sites.lists.insert(bucket.clone(), change.after.keys().cloned().collect())
     });

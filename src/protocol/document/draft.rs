@@ -7,7 +7,7 @@ use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
 use super::state::{DocumentState, Slot, WriteTime};
 use super::{Counters, DocumentError, DocumentLimit, WriteKind};
 use crate::causality::{
-    Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Record, Resolve, Value,
+    Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Record, Resolve, Text, Value,
 };
 use crate::operation::OperationError;
 use starling_types::{ActorId, Lifespan, Ttl};
@@ -32,6 +32,8 @@ pub struct DocumentWrite {
     lifespan: Lifespan,
     intent: Option<Intent>,
     sender: Option<Sender>,
+    /// The metadata of a PUT. It holds at most the date of the original write.
+    meta: Vec<(Text, Text)>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +65,8 @@ pub struct DocumentDraft {
     expires_ms: Option<u64>,
     /// The size before the first write.
     size_before: DocumentSize,
+    /// The metadata of the last write.
+    meta: Vec<(Text, Text)>,
 }
 
 impl DocumentWrite {
@@ -105,7 +109,9 @@ impl DocumentWrite {
                     .into(),
             ));
         }
-        Ok(Self { change, lifespan, intent: None, sender: None })
+        let put = content.value().filter(|_| matches!(change, DocumentChange::Put(_)));
+        let meta = put.map(|value| value.meta.clone()).unwrap_or_default();
+        Ok(Self { change, lifespan, intent: None, sender: None, meta })
     }
 
     /// The same write with its `Idempotency-Key` and its `Starling-Sender`.
@@ -152,6 +158,7 @@ pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentEr
         lifespan: Lifespan::default(),
         intent: None,
         sender: None,
+        meta: Vec::new(),
     })?;
     draft.finish(most_bytes).map(drop)
 }
@@ -168,7 +175,8 @@ impl DocumentDraft {
         let expires_ms =
             current.has_live_value().then(|| current.expires_ms(Resolve::Siblings).unwrap_or(0));
         let fields = state.fields();
-        Ok(Self { size_before: DocumentSize::of(&fields), state, writer, fields, expires_ms })
+        let size_before = DocumentSize::of(&fields);
+        Ok(Self { state, writer, fields, expires_ms, size_before, meta: Vec::new() })
     }
 
     /// Looks for the receipt of a write.
@@ -205,6 +213,7 @@ impl DocumentDraft {
             DocumentChange::Touch | DocumentChange::Delete => {}
         }
         let at = self.next_time();
+        self.meta.clone_from(&write.meta);
         self.expires_ms = Some(match (write.lifespan, self.expires_ms) {
             (Lifespan::Kept, Some(expires_ms)) => expires_ms,
             (lifespan, _) => lifespan.first_end_ms(self.writer.now_ms, self.writer.ttl),
@@ -263,7 +272,8 @@ impl DocumentDraft {
                 return Err(DocumentLimit::StoredBytes.into());
             }
         }
-        let content = Content::Value(Value { body: body.into(), ..Value::default() });
+        let value = Value { meta: self.meta, body: body.into(), ..Value::default() };
+        let content = Content::Value(value);
         Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })
     }
 

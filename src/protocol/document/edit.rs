@@ -70,7 +70,7 @@ fn invalid<T>(why: String) -> Result<T, DocumentError> {
 
 /// Returns the body of an edit or a document. Rejects metadata and a content encoding.
 pub(super) fn plain_body(value: &Value) -> Result<&[u8], DocumentError> {
-    if value.meta.is_empty() && value.content_encoding.is_none() {
+    if value.shown_meta().next().is_none() && value.content_encoding.is_none() {
         return Ok(&value.body);
     }
     invalid("edits and documents have no metadata and no Content-Encoding; send plain JSON, and keep metadata in fields".into())

@@ -79,7 +79,7 @@ pub fn edit_value(
         .content_type
         .filter(|named| named.contains("json"))
         .or(Some(Text::from_static(JSON_TYPE)));
-    Ok(Some((Value { body: text.into(), ..value }, counters)))
+    Ok(Some((Value { body: text.into(), ..value.rewritten() }, counters)))
 }
 
 fn parse_stored(body: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> {

@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::draft::Draft;
+pub use self::indexes::MOST_ROW_BYTES;
 use self::indexes::{Duplicate, has_room};
 use super::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, MOST_READ_MEMORY,

@@ -33,7 +33,7 @@ pub use era::{CLOCK_STEP_MS, EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, Rec
 pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, GroupOrders, MemberId};
 pub use indexes::{BuildStep, GroupBuild, GroupIndexes};
 pub use log::{LogEntry, LogHead, LogLimit, LogPayload, LogPosition, LogWrite, MemberLog};
-pub use machine::StateMachine;
+pub use machine::{MOST_ROW_BYTES, StateMachine};
 pub use member::{GroupMember, MemberEffect, TICK_MS};
 pub use packet::{Packet, PacketBody};
 pub use rows::{Dated, DatedRow, RowName, StateHead, StateRow};

@@ -18,8 +18,8 @@ use crate::world::{World, node_id};
 use starling_api::replication::ExpectedRecord;
 use starling_node::Node;
 use starling_node::operation::{
-    ReplicationAsk, ReplicationRequest, ReplicationResponse, Service, SiteAddress, SiteError,
-    SiteFailure, SiteIdentity, SiteTransport, TopologyError, longest_silence,
+    ReplicationAsk, ReplicationRequest, ReplicationResponse, Service, SiteAddress, SiteFailure,
+    SiteIdentity, SiteTransport, longest_silence,
 };
 use starling_protocol::causality::Record;
 use starling_storage::BoxFuture;
@@ -42,7 +42,7 @@ impl Question {
     fn of(ask: &ReplicationAsk) -> Self {
         let allows_absence = |key: &ExpectedRecord| key.digests[1].0 == Record::absent().digest();
         match ask {
-            ReplicationAsk::Describe => Self::Describe,
+            ReplicationAsk::Describe { .. } => Self::Describe,
             ReplicationAsk::Changes { .. } => Self::Changes,
             ReplicationAsk::Records { .. } => Self::Records,
             ReplicationAsk::Holds { keys } if keys.iter().any(allows_absence) => Self::MayFence,
@@ -272,10 +272,7 @@ impl SiteTransport for SiteUplink {
             let response = call.await.map_err(|_| SiteFailure::silent(silence))??;
             let shown = response.as_ref().map_err(ToString::to_string);
             self.note(&format!("<- {url} {bucket}"), &shown);
-            response.map_err(|error| match error {
-                TopologyError::Site(SiteError::Conflict(why)) => SiteFailure::Conflict(why),
-                other => SiteFailure::Failed(other.to_string()),
-            })
+            Ok(response?)
         })
     }
 }

@@ -19,6 +19,7 @@ const HEAD_BYTES: usize = 9;
 /// | `k` | n, partition, key | [`frame`](crate::frame): the stamp of the key's entry, and its expiries |
 /// | `x` | date (8), n, partition, key | empty: a value of the key expires then |
 /// | `l` | n, partition, stamp | empty: the greatest stamp is the vnode's limit |
+/// | `m` | nothing | [`frame`](crate::frame): a date that no expiry mark exceeds |
 /// | `s` | n, partition | one byte: progress of adding the vnode's records to the feed |
 #[derive(Clone, Copy, Debug)]
 pub struct FeedRows(pub FeedId);
@@ -102,6 +103,11 @@ impl FeedRows {
     pub fn parse_limit(row: &[u8]) -> Option<(VnodeId, ChangeStamp)> {
         let (vnode, stamp) = row.get(HEAD_BYTES..)?.split_at_checked(VNODE_PREFIX_BYTES)?;
         Some((parse_vnode_key(vnode)?, parse_stamp(stamp)?))
+    }
+
+    /// The row with a date that no expiry mark exceeds.
+    pub fn latest_mark(self) -> Bytes {
+        self.row(b'm', &[])
     }
 
     /// The row that tracks the scan that adds a vnode's existing records to the feed.

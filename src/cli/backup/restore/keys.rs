@@ -66,7 +66,8 @@ fn entry_of(key: &Key, versions: &[Version]) -> Entry {
             entry.value = Some(STANDARD.encode(&value.body));
             entry.content_type = value.content_type.as_ref().map(|it| it.as_str().into());
             entry.content_encoding = value.content_encoding.as_ref().map(|it| it.as_str().into());
-            let meta = value.meta.iter();
+            entry.modified = value.written().map(ToString::to_string).or(entry.modified);
+            let meta = value.shown_meta();
             entry.meta =
                 meta.map(|(name, text)| (name.as_str().into(), text.as_str().into())).collect();
         }

@@ -92,6 +92,7 @@ struct Restoring<'a> {
     contents: Arc<BackupContents>,
     limits: Limits,
     clock: NodeClock,
+    keeps_dates: bool,
 }
 
 pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
@@ -103,7 +104,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     for gap in coverage::gaps(&plan) {
         tell!("starling: acknowledged writes may be missing: {gap}");
     }
-    let Cluster { cluster_id, limits, clock } = Cluster::fetch(&client).await?;
+    let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let identity = json!([plan.id.to_string(), cluster_id, args.part.bucket, args.new_name]);
     let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity.to_string())?;
     let own = BegunRestore {
@@ -116,7 +117,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
         }
         let contents = Arc::new(documents.open(&target, &workspace, &args.part, clock).await?);
-        let restoring = Restoring { args: &args, client, contents, limits, clock };
+        let restoring = Restoring { args: &args, client, contents, limits, clock, keeps_dates };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
         if !args.yes {
@@ -274,6 +275,7 @@ impl Restoring<'_> {
             level: Some(self.args.consistency),
             jobs: self.args.jobs,
             clock: self.clock,
+            keeps_dates: self.keeps_dates,
             is_lww: limits.is_lww,
             is_exact: limits.is_exact,
             replacing: match self.args.only_missing {

@@ -21,12 +21,13 @@ const READ_BYTES: u32 = 4 << 20;
 pub type KeyDigests = Vec<(Key, Option<u64>)>;
 
 impl Coordinator {
-    /// Lists up to `limit` keys at quorum. Also returns the position to resume from; `None` at the end.
+    /// Lists up to `limit` keys at a level. Also returns the position to resume from; `None` at the end. A damaged key is
+    /// listed without a digest.
     pub async fn list_digests(
         &self,
         layout: &Layout,
         terms: &CallTerms,
-        bucket: &Bucket,
+        (bucket, level): (&Bucket, Level),
         mut at: CopyPoint,
         limit: usize,
     ) -> Result<(KeyDigests, Option<CopyPoint>), OperationError> {
@@ -39,7 +40,7 @@ impl Coordinator {
                 bucket: bucket.clone(),
                 range: KeyRange::all().resume_at(at.start.clone()),
                 order: Order::Ascending,
-                level: Level::Quorum,
+                level,
                 part: Part::Outline,
                 max_records: (limit - listed.len()).max(1) as u32,
                 max_bytes: READ_BYTES,
@@ -48,7 +49,15 @@ impl Coordinator {
             let partitions = (at.partition..end).take(count as usize);
             let sets = partitions.map(|number| layout.set_in(bucket, PartitionId::new(number)));
             for pages in self.read_pages(&job, sets.collect()).await? {
-                let pages = pages?;
+                let pages = match (pages, Key::new(at.start.clone())) {
+                    // A replica's page ends at its first damaged key, so the next page fails at exactly that key.
+                    (Err(OperationError::Damaged(_)), Ok(key)) => {
+                        let start = Order::Ascending.behind(key.as_bytes());
+                        listed.push((key, None));
+                        return Ok((listed, Some(CopyPoint { start, ..at })));
+                    }
+                    (pages, _) => pages?,
+                };
                 let records = pages.iter().flat_map(|page| &page.records);
                 let digests: BTreeMap<Key, u64> =
                     records.map(|record| (record.key.clone(), record.digest)).collect();

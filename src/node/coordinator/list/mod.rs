@@ -34,7 +34,7 @@ use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, 
 use starling_protocol::cluster::groups::partition_of_group;
 use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
 use starling_protocol::operation::OperationError;
-use starling_protocol::quorum::Places;
+use starling_protocol::quorum::{Places, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_storage::BoxFuture;
 use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
@@ -247,7 +247,11 @@ impl Coordinator {
             true => Level::One,
             false => self.level_of(layout, list),
         };
-        let (groups, repair) = (self.read_quorums(&set, level), self.repair_mode(&set));
+        let repair = match self.repair_mode(&set) {
+            RepairMode::Blocking if list.terms.freshness.is_unrepaired => RepairMode::Async,
+            repair => repair,
+        };
+        let groups = self.read_quorums(&set, level);
         let mut reading =
             self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());

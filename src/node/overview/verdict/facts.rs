@@ -2,7 +2,7 @@
 
 use starling_peer::messages::{ExactTrouble, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
-use starling_protocol::pull::PullNote;
+use starling_protocol::pull::{LinkNote, PullNote};
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
 /// The cluster as one node knows it. An empty or `None` field means that the situation does not apply.
@@ -87,6 +87,8 @@ pub struct Facts {
     /// The buckets that store more than their limit.
     pub over_quota: Vec<Bucket>,
     pub pulls: Vec<PullFacts>,
+    /// This site was rolled back, and has not rejoined the other sites.
+    pub is_rolled_back: bool,
 }
 
 /// The pull of a bucket from another site.
@@ -95,6 +97,7 @@ pub struct PullFacts {
     pub site: SiteName,
     pub bucket: Bucket,
     pub note: PullNote,
+    pub link: LinkNote,
 }
 
 /// An index that is not built on all nodes that are up.

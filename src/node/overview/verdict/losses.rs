@@ -161,7 +161,13 @@ pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
         let accept = "Write them again with the header `Starling-Context: none`, or accept the loss: they then read as \
                       if never written.";
         let command = Some("starling cluster repair --accept-loss".into());
-        return Some(of(act).because(why).advise("Decide", accept, command));
+        let mut finding = of(act).because(why);
+        if !facts.pulls.is_empty() {
+            let wait = "Keys of shared buckets are repaired within a minute from a site that had pulled them. Accepting \
+                        the loss brings that site's older values of the others.";
+            finding = finding.advise("First", wait, Some("starling site status".into()));
+        }
+        return Some(finding.advise("Decide", accept, command));
     }
     // Report nothing while all nodes are up, because damaged records are then repaired automatically.
     if facts.damaged_keys == 0 || facts.down.is_empty() {

@@ -1,9 +1,9 @@
-//! Pulls from other sites that are stuck or behind.
+//! Findings about other sites: rollbacks, pulls that are stuck or behind in either direction, and wrong clocks.
 
 use super::words::{list, span};
 use super::{CopiesLeft, Facts, Finding, PullFacts};
 use crate::view::Severity;
-use starling_protocol::pull::PullTrouble;
+use starling_protocol::pull::{Contact, PullNote, PullTrouble};
 
 const WARN_AFTER_MS: u64 = 60_000;
 
@@ -12,8 +12,45 @@ const MAY_DIFFER: &str = "Sites may differ.";
 
 const STATUS: &str = "starling site status";
 
+pub fn rolled_back(facts: &Facts) -> Option<Finding> {
+    let (who, place) = match facts.is_rolled_back {
+        true => ("This site".to_owned(), "here".to_owned()),
+        false => {
+            let site =
+                &facts.pulls.iter().find(|pull| pull.link.contact == Contact::RolledBack)?.site;
+            (format!("Site {site}"), format!("at {site}"))
+        }
+    };
+    let act = format!(
+        "{who} was restored from older copies of its disks: run `starling site rejoin` {place}."
+    );
+    let why = "Sharing has stopped in both directions, because the restored disks may hold keys that were deleted since.";
+    let rejoin = format!(
+        "Run this {place}. It removes those keys, keeps the writes made since the restore, and resumes the sharing."
+    );
+    let finding = Finding::new(Severity::Warn, "site-rolled-back", MAY_DIFFER, act).because(why);
+    Some(finding.advise("Do", rejoin, Some("starling site rejoin".into())))
+}
+
+/// The pulls that no rollback stops.
+fn running(facts: &Facts) -> impl Iterator<Item = &PullFacts> + Clone {
+    facts
+        .pulls
+        .iter()
+        .filter(|pull| !facts.is_rolled_back && pull.link.contact != Contact::RolledBack)
+}
+
+fn is_stuck(note: &PullNote) -> bool {
+    note.trouble.as_ref().is_some_and(|(_, age_ms)| *age_ms >= WARN_AFTER_MS)
+}
+
+/// How long a pull has been without the latest writes, if that needs a warning. A first copy counts from its start.
+fn lag_ms(note: &PullNote) -> Option<u64> {
+    note.behind_ms.or(note.copy_ms()).filter(|ms| *ms >= WARN_AFTER_MS)
+}
+
 pub fn stuck(facts: &Facts) -> Option<Finding> {
-    let troubled = facts.pulls.iter().filter_map(|pull| Some((pull, pull.note.trouble.as_ref()?)));
+    let troubled = running(facts).filter_map(|pull| Some((pull, pull.note.trouble.as_ref()?)));
     let stuck = troubled.filter(|(_, (_, age_ms))| *age_ms >= WARN_AFTER_MS);
     let (PullFacts { site, bucket, .. }, (trouble, age_ms)) =
         stuck.clone().max_by_key(|(_, (_, age_ms))| *age_ms)?;
@@ -58,13 +95,15 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
 }
 
 pub fn behind(facts: &Facts) -> Option<Finding> {
-    let is_stuck = |pull: &PullFacts| {
-        pull.note.trouble.as_ref().is_some_and(|(_, age_ms)| *age_ms >= WARN_AFTER_MS)
+    let flowing = running(facts).filter(|pull| !is_stuck(&pull.note));
+    let PullFacts { site, bucket, note, .. } = flowing.max_by_key(|pull| lag_ms(&pull.note))?;
+    let behind = span(lag_ms(note)? / 1_000);
+    let act = match note.is_copying() && note.trouble.is_none() {
+        true => format!(
+            "Bucket {bucket} is being copied from site {site}, and is {behind} behind: wait for the copy."
+        ),
+        false => format!("Bucket {bucket} is {behind} behind site {site}: {}.", remedy(facts)),
     };
-    let flowing = facts.pulls.iter().filter(|pull| !pull.note.is_copying() && !is_stuck(pull));
-    let PullFacts { site, bucket, note } = flowing.max_by_key(|pull| pull.note.behind_ms)?;
-    let behind = span(note.behind_ms.filter(|ms| *ms >= WARN_AFTER_MS)? / 1_000);
-    let act = format!("Bucket {bucket} is {behind} behind site {site}: {}.", remedy(facts));
     Some(
         Finding::new(Severity::Warn, "site-behind", MAY_DIFFER, act)
             .because(format!("Newer writes may exist only at {site}, and would be lost with it."))
@@ -74,6 +113,47 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
                 Some(STATUS.into()),
             ),
     )
+}
+
+/// Reports the other direction. If the other site does not respond, `stuck` reports that instead.
+pub fn not_pulled(facts: &Facts) -> Option<Finding> {
+    let reached = running(facts).filter(|pull| pull.link.is_reached());
+    let late = reached.filter_map(|pull| {
+        let note = pull.link.reverse.as_ref()?;
+        let failing_ms =
+            note.trouble.as_ref().filter(|_| is_stuck(note) && note.is_failing()).map(|it| it.1);
+        Some((pull, note, lag_ms(note).or(failing_ms)?))
+    });
+    let (PullFacts { site, bucket, .. }, note, lag_ms) = late.max_by_key(|(.., lag_ms)| *lag_ms)?;
+    let remedy = if note.trouble.is_none() && note.is_copying() {
+        "wait for its copy"
+    } else {
+        "check its pull"
+    };
+    let act = format!(
+        "Site {site} lacks the last {} of writes to bucket {bucket}: {remedy}.",
+        span(lag_ms / 1_000)
+    );
+    let finding = Finding::new(Severity::Warn, "site-not-pulling", MAY_DIFFER, act)
+        .because("These writes exist only here, and would be lost with this site.");
+    Some(finding.advise(
+        "First",
+        format!("See the state and the error of the pull at {site}."),
+        Some(STATUS.into()),
+    ))
+}
+
+pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
+    // The node that has compared the clocks may be the one that is wrong.
+    let pulls = facts.pulls.iter().filter(|_| facts.wrong_clocks.is_empty());
+    let wrong = pulls.filter_map(|pull| Some((&pull.site, pull.link.wrong_clock_ms()?)));
+    let (site, ms) = wrong.max_by_key(|(_, ms)| ms.unsigned_abs())?;
+    let (by, way) = (span(ms.unsigned_abs() / 1_000), if ms > 0 { "ahead of" } else { "behind" });
+    let act = format!("The clock of site {site} is {by} {way} this site's: correct the wrong one.");
+    let why = "The site whose clock is ahead wins concurrent writes with `lww`, and sees values expire early.";
+    let finding = Finding::new(Severity::Warn, "site-clock-wrong", facts.data(), act).because(why);
+    let check = "On the machines of both sites, see whether the time is synchronised.";
+    Some(finding.advise("The clock", check, Some("timedatectl".into())))
 }
 
 /// The action for a pull that makes no progress. A pull writes to a quorum, so the cause may be at this site.

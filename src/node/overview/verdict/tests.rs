@@ -454,7 +454,12 @@ fn a_failing_pull_is_not_blamed_on_the_other_site_while_this_one_takes_no_writes
             let mut note = PullNote::default();
             note.trouble = Some((PullTrouble::Failing("why".into()), age_ms));
             note.behind_ms = Some(60_000);
-            facts.pulls = vec![PullFacts { site: site.clone(), bucket: bucket.clone(), note }];
+            facts.pulls = vec![PullFacts {
+                site: site.clone(),
+                bucket: bucket.clone(),
+                note,
+                link: <_>::default(),
+            }];
             let VerdictView { sentence, also, .. } = verdict(&facts);
             let told = also.last().unwrap_or(&sentence);
             assert!(told.ends_with(&format!("{state} site nyc: {action}")), "{told}");
@@ -468,7 +473,7 @@ fn all_buckets_with_stuck_pulls_from_a_site_are_named() {
         let mut note = PullNote::default();
         note.trouble = Some((PullTrouble::Failing("why".into()), age_ms));
         let site = SiteName::new("nyc").expect("valid");
-        PullFacts { site, bucket: Bucket::new(bucket).expect("valid"), note }
+        PullFacts { site, bucket: Bucket::new(bucket).expect("valid"), note, link: <_>::default() }
     };
     let pulls = [("a", 61_000), ("b", 62_000), ("c", 60_000), ("recent", 1_000)].map(pull).into();
     let told = format!("{:?}", verdict(&Facts { pulls, ..well(3) }));

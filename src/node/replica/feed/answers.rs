@@ -209,6 +209,7 @@ impl Replica {
     async fn held_key(self: &Arc<Self>, feed: &Feed, place: &Place) -> Result<HeldKey, Refusal> {
         let (record, bytes) = self.summary(place).await?;
         let row = self.key_row(feed, place).await?;
+        feed.note_mark(row.expiries.expired_ms);
         let state = feed.state.borrow();
         let is_listed =
             state.listing(place.vnode) != Listing::Again && !record.versions().is_empty();
@@ -222,6 +223,15 @@ impl Replica {
             state: KeyState { digest: record.digest(), expired_ms: row.expiries.expired_ms },
             since: is_listed.then(|| row.stamp.unwrap_or(unlisted_since)),
         })
+    }
+
+    /// The stamp from which on a key's present record is listed. `None` if the list can't tell.
+    pub(in crate::replica) async fn listed_since(&self, place: &Place) -> Option<ChangeStamp> {
+        let feed = self.feeds.of(&*self.layout.get()?, &place.path.bucket)?;
+        let row = self.key_row(&feed, place).await.ok()?;
+        let state = feed.state.borrow();
+        let is_listed = state.listing(place.vnode) != Listing::Again && !state.is_damaged;
+        is_listed.then(|| row.stamp.unwrap_or_else(|| state.limit(place.vnode)))
     }
 
     /// A record without its values, and its stored length. Does not count towards R.

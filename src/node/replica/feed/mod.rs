@@ -1,10 +1,11 @@
 //! This node's change feeds, one for each bucket that has `changes` on (correctness, section 13). A feed is a list with
 //! one entry for each changed key, ordered by a sequence number, the *stamp*.
 //!
-//! `moves` updates a list in the same batch as the record, `answers` reads it for coordinators, and `upkeep` does the
-//! recurring work. This file has the in-memory state of a list.
+//! `moves` updates a list in the same batch as the record, `answers` reads it for coordinators, and `upkeep` and `marks`
+//! do the recurring work. This file has the in-memory state of a list.
 
 mod answers;
+mod marks;
 pub(super) mod moves;
 mod upkeep;
 pub(super) mod waiters;
@@ -21,9 +22,10 @@ use starling_protocol::changes::{ChangeStamp, FeedId};
 use starling_protocol::cluster::TransitionPhase;
 use starling_protocol::quorum::majority;
 use starling_storage::schema::FeedRows;
-use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space};
+use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, frame};
 use starling_types::{Bucket, Level, VnodeId};
 
+use self::moves::ROW_FORMAT;
 pub use answers::ANSWER_MARGIN;
 pub use upkeep::FeedUpkeep;
 
@@ -62,6 +64,8 @@ struct FeedState {
     restarts: u64,
     /// No value expires before this date, in ms since 1970.
     earliest_ms: u64,
+    /// No known expiry mark is later than this date. It lies in the future after the clock was set back.
+    latest_mark_ms: u64,
     /// A row could not be read. The list is not served until it is emptied.
     is_damaged: bool,
 }
@@ -94,6 +98,12 @@ impl Feed {
             false
         });
         result.expect("the change has run")
+    }
+
+    fn note_mark(&self, expired_ms: u64) {
+        if expired_ms > 0 {
+            self.with(|state| state.latest_mark_ms = state.latest_mark_ms.max(expired_ms));
+        }
     }
 
     fn note_damage(&self) {
@@ -159,14 +169,17 @@ impl Feeds {
             range = range.resume_behind(row);
             let Some(rows) = FeedRows::of_row(row) else { continue };
             range = range.resume_at(rows.all().1);
-            let mut ranges = vec![rows.limits(), rows.scans()];
+            let mut ranges =
+                vec![rows.limits(), rows.scans(), KeyRange::prefix(rows.latest_mark())];
             let end = ChangeStamp { start, count: u64::MAX };
             ranges.extend(counts_on.then(|| rows.entries(ChangeStamp::default(), end)));
             let found = disk.store.scan_each(Space::Changes, ranges, usize::MAX).await?;
             feeds.named(rows.0).with(|state| {
                 let last =
-                    found.get(2).and_then(|entries| FeedRows::parse_entry(&entries.last()?.0));
+                    found.get(3).and_then(|entries| FeedRows::parse_entry(&entries.last()?.0));
                 state.count = last.map_or(0, |last| last.count);
+                let mark = found[2].first().and_then(|(_, it)| frame::decode(it, ROW_FORMAT).ok());
+                state.latest_mark_ms = mark.unwrap_or_default();
                 // The greatest limit of a vnode comes last.
                 state
                     .limits

@@ -121,6 +121,7 @@ impl EntryMove {
         let after = match *change {
             RowChange::Listed(expiries) => {
                 open.last += 1;
+                feed.note_mark(expiries.expired_ms);
                 let stamp = feed.stamp(open.last);
                 batch.put(
                     Space::Changes,

@@ -33,22 +33,24 @@ const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 4 << 20 };
 
 /// An operation on the rows of some keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Chore {
+pub(super) enum Chore {
     /// Add feed entries for expired values, and record the next expiry.
     Expire,
     ListAgain,
+    /// List a key again, with only the expiries that have passed by now.
+    Withdraw,
     Forget,
 }
 
 /// One bucket's feed in one cluster state.
-struct Followed<'a> {
-    layout: &'a Layout,
+pub(super) struct Followed<'a> {
+    pub layout: &'a Layout,
     bucket: &'a Bucket,
-    feed: Arc<Feed>,
+    pub feed: Arc<Feed>,
 }
 
 impl Followed<'_> {
-    fn place(&self, vnode: VnodeId, key: Key) -> Place {
+    pub fn place(&self, vnode: VnodeId, key: Key) -> Place {
         Place::new(vnode, KeyPath { bucket: self.bucket.clone(), key })
     }
 }
@@ -62,8 +64,10 @@ struct VnodeScan {
 }
 
 pub struct FeedUpkeep {
-    replica: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     scans: BTreeMap<FeedId, VnodeScan>,
+    /// The key rows that are yet to be searched for marks in the future.
+    pub(super) withdrawals: BTreeMap<FeedId, KeyRange>,
     /// The cluster state for which all scans and removals have finished.
     tidy_at: Option<StateStamp>,
     has_more: bool,
@@ -94,6 +98,7 @@ impl FeedUpkeep {
         Self {
             replica: Arc::clone(replica),
             scans: BTreeMap::new(),
+            withdrawals: BTreeMap::new(),
             tidy_at: None,
             has_more: false,
         }
@@ -114,6 +119,7 @@ impl FeedUpkeep {
                 replica.empty_feed(one.bucket, one.feed.rows.0).await?;
                 self.tidy_at = None;
             }
+            has_more |= self.withdraw_marks(one).await?;
             has_more |= self.expire(one).await?;
         }
         if self.tidy_at != Some(layout.stamp) {
@@ -177,6 +183,10 @@ impl FeedUpkeep {
                 None => {}
             }
             batch.delete(Space::Changes, row);
+        }
+        if !places.is_empty() {
+            let latest_ms = followed.feed.state.borrow().latest_mark_ms;
+            followed.store_latest_mark(&mut batch, latest_ms.max(now_ms));
         }
         self.apply(followed, Chore::Expire, places.into_values().collect(), batch).await?;
         Ok(next_ms)
@@ -291,12 +301,13 @@ impl FeedUpkeep {
             disk.commit(batch, Syncing::Later).await?;
             feeds.lock().remove(&id);
             self.scans.remove(&id);
+            self.withdrawals.remove(&id);
         }
         Ok(())
     }
 
     /// Locks the keys, appends the chore's writes to the batch, and commits it.
-    async fn apply(
+    pub(super) async fn apply(
         &self,
         followed: &Followed<'_>,
         chore: Chore,
@@ -339,6 +350,9 @@ impl FeedUpkeep {
             Err(Refusal::Quarantined) => Summary::default(),
             read => read?.0,
         };
+        if chore == Chore::Withdraw {
+            return Ok(RowChange::Listed(Expiries::of(&record, self.replica.runtime.shared_ms())));
+        }
         let marked_ms = before.expiries.expired_ms;
         let expiries = Expiries::of(&record, self.replica.runtime.shared_ms().max(marked_ms));
         Ok(match chore == Chore::ListAgain || expiries.expired_ms > marked_ms {

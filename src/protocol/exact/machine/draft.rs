@@ -103,7 +103,7 @@ impl<'a> Draft<'a> {
             }
             KeyAction::Put(value, lifespan) => (Some(value), lifespan),
             KeyAction::Touch(lifespan) => {
-                (Some(self.value(&key).ok_or(OperationFailure::Condition)?), lifespan)
+                (Some(self.value(&key).ok_or(OperationFailure::Condition)?.rewritten()), lifespan)
             }
             KeyAction::Delete => (None, Lifespan::Endless),
             KeyAction::Edit { source, lifespan, most_bytes } => {

@@ -16,7 +16,7 @@ use starling_types::{IndexName, Key};
 
 /// A command processes no more keys once their old or their new index rows reach this size. The other limits are not
 /// enough, because a small value can have megabytes of rows.
-const MOST_ROW_BYTES: u64 = 8 << 20;
+pub const MOST_ROW_BYTES: u64 = 8 << 20;
 
 /// The bytes counted for a row in addition to its position.
 const ROW_OVERHEAD: u64 = 64;

@@ -1,0 +1,57 @@
+//! `starling site rejoin`.
+
+use anyhow::{bail, ensure};
+use clap::Args;
+
+use super::{SITES_PATH, change, list};
+use crate::client::NodeArgs;
+use crate::exit::WrongUsage;
+use crate::features::SITES;
+use crate::output;
+use starling_api::sites::{PullView, RolledBack, SitesView};
+
+#[derive(Args, Debug)]
+pub(crate) struct RejoinArgs {
+    /// Rejoin even if no rollback was noticed, or if keys that were deleted since may return
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(super) async fn run(args: &RejoinArgs) -> anyhow::Result<()> {
+    let client = args.node.client()?;
+    let mut view: SitesView = SITES.explain(&client, client.get(SITES_PATH).await).await?;
+    view.sites.retain(|_, site| !site.buckets.is_empty());
+    ensure!(!view.sites.is_empty(), "this cluster shares no bucket, so it has nothing to rejoin");
+    if let Some(doubt) = doubt(&view).filter(|_| !args.yes) {
+        bail!(WrongUsage(format!("nothing was changed: {doubt}")));
+    }
+    change(&client, client.request("POST", "/v1/cluster/rejoin")).await?;
+    let waits = view.sites.keys().map(|name| format!("`starling site wait {name}`"));
+    let names = list::join(view.sites.keys());
+    Ok(output::write_line(&format!(
+        "rejoining {names}; wait for the end with {}",
+        list::join(waits)
+    ))?)
+}
+
+/// The reason why a rejoin needs the operator's consent.
+fn doubt(view: &SitesView) -> Option<String> {
+    let pulls = || view.sites.values().flat_map(|site| &site.buckets);
+    let is_at = |place| pulls().any(|(_, pull)| pull.rolled_back == Some(place));
+    if !is_at(RolledBack::Here) {
+        // If another site was rolled back, the node refuses and names it.
+        let why = "no rollback of this site was noticed. Say --yes if its disks were restored all the same";
+        return (!is_at(RolledBack::There)).then(|| why.into());
+    }
+    let knows_lag =
+        |pull: &PullView| pull.reverse.as_ref().is_some_and(|it| it.behind_seconds.is_some());
+    let is_covered = |bucket| pulls().any(|(other, pull)| other == bucket && knows_lag(pull));
+    let (bucket, _) =
+        pulls().find(|(bucket, pull)| pull.named_there != Some(false) && !is_covered(*bucket))?;
+    Some(format!(
+        "no other site has reported how far it had pulled {bucket}, so keys that were deleted since the copy may \
+         return. Retry when `starling site status` shows a time under REVERSE, or say --yes"
+    ))
+}

@@ -1,0 +1,93 @@
+//! Notices that this site was restored from older copies of its disks (correctness, section 19, rule 12).
+//!
+//! Each other site remembers the last position that it got from this one, and sends it with every request and response.
+//! Its witnesses say how far this site's disks had got.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::layout::{Layout, Peer};
+use crate::parts::CoreParts;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::changes::{FeedPosition, Witnesses};
+use starling_protocol::cluster::site_history::split_era;
+use starling_protocol::quorum::majority;
+use starling_types::Bucket;
+
+/// A rollback that this node has noticed. It counts until its era ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NoticedRollback {
+    /// This site's era at the time. A node that has only missed the next era must not stop that one.
+    pub era: u64,
+    /// The era that the other site has seen.
+    pub seen: u64,
+}
+
+pub struct Rollback {
+    parts: CoreParts,
+    noticed: Mutex<Option<NoticedRollback>>,
+}
+
+impl Rollback {
+    pub fn new(parts: &CoreParts) -> Self {
+        Self { parts: parts.clone(), noticed: Mutex::default() }
+    }
+
+    /// Compares a position that another site has got from this one with this site's disks.
+    pub fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
+        let Some((seen, text)) = position.map(split_era) else { return };
+        let era = layout.state.features.site_history().era;
+        let has_lost = || {
+            let position = FeedPosition::open(text, bucket, b"");
+            position.is_ok_and(|position| self.has_lost(layout, bucket, &position.witnesses))
+        };
+        let is_rolled_back = seen > era || (seen == era && has_lost());
+        if is_rolled_back && !self.parts.runtime.instruments.has(PlantedBug::RollbackIgnored) {
+            if !self.is_halted(layout) {
+                tracing::error!(%bucket, "this site was restored from older copies of its disks; see `starling site status`");
+            }
+            let mut noticed = self.lock();
+            *noticed = (*noticed).max(Some(NoticedRollback { era, seen }));
+        }
+    }
+
+    /// The rollback that this node has noticed in the present era.
+    pub fn noticed(&self, layout: &Layout) -> Option<NoticedRollback> {
+        self.lock().filter(|noticed| noticed.era >= layout.state.features.site_history().era)
+    }
+
+    /// Forgets a noticed rollback, once no bucket is shared.
+    pub fn forget(&self) {
+        *self.lock() = None;
+    }
+
+    /// Whether all sharing is stopped until an operator lets this site rejoin.
+    pub fn is_halted(&self, layout: &Layout) -> bool {
+        layout.state.features.site_history().halt.is_some() || self.noticed(layout).is_some()
+    }
+
+    /// Whether a disk went back in time, and the other replicas of some partition don't make up for that.
+    fn has_lost(&self, layout: &Layout, bucket: &Bucket, witnesses: &Witnesses) -> bool {
+        let starts = &self.parts.peers.starts;
+        let lacks = |peer: &Arc<Peer>| {
+            let seen = *witnesses.get(&peer.incarnation.into())?;
+            let is_here = Arc::ptr_eq(peer, layout.this());
+            let lacks =
+                if is_here { starts.lacks_here(seen) } else { starts.lacks_at(peer, seen)? };
+            Some((peer.incarnation, lacks))
+        };
+        let known: BTreeMap<_, bool> = layout.peers.iter().filter_map(lacks).collect();
+        let is_lost = |partition| {
+            let set = layout.set_in(bucket, partition);
+            let count = |lacks| {
+                set.peers.iter().filter(|peer| known.get(&peer.incarnation) == Some(&lacks)).count()
+            };
+            count(true) > 0 && count(false) <= usize::from(set.n() - majority(set.n()))
+        };
+        known.values().any(|lacks| *lacks) && layout.state.partitions.iter().any(is_lost)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<NoticedRollback>> {
+        self.noticed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

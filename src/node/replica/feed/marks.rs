@@ -1,0 +1,57 @@
+//! Withdraws the expiry marks that a clock has left in the future (correctness, section 13, rule 4).
+//!
+//! Such a mark says that a value has expired, while reads show it. Readers would wait at its entry until the value
+//! really expires.
+
+use super::moves::{KeyRow, ROW_FORMAT};
+use super::upkeep::{Chore, FeedUpkeep, Followed};
+use starling_protocol::causality::MAX_DRIFT_MS;
+use starling_storage::schema::FeedRows;
+use starling_storage::{Batch, ScanLimit, Space, frame};
+use starling_types::LATEST_MARK_SINCE;
+
+/// A mark may be this far ahead. A node follows its peers' clocks, and forgets that at a restart.
+const TOLERANCE_MS: u64 = 2 * MAX_DRIFT_MS;
+
+const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
+
+impl Followed<'_> {
+    /// Adds a bound on the expiry marks to a batch, so that a restart with a corrected clock finds them.
+    pub(super) fn store_latest_mark(&self, batch: &mut Batch, date_ms: u64) {
+        if self.layout.state.features.level() >= LATEST_MARK_SINCE {
+            let row = self.feed.rows.latest_mark();
+            batch.put(Space::Changes, row, frame::encode(ROW_FORMAT, &date_ms));
+        }
+    }
+}
+
+impl FeedUpkeep {
+    /// Searches one page of keys for marks in the future, and lists those keys again. Returns whether more follow.
+    pub(super) async fn withdraw_marks(&mut self, followed: &Followed<'_>) -> anyhow::Result<bool> {
+        let (feed, now_ms) = (&followed.feed, self.replica.runtime.shared_ms());
+        let rest = self.withdrawals.remove(&feed.rows.0);
+        if feed.state.borrow().latest_mark_ms <= now_ms + TOLERANCE_MS {
+            return Ok(false);
+        }
+        let rest = rest.unwrap_or_else(|| feed.rows.keys());
+        let page = self.replica.disk.store.scan(Space::Changes, rest.clone(), PAGE).await?;
+        let is_early = |value: &[u8]| {
+            let row = frame::decode::<KeyRow>(value, ROW_FORMAT);
+            row.is_ok_and(|row| row.expiries.expired_ms > now_ms)
+        };
+        let early = page.entries.iter().filter(|(_, value)| is_early(value));
+        let keys = early.filter_map(|(row, _)| FeedRows::parse_key(row));
+        let places = keys.map(|(vnode, key)| followed.place(vnode, key)).collect();
+        let mut batch = Batch::default();
+        if page.next.is_none() {
+            followed.store_latest_mark(&mut batch, now_ms);
+        }
+        self.apply(followed, Chore::Withdraw, places, batch).await?;
+        let Some(next) = page.next else {
+            feed.with(|state| state.latest_mark_ms = now_ms);
+            return Ok(false);
+        };
+        self.withdrawals.insert(feed.rows.0, rest.resume_at(next));
+        Ok(true)
+    }
+}
