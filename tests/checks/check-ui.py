@@ -6,6 +6,7 @@ chromium and chromium-driver, and selenium.
 """
 
 import argparse
+import shutil
 import tempfile
 import threading
 import time
@@ -281,23 +282,56 @@ def check_data(browser: Browser, cluster: Cluster, pictures: Path | None) -> Non
 
 
 def check_sites(browser: Browser, cluster: Cluster, pictures: Path | None) -> None:
-    """Checks the card for sites while the other site dies, returns and stops sharing its bucket."""
+    """Checks the card for sites while the other site dies, returns, has faults and stops sharing."""
+    fra = Path(cluster.environment["CLUSTER_DIR"], "fra/node-1")
     try:
         cluster.run("up", "1", "--sites", "fra,nyc")
         # The ports count on, so the second node is that of nyc.
         browser.driver.get(cluster.url(2, "/ui"))
         browser.wait_for("#sites", "demo from fra: following", 60)
+        browser.wait_for("#sites", "demo to fra: following", 60)
         cluster.run("--site", "fra", "kill", "1")
         browser.wait_for("#sites", "demo from fra: failing", 60)
+        browser.wait_for("#sites", "demo to fra: unknown", 60)
         browser.check_looks("sites", pictures)
+        shutil.copytree(fra / "data", fra / "snapshot")
+        # Only the node that restarts gets this setting.
+        cluster.environment["STARLING_CLOCK_SHIFT_FILE"] = str(fra / "clock")
         cluster.run("--site", "fra", "restart", "1")
         browser.wait_for("#sites", "demo from fra: following", 60)
+        check_site_clock(browser, fra / "clock")
+        check_site_rollback(browser, cluster, fra, pictures)
         cluster.send_json("PUT", "/v1/buckets/demo", sites=[])
         browser.wait_for("#sites", "does not share this bucket", 60)
         assert not (complaints := browser.complaints()), complaints
     finally:
         browser.driver.get("about:blank")
         cluster.run("down")
+
+
+def check_site_clock(browser: Browser, shift_file: Path) -> None:
+    """Puts the clock of fra ten minutes ahead, and corrects it."""
+    shift_file.write_text("600000")
+    browser.wait_for("#sites", "The clock of fra is 10 min ahead of this site's", 60)
+    shift_file.unlink()
+    browser.wait("correct clock", lambda: "clock" not in browser.text("#sites"))
+
+
+def check_site_rollback(browser: Browser, cluster: Cluster, fra: Path, pictures: Path | None) -> None:
+    """Restores the node of fra from its snapshot, looks at both sites, and rejoins."""
+    cluster.run("--site", "fra", "kill", "1")
+    shutil.rmtree(fra / "data")
+    (fra / "snapshot").rename(fra / "data")
+    cluster.run("--site", "fra", "restart", "1")
+    browser.wait_for("#sites", "fra was restored from older copies", 60)
+    browser.wait_for("#sites", "starling site rejoin at fra", 60)
+    browser.check_looks("site-rolled-back", pictures)
+    browser.driver.get(cluster.url(1, "/ui"))
+    browser.wait_for("#sites", "This site was restored from older copies", 60)
+    cluster.send("POST", "/v1/cluster/rejoin")
+    browser.driver.get(cluster.url(2, "/ui"))
+    browser.wait_for("#sites", "demo from fra: following", 60)
+    assert "restored" not in browser.text("#sites")
 
 
 def check_node(node: str, token_file: Path, weak_token_file: Path | None) -> None:

@@ -7,7 +7,9 @@ import { small, table } from "./widgets.mjs";
 import { clock, rounded, size, span } from "./words.mjs";
 
 /** @typedef {import("./catalog.mjs").Rates} Rates */
-/** @typedef {{state: string, behind_seconds: number | null, error: string | null}} Pull */
+/** @typedef {{state: string | null, behind_seconds: number | null, error: string | null}} Direction */
+/** @typedef {Direction & {rolled_back?: "here" | "there", reverse?: Direction}} Pull */
+/** @typedef {{buckets: Record<string, Pull>, clock_ahead_seconds?: number}} Site */
 
 /** The threshold of the alert `StarlingBackupOld`. */
 const OLD_BACKUP_SECONDS = 36 * 3600;
@@ -33,34 +35,85 @@ export function showBackup({ last_backup: last }) {
   );
 }
 
-/** @param {Record<string, {buckets: Record<string, Pull>}>} sites */
+/** @param {Record<string, Site>} sites */
 export function showSites(sites) {
-  const items = Object.entries(sites).flatMap(([site, { buckets }]) => {
-    const pulls = Object.entries(buckets).map(([bucket, pull]) => pullItem(site, bucket, pull));
-    return pulls.length > 0 ? pulls : make("li", {}, make("b", {}, site), " shares no bucket");
-  });
-  at("sites-card").hidden = items.length === 0;
-  fill(at("sites"), items);
+  const all = Object.entries(sites);
+  const isRestored = all.some(([, site]) => isRolledBack(site, "here"));
+  at("sites-card").hidden = all.length === 0;
+  fill(at("sites"), isRestored && rollbackItem("This site", "here"), all.flatMap(siteItems));
+}
+
+/**
+ * @param {Site} site
+ * @param {Pull["rolled_back"]} place
+ */
+function isRolledBack({ buckets }, place) {
+  return Object.values(buckets).some((pull) => pull.rolled_back === place);
+}
+
+/** @param {[string, Site]} entry */
+function siteItems([name, site]) {
+  const pulls = Object.entries(site.buckets);
+  if (pulls.length === 0) return [make("li", {}, make("b", {}, name), " shares no bucket")];
+  return [
+    isRolledBack(site, "there") && rollbackItem(make("b", {}, name), `at ${name}`),
+    site.clock_ahead_seconds !== undefined && clockItem(name, site.clock_ahead_seconds),
+    ...pulls.flatMap(([bucket, pull]) => pullItems(name, bucket, pull)),
+  ];
+}
+
+/**
+ * @param {string | Element} site
+ * @param {string} place
+ */
+function rollbackItem(site, place) {
+  const advice = `Sharing has stopped in both directions. Run \`starling site rejoin\` ${place}.`;
+  const text = " was restored from older copies of its disks";
+  return make("li", {}, sign("bad"), " ", site, text, make("small", {}, prose(advice)));
 }
 
 /**
  * @param {string} site
- * @param {string} bucket
- * @param {Pull} pull
+ * @param {number} aheadSeconds
  */
-function pullItem(site, bucket, { state, behind_seconds: behind, error }) {
-  const [kind, meaning] = PULL_STATES[state] ?? ["unknown", ""];
+function clockItem(site, aheadSeconds) {
   return make(
     "li",
     {},
-    sign(kind === "ok" && (behind ?? 0) > FAR_BEHIND_SECONDS ? "warn" : kind),
-    " ",
-    make("a", { href: bucketLink(bucket) }, bucket),
-    " from ",
+    sign("warn"),
+    " The clock of ",
     make("b", {}, site),
-    `: ${state}${behind === null ? "" : `, ${span(behind)} behind`}`,
-    small(error ?? meaning),
+    ` is ${span(Math.abs(aheadSeconds))} ${aheadSeconds > 0 ? "ahead of" : "behind"} this site's`,
+    small("Correct the wrong one."),
   );
+}
+
+/**
+ * Shows both directions of a bucket. A rollback has its own item, so its errors are left out.
+ * @param {string} site
+ * @param {string} bucket
+ * @param {Pull} pull
+ */
+function pullItems(site, bucket, pull) {
+  const { reverse, rolled_back: rolledBack } = pull;
+  /** @type {(way: "from" | "to", direction: Direction) => Element} */
+  const item = (way, { state, behind_seconds: behind, error }) => {
+    const [kind, meaning] = PULL_STATES[state ?? ""] ?? ["unknown", ""];
+    // The meanings are worded for this site's own pull.
+    const note = error ?? (way === "from" ? meaning : "");
+    return make(
+      "li",
+      {},
+      sign(kind === "ok" && (behind ?? 0) > FAR_BEHIND_SECONDS ? "warn" : kind),
+      " ",
+      make("a", { href: bucketLink(bucket) }, bucket),
+      ` ${way} `,
+      make("b", {}, site),
+      `: ${state ?? "unknown"}${behind === null ? "" : `, ${span(behind)} behind`}`,
+      !rolledBack && small(note),
+    );
+  };
+  return [item("from", pull), reverse && item("to", reverse)];
 }
 
 /** @param {string} node */
