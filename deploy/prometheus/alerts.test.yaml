@@ -808,3 +808,52 @@ tests:
               summary: The pull of the bucket carts from the site nyc is stuck
               description: "`starling site status` shows the state and the error. Meanwhile deleted keys are not purged."
               runbook_url: docs/alerts.md#starlingsitestuck
+
+  - name: A site does not pull, but a short outage or one node with old figures does not count
+    interval: 1m
+    input_series:
+      - {series: 'starling_site_reverse_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="carts"}', values: 0+60x20}
+      - {series: 'starling_site_reverse_behind_seconds{job="starling",instance="node-2:7070",site="nyc",bucket="carts"}', values: 0+60x20}
+      - {series: 'starling_site_reverse_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="logs"}', values: 0+60x8 2x11}
+      - {series: 'starling_site_reverse_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="users"}', values: 0+60x20}
+      - {series: 'starling_site_reverse_behind_seconds{job="starling",instance="node-2:7070",site="nyc",bucket="users"}', values: 2x20}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: StarlingSiteNotPulling, exp_alerts: []}
+      - eval_time: 12m
+        alertname: StarlingSiteNotPulling
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, site: nyc, bucket: carts}
+            exp_annotations:
+              summary: The site nyc lacks the last 12m 0s of writes to the bucket carts
+              description: "`starling site status` shows that site's pull under REVERSE. These writes would be lost with this site."
+              runbook_url: docs/alerts.md#starlingsitenotpulling
+
+  - name: A site's clock is ahead or behind, but a short jump or one node with old figures does not count
+    interval: 1m
+    input_series:
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="carts"}', values: 90x10}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="logs"}', values: 0x10}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="sin",bucket="carts"}', values: -30x10}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="sin",bucket="logs"}', values: -30x10}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="rom",bucket="carts"}', values: 3600x2 1x7}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-1:7070",site="ams",bucket="carts"}', values: 90x10}
+      - {series: 'starling_site_clock_ahead_seconds{job="starling",instance="node-2:7070",site="ams",bucket="carts"}', values: 0x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: StarlingSiteClockWrong, exp_alerts: []}
+      - eval_time: 6m
+        alertname: StarlingSiteClockWrong
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, site: nyc}
+            exp_annotations:
+              summary: The clocks of this site and the site nyc differ by 1m 30s
+              description: >-
+                Check at both sites that the time is synchronised (`timedatectl`). Until then, values expire at the wrong
+                time, and an older write can win in buckets that use `lww`.
+              runbook_url: docs/alerts.md#starlingsiteclockwrong
+          - exp_labels: {severity: ticket, job: starling, site: sin}
+            exp_annotations:
+              summary: The clocks of this site and the site sin differ by 30s
+              description: >-
+                Check at both sites that the time is synchronised (`timedatectl`). Until then, values expire at the wrong
+                time, and an older write can win in buckets that use `lww`.
+              runbook_url: docs/alerts.md#starlingsiteclockwrong

@@ -480,3 +480,27 @@ groups:
           summary: "The pull of the bucket {{ $labels.bucket }} from the site {{ $labels.site }} is stuck"
           description: "`starling site status` shows the state and the error. Meanwhile deleted keys are not purged."
           runbook_url: docs/alerts.md#starlingsitestuck
+
+      # The lowest value counts, as in StarlingSiteBehind. A site that is down fires both alerts.
+      - alert: StarlingSiteNotPulling
+        expr: min by (cluster, job, site, bucket) (starling_site_reverse_behind_seconds) > 300
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The site {{ $labels.site }} lacks the last {{ $value | humanizeDuration }} of writes to the bucket {{ $labels.bucket }}"
+          description: "`starling site status` shows that site's pull under REVERSE. These writes would be lost with this site."
+          runbook_url: docs/alerts.md#starlingsitenotpulling
+
+      # Each bucket's pull compares the clocks of two nodes, so one wrong node may show in only one bucket.
+      - alert: StarlingSiteClockWrong
+        expr: max by (cluster, job, site) (min by (cluster, job, site, bucket) (abs(starling_site_clock_ahead_seconds))) > 5
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The clocks of this site and the site {{ $labels.site }} differ by {{ $value | humanizeDuration }}"
+          description: >-
+            Check at both sites that the time is synchronised (`timedatectl`). Until then, values expire at the wrong
+            time, and an older write can win in buckets that use `lww`.
+          runbook_url: docs/alerts.md#starlingsiteclockwrong
