@@ -11,7 +11,7 @@ use starling_node::record_of_hint;
 use starling_protocol::causality::{Context, Dot, Origin, Record};
 use starling_protocol::cluster::ClusterState;
 use starling_storage::schema::{MetaKey, parse_hint_key, parse_record_key};
-use starling_storage::{Batch, BatchEntry, Space, frame};
+use starling_storage::{Batch, BatchEntry, MemoryStore, Space, frame};
 use starling_types::{KeyPath, NodeId};
 
 /// A version that reached some disk.
@@ -126,6 +126,21 @@ impl Observer {
     /// The latest state that was persisted anywhere.
     pub fn latest_state(&self) -> Option<ClusterState> {
         self.lock().latest.clone()
+    }
+
+    /// Forgets the cluster states and the purges that a rollback of all disks to these snapshots undoes.
+    pub fn roll_back(&self, snapshots: &[MemoryStore]) {
+        let state = &mut *self.lock();
+        (state.states, state.latest, state.purged) = <_>::default();
+        for (node, disk) in snapshots.iter().enumerate() {
+            let stored = disk
+                .entries(Space::Meta)
+                .into_iter()
+                .find(|(key, _)| *key == MetaKey::ClusterState.to_bytes());
+            if let Some((_, value)) = stored {
+                state.persisted(node, &value);
+            }
+        }
     }
 
     /// How many machines have persisted a cluster state.

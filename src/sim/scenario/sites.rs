@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::operators::RESIZED_BUCKET;
 use super::{
-    Action, Call, ClientPlan, EDITED_KEYS, Following, KeyKind, KeyPlan, SAFETY_PHASE, Scenario,
-    Weather, Workload, faults, operators, workload,
+    Action, Call, ClientPlan, EDITED_KEYS, Fault, Following, KeyKind, KeyPlan, PlannedFault,
+    SAFETY_PHASE, Scenario, Weather, Workload, faults, operators, workload,
 };
 use starling_storage::Durability;
 
@@ -50,11 +50,48 @@ pub enum SitesChange {
         at: usize,
         from: usize,
     },
+    /// Snapshots of all disks of this site are taken, and restored after at least this pause. Then the site rejoins.
+    RollBack(usize, Duration),
 }
 
 impl SitesScenario {
-    /// Every fourth seed edits documents. The others use siblings and `lww`.
+    /// Every fourth seed edits documents. The others use siblings and `lww`, and a third of them roll a site back.
     pub fn from_seed(seed: u64) -> Self {
+        let (mut scenario, random) =
+            (Self::draw(seed), &mut StdRng::seed_from_u64(seed ^ 0x517e_7000));
+        let site = random.random_range(0..scenario.sites.len());
+        if random.random_bool(0.3) {
+            fill_disks(random, &mut scenario.sites[site]);
+        }
+        if random.random_bool(0.3) {
+            move_clocks(random, &mut scenario.sites[site]);
+        }
+        if seed % 4 == 1 {
+            scenario.plan_rollback(random);
+        }
+        scenario
+    }
+
+    /// A rejoin relies on right clocks, and on the other sites' positions and records. So this removes the faults and
+    /// the actions that would void those.
+    fn plan_rollback(&mut self, random: &mut StdRng) {
+        let site = random.random_range(0..self.sites.len());
+        let [pause, lasts] =
+            [(); 2].map(|()| Duration::from_millis(random.random_range(0..END_MS / 3)));
+        self.changes = vec![(pause, SitesChange::RollBack(site, lasts))];
+        for scenario in &mut self.sites {
+            scenario.clocks.fill((0, 0));
+            scenario.faults.retain(|it| {
+                !it.fault.loses_data() && !matches!(it.fault, Fault::ClockJump { .. })
+            });
+        }
+        // The disks of the snapshots must fit the machines at the time of the restore.
+        let restored = &mut self.sites[site];
+        restored.operators.clear();
+        restored.faults.retain(|it| !matches!(it.fault, Fault::Move { .. } | Fault::Swap { .. }));
+    }
+
+    fn draw(seed: u64) -> Self {
         let random = &mut StdRng::seed_from_u64(seed ^ 0x517e_5000);
         let count = random.random_range(2..=3);
         let (mut keys, mut clients) = keys_and_clients(random);
@@ -141,6 +178,38 @@ fn faulty_site(random: &mut StdRng, keys: Vec<KeyPlan>, share: f64) -> Scenario 
     }
 }
 
+/// Fills the disks of all nodes of a site for a while, or of all except one.
+fn fill_disks(random: &mut StdRng, site: &mut Scenario) {
+    let (at_ms, for_ms) = period(random);
+    let nodes = random.random_range(0..=1)..site.nodes;
+    site.faults.extend(nodes.map(|node| PlannedFault {
+        at_ms,
+        for_ms,
+        fault: Fault::FullDisk { node },
+    }));
+    site.faults.sort_by_key(|planned| planned.at_ms);
+}
+
+/// Moves all clocks of a site by up to 100 s, and later back.
+fn move_clocks(random: &mut StdRng, site: &mut Scenario) {
+    let ((from_ms, for_ms), by_ms) = (period(random), random.random_range(-100_000..100_000));
+    for node in 0..site.clocks.len() {
+        let jump = |(at_ms, by_ms)| PlannedFault {
+            at_ms,
+            for_ms: 0,
+            fault: Fault::ClockJump { node, by_ms },
+        };
+        site.faults.extend([(from_ms, by_ms), (from_ms + for_ms, -by_ms)].map(jump));
+    }
+    site.faults.sort_by_key(|planned| planned.at_ms);
+}
+
+/// The start and the length of a fault, in ms.
+fn period(random: &mut StdRng) -> (u64, u64) {
+    let at_ms = random.random_range(0..END_MS);
+    (at_ms, random.random_range(500..30_000).min(END_MS - at_ms))
+}
+
 /// The usual keys in two buckets. Clients are slower and delete more than usual, so that keys stay deleted long enough
 /// to be purged.
 fn keys_and_clients(random: &mut StdRng) -> (Vec<KeyPlan>, Vec<ClientPlan>) {
@@ -170,8 +239,7 @@ fn two_of(random: &mut StdRng, sites: usize) -> (usize, usize) {
 }
 
 fn cut(random: &mut StdRng, sites: usize) -> PlannedCut {
-    let ((from, to), at_ms) = (two_of(random, sites), random.random_range(0..END_MS));
-    let for_ms = random.random_range(500..30_000).min(END_MS - at_ms);
+    let ((from, to), (at_ms, for_ms)) = (two_of(random, sites), period(random));
     PlannedCut { at_ms, for_ms, from, to, is_refused: random.random_bool(0.4) }
 }
 

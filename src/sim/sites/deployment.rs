@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::name_of;
 use super::network::SiteNetwork;
+use crate::disk::Ending;
 use crate::evidence::Violation;
 use crate::followers::reader::through;
 use crate::history::History;
@@ -20,6 +22,7 @@ use starling_node::Node;
 use starling_node::operation::{
     BucketPatch, Service, SiteChange, SiteError, SiteOrder, TopologyError,
 };
+use starling_storage::MemoryStore;
 use starling_types::{Bucket, SiteName};
 
 /// How long operators retry a request. This is longer than all faults and the recovery from them.
@@ -148,6 +151,64 @@ impl Deployment {
             }
         };
         self.insist(at, &format!("site {} {order:?}", name_of(about)), request).await
+    }
+
+    /// Copies the disks of all machines of a site at one moment.
+    pub fn snapshots(&self, site: usize) -> Vec<MemoryStore> {
+        self.worlds[site].machines.iter().map(|machine| machine.snapshot()).collect()
+    }
+
+    /// Cuts a machine's power, and starts it on a snapshot of its disk.
+    pub fn restore(&self, site: usize, number: usize, snapshot: MemoryStore) {
+        let world = Arc::clone(&self.worlds[site]);
+        world.common.trace.note(&world.machines[number].name, "is restored from a snapshot");
+        world.machines[number].end(Ending::PowerCut, &world.common);
+        world.machines[number].with_disk_at_rest(|disk| *disk = snapshot);
+        tokio::spawn(async move { world.power_on(number).await });
+    }
+
+    /// Restores all machines of a site.
+    pub fn roll_back(&self, site: usize, snapshots: Vec<MemoryStore>) {
+        self.worlds[site].observer.roll_back(&snapshots);
+        snapshots.into_iter().enumerate().for_each(|(number, it)| self.restore(site, number, it));
+    }
+
+    /// Waits until a site has stored that it was rolled back.
+    pub async fn halts(&self, site: usize) -> Checked {
+        let (observer, until) = (&self.worlds[site].observer, Instant::now() + ACCEPTED_WITHIN);
+        while observer
+            .latest_state()
+            .is_none_or(|state| state.features.site_history().halt.is_none())
+        {
+            if Instant::now() >= until {
+                return Err(at_site(
+                    site,
+                    Violation::new("P20 noticed rollbacks", "the site goes on sharing"),
+                ));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+
+    /// Runs `starling site rejoin`.
+    pub async fn rejoin(&self, site: usize) -> Checked {
+        self.insist(site, "site rejoin", |node| async move { node.rejoin_sites().await }).await
+    }
+
+    /// Waits until all other sites have pulled the writes that `site` has acknowledged so far.
+    pub async fn pulled_from(&self, site: usize) -> Checked {
+        let begun = Instant::now();
+        let waits = self.members().into_iter().filter(|at| *at != site).map(|at| {
+            let request = move |node: Arc<Node>| async move {
+                let (waited, view) = (begun.elapsed().as_secs_f64(), node.sites()?);
+                let mut pulls = view.sites[&site_name(site)].buckets.values();
+                let has_all = pulls.all(|pull| pull.behind_seconds.is_some_and(|it| it < waited));
+                has_all.then_some(()).ok_or(TopologyError::Wrong("not caught up".into()))
+            };
+            self.insist(at, "site wait", request)
+        });
+        try_join_all(waits).await.map(drop)
     }
 
     /// Sends a request to one node after the other, until it succeeds.

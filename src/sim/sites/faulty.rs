@@ -26,6 +26,9 @@ use starling_node::operation::SiteOrder;
 
 const DELAY_MS: std::ops::RangeInclusive<u64> = 20..=300;
 
+/// The time in which a pull's note reaches the disks of other nodes.
+const NOTES_SPREAD: Duration = Duration::from_secs(2);
+
 struct FaultyRun<'a> {
     sites: &'a Deployment,
     scenario: &'a SitesScenario,
@@ -78,9 +81,24 @@ impl FaultyRun<'_> {
                 SitesChange::Copy { at, from } => {
                     self.sites.order(at, from, SiteOrder::Copy).await?
                 }
+                SitesChange::RollBack(site, pause) => self.roll_back(site, pause).await?,
             }
         }
         Ok(())
+    }
+
+    async fn roll_back(&self, site: usize, pause: Duration) -> Checked {
+        let (sites, snapshots) = (self.sites, self.sites.snapshots(site));
+        // A real grace lasts a day, so a pull's lag hardly matters. Here it lasts seconds, so wait for the pulls.
+        sleep(pause + sites.worlds[site].scenario.gc_grace).await;
+        let pulled = self.visits.quorum_writes();
+        sites.pulled_from(site).await?;
+        sleep(NOTES_SPREAD).await;
+        sites.roll_back(site, snapshots);
+        self.visits.doubt(site, pulled);
+        sites.halts(site).await?;
+        sleep(pause / 2).await;
+        sites.rejoin(site).await
     }
 
     /// Runs a client's script. Half of the clients often switch sites, and keep their contexts.

@@ -1,5 +1,7 @@
 //! Scripted situations in which a simpler design would lose a write, resurrect a deleted value, or never purge.
 
+mod troubles;
+
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -7,6 +9,12 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
+use self::troubles::{
+    a_damaged_key_is_healed, a_damaged_write_was_never_pulled, a_site_is_rolled_back,
+    a_site_is_rolled_back_while_another_is_cut_off, a_sole_replica_is_restored_with_a_purged_value,
+    a_sole_replica_is_restored_without_a_value, clocks_jump_past_an_expiry_and_back,
+    full_disks_refuse_a_read_repair,
+};
 use super::deployment::{Checked, Deployment};
 use super::network::Blockage::{Hold, HoldAll, Refuse, RefuseAll};
 use super::network::Gate;
@@ -36,13 +44,13 @@ struct SitePlot {
 }
 
 macro_rules! plots {
-    ($($plot:ident($sites:literal, $kind:ident) $(finds $bug:ident)?,)+) => {
+    ($($plot:ident($sites:literal, $kind:ident) $(finds $($bug:ident)|+)?,)+) => {
         &[$(SitePlot {
             name: stringify!($plot),
             play: |stage| Box::pin($plot(stage)),
             sites: $sites,
             kind: KeyKind::$kind,
-            finds: &[$(PlantedBug::$bug)?],
+            finds: &[$($(PlantedBug::$bug),+)?],
         }),+]
     };
 }
@@ -66,6 +74,14 @@ const PLOTS: &[SitePlot] = plots![
     a_site_joins_during_a_purge(3, Free) finds ConfirmsWhileCopying,
     a_removed_site_returns_with_data(2, Free) finds JoinsWithData,
     a_removed_site_returns_empty(2, Free) finds JoinsAgain,
+    a_site_is_rolled_back(2, Free) finds RollbackIgnored | RejoinKeepsAll | RejoinRemovesNew,
+    a_site_is_rolled_back_while_another_is_cut_off(3, Free),
+    a_sole_replica_is_restored_without_a_value(2, Free) finds LossUnreported,
+    a_sole_replica_is_restored_with_a_purged_value(2, Free),
+    a_damaged_key_is_healed(2, Free),
+    a_damaged_write_was_never_pulled(2, Free),
+    clocks_jump_past_an_expiry_and_back(2, Free),
+    full_disks_refuse_a_read_repair(2, Free),
 ];
 
 /// This many consecutive seeds play each plot once.
@@ -165,7 +181,11 @@ async fn stop_polls(stage: &SiteStage<'_>) -> Checked<Gate> {
 
 async fn a_site_loses_all_replicas(stage: &SiteStage<'_>) -> Checked {
     stage.put_everywhere(A, X).await?;
-    stage.lose_key(B).await?;
+    let healing = stage.block(B, A, Refuse(Request(Records)));
+    stage.damage_key(B).await?;
+    sleep(ROUND_TIME).await;
+    stage.accept_loss(B).await;
+    drop(healing);
     stage.ends_with(&[X]).await
 }
 
@@ -312,7 +332,7 @@ async fn part_and_purge(stage: &SiteStage<'_>, site: usize) -> Checked {
 
 async fn a_removed_site_returns_with_data(stage: &SiteStage<'_>) -> Checked {
     part_and_purge(stage, B).await?;
-    stage.rejoin([B, A]).await?;
+    stage.share_again([B, A]).await?;
     stage.ends_with(&[]).await
 }
 
@@ -321,7 +341,7 @@ async fn a_removed_site_returns_with_data(stage: &SiteStage<'_>) -> Checked {
 async fn a_removed_site_returns_empty(stage: &SiteStage<'_>) -> Checked {
     part_and_purge(stage, A).await?;
     let _copy = stage.block(A, B, Refuse(Request(Changes)));
-    let has_joined = stage.rejoin([B, A]).await?;
+    let has_joined = stage.share_again([B, A]).await?;
     stage.put(A, Y).await?;
     stage.ends_with(if has_joined { &[X, Y] } else { &[X] }).await
 }

@@ -7,17 +7,18 @@ use tokio::time::{Instant, sleep};
 
 use super::deployment::{Checked, Deployment, at_site, site_name};
 use super::network::{Blockage, Gate};
-use crate::disk::Ending;
+use crate::disk::{DiskFaults, Ending};
 use crate::evidence::Violation;
 use crate::followers::reader::{quorum_terms, through};
 use crate::history::{ValueId, value_id};
-use crate::phases::{last_state, serving};
+use crate::phases::{last_state, recovered, serving};
 use crate::properties::p20_equal_sites as p20;
 use crate::world::node_number;
 use starling_api::sites::PullView;
 use starling_node::Node;
 use starling_node::operation::{
-    Get, GetAnswer, Mutation, RequestOptions, Seen, Service, SiteError, TopologyError, Write,
+    BucketPatch, Get, GetAnswer, Mutation, RequestOptions, Seen, Service, SiteError, TopologyError,
+    Write,
 };
 use starling_protocol::causality::{Content, Record, Shown, Value};
 use starling_storage::Space;
@@ -162,18 +163,27 @@ impl SiteStage<'_> {
         world.machines[machine].end(Ending::PowerCut, &world.common);
     }
 
-    /// Damages the key on all replicas of a site, and has operators accept the loss.
-    pub async fn lose_key(&self, site: usize) -> Checked {
+    /// Damages the key on all replicas of a site.
+    pub async fn damage_key(&self, site: usize) -> Checked {
         let world = &self.sites.worlds[site];
         for running in world.machines.iter().filter_map(|machine| machine.running()) {
             for (key, value) in running.disk.memory().entries(Space::Records) {
                 running.disk.memory().damage(Space::Records, key, value.slice(1..));
             }
         }
-        if self.get(site).await.is_ok() {
-            return Err(Violation::new(STAGED, "a damaged key was read"));
+        match self.is_readable(site).await {
+            true => Err(Violation::new(STAGED, "a damaged key was read")),
+            false => Ok(()),
         }
-        sleep(ROUND_TIME).await;
+    }
+
+    pub async fn is_readable(&self, site: usize) -> bool {
+        self.get(site).await.is_ok()
+    }
+
+    /// Has operators accept the loss of all damaged keys.
+    pub async fn accept_loss(&self, site: usize) {
+        let world = &self.sites.worlds[site];
         for number in 0..world.machines.len() {
             through(
                 world,
@@ -182,11 +192,52 @@ impl SiteStage<'_> {
             )
             .await;
         }
-        Ok(())
+    }
+
+    /// Leaves a site with one replica of the key, and waits until its data has moved.
+    pub async fn keep_one_replica(&self, site: usize) -> Checked {
+        let patch = BucketPatch { n: Some(Some(1)), ..BucketPatch::default() };
+        let resize = |node: Arc<Node>, path: KeyPath| async move {
+            node.patch_bucket(path.bucket, patch).await.ok()
+        };
+        self.request(site, "n = 1", resize).await?;
+        self.recovers(site).await
+    }
+
+    /// Waits until all nodes of a site serve, and its ring no longer changes.
+    pub async fn recovers(&self, site: usize) -> Checked {
+        sleep(ROUND_TIME).await;
+        recovered(&self.sites.worlds[site]).await
+    }
+
+    /// The first machine of a site that stores the key.
+    pub fn holder(&self, site: usize) -> usize {
+        let mut disks = self.sites.snapshots(site).into_iter();
+        disks.position(|disk| !disk.entries(Space::Records).is_empty()).expect("the key is stored")
+    }
+
+    pub fn move_clocks(&self, site: usize, by_ms: i64) {
+        self.sites.worlds[site].machines.iter().for_each(|machine| machine.clock.jump(by_ms));
+    }
+
+    /// Fills the disks of all machines of a site except the first, or gives them room again.
+    pub fn fill_other_disks(&self, site: usize, is_full: bool) {
+        let free_bytes = if is_full { 0 } else { DiskFaults::default().free_bytes };
+        let others = self.sites.worlds[site].machines.iter().skip(1);
+        others.for_each(|machine| machine.set_disk_faults(|faults| faults.free_bytes = free_bytes));
+    }
+
+    /// Gives a site's later values a `ttl` of an hour.
+    pub async fn expire_in_an_hour(&self, site: usize) -> Checked {
+        let patch = BucketPatch { ttl: Some("1h".parse().ok()), ..BucketPatch::default() };
+        let set = |node: Arc<Node>, path: KeyPath| async move {
+            node.patch_bucket(path.bucket, patch).await.ok()
+        };
+        self.request(site, "a ttl", set).await.map(drop)
     }
 
     /// Tries to share the bucket again between two sites that removed each other. Returns whether both accepted.
-    pub async fn rejoin(&self, both: [usize; 2]) -> Checked<bool> {
+    pub async fn share_again(&self, both: [usize; 2]) -> Checked<bool> {
         self.sites.introduce(&both).await?;
         for at in both {
             let patch = self.sites.list_of_sites(at, &both);

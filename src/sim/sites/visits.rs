@@ -1,7 +1,7 @@
 //! Records the site of each request, and checks the guarantees that depend on the site.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -21,6 +21,7 @@ use starling_types::KeyPath;
 /// A write that a site has acknowledged at `quorum`.
 #[derive(Debug)]
 struct QuorumWrite {
+    number: usize,
     site: usize,
     path: KeyPath,
     dot: Dot,
@@ -28,16 +29,48 @@ struct QuorumWrite {
     at: Instant,
 }
 
+/// The requests whose writes a rollback may have lost.
+struct Doubt {
+    site: usize,
+    /// The number of the first request after the rollback.
+    until: usize,
+    /// The requests whose writes other sites had pulled.
+    pulled: BTreeSet<usize>,
+}
+
 pub(super) struct Visits<'a> {
     sites: &'a Deployment,
     /// Maps the number of a request to its site.
     site_of: RefCell<BTreeMap<usize, usize>>,
     writes: RefCell<Vec<QuorumWrite>>,
+    doubt: RefCell<Option<Doubt>>,
 }
 
 impl<'a> Visits<'a> {
     pub fn new(sites: &'a Deployment) -> Self {
-        Self { sites, site_of: RefCell::default(), writes: RefCell::default() }
+        Self {
+            sites,
+            site_of: RefCell::default(),
+            writes: RefCell::default(),
+            doubt: RefCell::default(),
+        }
+    }
+
+    /// The numbers of the requests that have written at `quorum` so far.
+    pub fn quorum_writes(&self) -> BTreeSet<usize> {
+        self.writes.borrow().iter().map(|write| write.number).collect()
+    }
+
+    /// Notes that a site was rolled back just now. Of its earlier writes, only those in `pulled` must survive.
+    pub fn doubt(&self, site: usize, pulled: BTreeSet<usize>) {
+        self.doubt.replace(Some(Doubt { site, until: self.sites.history.next_number(), pulled }));
+    }
+
+    fn may_be_rolled_back(&self, number: usize, site: usize) -> bool {
+        let doubt = self.doubt.borrow();
+        doubt
+            .as_ref()
+            .is_some_and(|it| it.site == site && number < it.until && !it.pulled.contains(&number))
     }
 
     /// Runs a step that a client takes at a site.
@@ -50,7 +83,13 @@ impl<'a> Visits<'a> {
                 && reach.is_quorum()
             {
                 let path = self.sites.worlds[site].path(attempt.key);
-                self.writes.borrow_mut().push(QuorumWrite { site, path, dot, at: Instant::now() });
+                self.writes.borrow_mut().push(QuorumWrite {
+                    number,
+                    site,
+                    path,
+                    dot,
+                    at: Instant::now(),
+                });
             }
         }
     }
@@ -77,7 +116,9 @@ impl<'a> Visits<'a> {
         let lacks =
             |it: &&QuorumWrite| known.get(&it.path).is_none_or(|seen| !seen.contains(it.dot));
         let views: Vec<_> = serving(world).filter_map(|(_, node)| node.sites().ok()).collect();
-        for write in writes.iter().filter(lacks) {
+        for write in
+            writes.iter().filter(lacks).filter(|it| !self.may_be_rolled_back(it.number, it.site))
+        {
             let (name, age) = (site_name(write.site), write.at.elapsed().as_secs_f64());
             let mut lags = views.iter().filter_map(|view| {
                 view.sites.get(&name)?.buckets.get(&write.path.bucket)?.behind_seconds
@@ -118,6 +159,9 @@ impl<'a> Visits<'a> {
     pub fn check(&self, site: usize) -> Vec<Violation> {
         let (mut evidence, site_of) = (self.evidence(site), self.site_of.borrow());
         let mut violations = properties::check_across_sites(&evidence);
+        // Until it has rejoined, a restored site shows its clients older data.
+        evidence.promises.is_honest &=
+            self.doubt.borrow().as_ref().is_none_or(|it| it.site != site);
         for key in &mut evidence.keys {
             key.attempts.retain(|(number, _)| site_of[number] == site);
         }
@@ -129,10 +173,13 @@ impl<'a> Visits<'a> {
     fn evidence(&self, site: usize) -> Evidence {
         let (worlds, members) = (&self.sites.worlds, self.sites.members());
         let mut recorded = self.sites.history.recorded();
-        for (number, _) in self.site_of.borrow().iter().filter(|(_, at)| !members.contains(at)) {
+        let is_lost = |(number, at): &(&usize, &usize)| {
+            !members.contains(at) || self.may_be_rolled_back(**number, **at)
+        };
+        for (number, _) in self.site_of.borrow().iter().filter(is_lost) {
             let outcome = &mut recorded.attempts[*number].outcome;
             if matches!(outcome, ClientOutcome::Written { .. }) {
-                *outcome = ClientOutcome::InDoubt("its site was removed".into());
+                *outcome = ClientOutcome::InDoubt("its site was removed or rolled back".into());
             }
         }
         let mut keys = last_state(&worlds[site]);
