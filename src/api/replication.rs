@@ -97,10 +97,10 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub has_exchanged: Option<bool>,
-    /// For `describe` with `count`: about how many keys have a value. Absent if they can't be counted now.
+    /// For `describe` with `count`. Absent if the keys can't be counted now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "u64")]
-    pub keys: Option<u64>,
+    #[schemars(with = "KeyCount")]
+    pub count: Option<KeyCount>,
     /// For `changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DigestsPage")]
@@ -116,6 +116,16 @@ pub struct ReplicationResponse {
     /// For `holds`: one result for each key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<bool>,
+}
+
+/// An estimate of a bucket's keys.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct KeyCount {
+    /// The keys that have a value.
+    pub keys: u64,
+    /// The number of those keys whose value a restore or an import has stored.
+    pub copied: u64,
 }
 
 /// A page of changed keys, or of a full copy of all keys. It includes deleted keys.

@@ -97,7 +97,7 @@ pub enum RolledBack {
 /// A pull, as the site that is pulled from knows it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReversePull {
-    /// The state of the pull; `null` while the pulling site does not respond.
+    /// The state of the pull; `null` while the pulling site does not respond, or no longer shares the bucket.
     pub state: Option<PullState>,
     /// The pulling site has all writes that were acknowledged at `quorum` this long ago. `null` until its first copy
     /// ends.

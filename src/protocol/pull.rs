@@ -222,6 +222,11 @@ impl LinkNote {
             .filter(|ms| self.is_reached() && ms.unsigned_abs() > CLOCKS_MAY_DIFFER_MS)
     }
 
+    /// Whether the other site responds and names this one, so that `reverse` is current.
+    pub fn is_pulled(&self) -> bool {
+        self.is_reached() && self.is_named != Some(false)
+    }
+
     /// Whether the other site has responded to the last request.
     pub const fn is_reached(&self) -> bool {
         matches!(self.contact, Contact::Reached | Contact::Open)

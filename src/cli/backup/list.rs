@@ -130,6 +130,11 @@ pub(super) fn rfc3339(ms: u64) -> String {
     moment(ms).format(&Rfc3339).unwrap_or_default()
 }
 
+/// A date with three decimals, as the API writes it.
+pub(super) fn rfc3339_with_ms(ms: u64) -> String {
+    format!("{}.{:03}Z", rfc3339(ms - ms % 1_000).trim_end_matches('Z'), ms % 1_000)
+}
+
 fn moment(ms: u64) -> OffsetDateTime {
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000);
     at.unwrap_or(OffsetDateTime::UNIX_EPOCH)

@@ -85,7 +85,7 @@ pub(super) struct ImportArgs {
     /// Leave keys alone that were modified after their entries in the export
     #[arg(long, conflicts_with = "key")]
     keep_newer: bool,
-    /// Write only keys that the bucket has never had. List the keys that differ or were deleted, and leave them alone
+    /// Write only missing keys. List the keys that differ or were recently deleted, and leave them alone
     #[arg(long, conflicts_with = "keep_newer")]
     only_missing: bool,
     /// How many requests are sent at once, each with up to 100 keys

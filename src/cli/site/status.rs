@@ -124,7 +124,7 @@ pub(super) fn span(seconds: Option<f64>) -> String {
     match seconds {
         None => "-".into(),
         Some(seconds) if seconds < 120.0 => format!("{seconds:.1} s"),
-        Some(seconds) => output::span(seconds as u64),
+        Some(seconds) => output::span(seconds.round() as u64),
     }
 }
 

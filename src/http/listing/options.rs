@@ -94,8 +94,9 @@ impl<'a> KeyOptions<'a> {
     /// Those of [`Options::take`].
     pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
         match name {
-            "unrepaired" if !is_header => {
-                give(&mut self.unrepaired, "unrepaired", Cow::Borrowed(text)).map(|()| true)
+            "unrepaired" => {
+                let name = if is_header { "Starling-Unrepaired" } else { "unrepaired" };
+                give(&mut self.unrepaired, name, Cow::Borrowed(text)).map(|()| true)
             }
             _ => self.others.take(name, is_header, text),
         }

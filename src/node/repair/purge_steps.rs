@@ -250,6 +250,8 @@ impl Repair {
                 digests.contains(&Record::absent().digest())
                     || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
             }
+            // After a rollback, two sites can have different husks. Neither is ever sent, so any husk is as good as none.
+            TreeEntry::Husk(_) if digests.contains(&Record::absent().digest()) => true,
             // Don't confirm a value that has not expired here. The other site's clock may be ahead, and that site's
             // husk would remove the value early.
             TreeEntry::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,

@@ -13,7 +13,7 @@ use starling_protocol::pull::{Contact, PullId, PullNote, PullTrouble};
 
 pub(super) const DESCRIBE: ReplicationAsk = ReplicationAsk::Describe { count: false };
 
-const HALTED: &str = "this site was restored from older copies of its disks, so sharing has stopped in both \
+pub(super) const HALTED: &str = "this site was restored from older copies of its disks, so sharing has stopped in both \
                       directions; run `starling site rejoin` here, which keeps the writes made since";
 
 /// The failure of a pull while this site is halted.
@@ -67,15 +67,15 @@ impl Sharing {
                 link.seen = Some(page.next.clone());
             }
             if has_rejoined {
-                link.rejoined_era = layout.state.features.site_history().era;
+                link.rejoined_era = link.rejoined_era.max(layout.state.features.site_history().era);
             }
             link.is_named = Some(response.sites.contains(&HexClusterId(layout.state.cluster)));
             link.clock_ahead_ms = response.now_ms.map(|ms| ahead_ms(ms, sent_ms, clock.wall_ms()));
-            let (before, taken) = (link.reverse.take(), clock.steady().saturating_sub(sent_at));
-            link.reverse = response
-                .pull
-                .as_ref()
-                .map(|pull| reverse_note(before.unwrap_or_default(), pull, taken));
+            // If the other site has ended the sharing, its last report still says which writes it has.
+            if let Some(pull) = &response.pull {
+                let (before, taken) = (link.reverse.take(), clock.steady().saturating_sub(sent_at));
+                link.reverse = Some(reverse_note(before.unwrap_or_default(), pull, taken));
+            }
         });
         outcome
     }

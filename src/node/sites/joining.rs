@@ -9,10 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::advice::{Holdings, advice};
 use super::contact::DESCRIBE;
 use super::{LOCAL_TIMEOUT, Sharing};
-use crate::census::count_keys;
 use crate::layout::Layout;
 use crate::operation::{
     BucketPatch, ReplicationAsk, ReplicationResponse, SiteAddress, SiteError, SiteFailure,
@@ -141,12 +139,8 @@ impl Sharing {
     ) -> Result<(), TopologyError> {
         let theirs =
             self.describe(layout, bucket, name, layout.state.features.sites().named(name)?).await?;
-        if theirs.is_new == Some(true) {
-            // Once both sites name each other, records flow. So their lists and properties are checked now.
-            if !theirs.sites.contains(&HexClusterId(layout.state.cluster)) {
-                return Ok(());
-            }
-        } else if !self.is_new(bucket).await? {
+        let is_new_there = theirs.is_new == Some(true);
+        if !is_new_there && !self.is_new(bucket).await? {
             return Err(conflict(self.advise(layout, bucket, name).await?));
         }
         let own: BTreeSet<_> = change
@@ -163,6 +157,10 @@ impl Sharing {
                  {name}, add this cluster there, and share the bucket there first"
             )));
         }
+        // The new site sets its list last, and checks the rest then.
+        if is_new_there && !theirs.sites.contains(&HexClusterId(layout.state.cluster)) {
+            return Ok(());
+        }
         if theirs.sites != own {
             return Err(conflict(format!(
                 "bucket {bucket} at site {name} does not name all these sites yet; set its list there first, and here last"
@@ -177,37 +175,6 @@ impl Sharing {
         Ok(())
     }
 
-    /// Explains a join in which neither site is new.
-    async fn advise(
-        &self,
-        layout: &Layout,
-        bucket: &Bucket,
-        name: &SiteName,
-    ) -> Result<String, TopologyError> {
-        let features = &layout.state.features;
-        let ask = ReplicationAsk::Describe { count: true };
-        let asked = self.ask_in_time(layout, bucket, (name, features.sites().named(name)?), ask);
-        let (theirs, keys) = tokio::join!(asked, self.count_keys(layout, bucket));
-        let theirs = theirs?;
-        let here = Holdings {
-            keys,
-            has_exchanged: Some(features.has_exchanged(bucket)),
-            names_sites: features.sites().is_shared(bucket),
-        };
-        let there = Holdings {
-            keys: theirs.keys,
-            has_exchanged: theirs.has_exchanged,
-            names_sites: theirs.sites.len() > 1,
-        };
-        Ok(advice(bucket, name, here, there))
-    }
-
-    /// About how many keys of a bucket have a value. `None` if they can't be counted now.
-    pub(super) async fn count_keys(&self, layout: &Layout, bucket: &Bucket) -> Option<u64> {
-        let counted = timeout(LOCAL_TIMEOUT, count_keys(&self.parts.peers, layout)).await;
-        Some(counted.ok()?.ok()?.get(bucket).map_or(0, |count| count.keys))
-    }
-
     async fn describe(
         &self,
         layout: &Layout,
@@ -218,7 +185,7 @@ impl Sharing {
         self.ask_in_time(layout, bucket, (name, site), DESCRIBE).await
     }
 
-    async fn ask_in_time(
+    pub(super) async fn ask_in_time(
         &self,
         layout: &Layout,
         bucket: &Bucket,

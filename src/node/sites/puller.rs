@@ -151,12 +151,15 @@ impl Puller {
         if sharing.has(PlantedBug::PositionStoredFirst) {
             notes.offer(id.clone(), note.clone().after_page(page.clone()), asked_at);
         }
-        let at_gap = if ahead.is_some() { AtGap::Stop } else { AtGap::Skip };
-        if at_gap == AtGap::Stop {
+        let gap = if ahead.is_some() {
             // Most retries fail at their first key, so don't fetch many records in vain.
-            self.fetch_size = 1;
-        }
-        let gap = self.take(layout, site, changes, at_gap).await?;
+            let size = std::mem::replace(&mut self.fetch_size, 1);
+            let gap = self.take(layout, site, changes, AtGap::Stop).await?;
+            self.fetch_size = self.fetch_size.max(size);
+            gap
+        } else {
+            self.take(layout, site, changes, AtGap::Skip).await?
+        };
         self.gap = gap.clone().map(|why| (why, Instant::now() + RETRY_GAP_AFTER));
         notes.change_link(&id, |link| {
             link.ahead = gap.is_some().then(|| ahead.unwrap_or_else(|| page.next.clone()));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Sharing;
-use super::contact::{DESCRIBE, ahead_ms, behind_ms, wrong_response};
+use super::contact::{DESCRIBE, HALTED, ahead_ms, behind_ms, wrong_response};
 use super::records::RecordRun;
 use crate::layout::Layout;
 use crate::links::Pull;
@@ -50,9 +50,12 @@ impl Sharing {
         self.topology.rejoin_sites(seen).await
     }
 
-    /// Fails while another site is rolled back. A copy would void the position that its rejoin needs.
+    /// Fails while any site is rolled back. A copy can't run, and would void the position that the rejoin needs.
     pub fn refuse_copy(&self) -> Result<(), TopologyError> {
         let layout = self.parts.layout.serving()?;
+        if self.links.rollback.is_halted(&layout) {
+            return Err(SiteError::Conflict(HALTED.into()).into());
+        }
         let is_rolled_back =
             |pull: &Pull<'_>| self.links.notes.link(&pull.id).contact == Contact::RolledBack;
         self.links.pulls(&layout).into_iter().find(is_rolled_back).map_or(Ok(()), |Pull { name, .. }| {
@@ -207,7 +210,7 @@ fn without_purged(mut own: Record, theirs: &[Record], pulled_before_ms: u64) -> 
         version.stamp().wall_ms() >= pulled_before_ms
             || theirs.iter().any(|record| record.context().contains(version.dot()))
     });
-    // A pull brings no husks, and the sites can't finish a purge while their husks differ.
+    // A pull brings no husks, so a restored tombstone would stay for ever beside another site's later husk.
     theirs.iter().for_each(|record| drop(own.merge(record)));
     (own.digest() != before).then_some(own)
 }

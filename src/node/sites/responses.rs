@@ -57,7 +57,7 @@ impl Sharing {
                 response.is_new = Some(self.is_new(&bucket).await?);
                 response.has_exchanged = Some(layout.state.features.has_exchanged(&bucket));
                 if *count {
-                    response.keys = self.count_keys(&layout, &bucket).await;
+                    response.count = self.count(&layout, &bucket).await;
                 }
             }
             ReplicationAsk::Changes { since } => {

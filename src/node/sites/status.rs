@@ -73,7 +73,7 @@ impl Sharing {
             Contact::RolledBack => Some(RolledBack::There),
             _ => None,
         };
-        let reverse = link.reverse.as_ref().map(|note| match link.is_reached() {
+        let reverse = link.reverse.as_ref().map(|note| match link.is_pulled() {
             true => reverse_pull(note),
             false => ReversePull { state: None, error: None, ..reverse_pull(note) },
         });

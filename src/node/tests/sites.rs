@@ -1,6 +1,8 @@
 //! The interaction of shared buckets with other features (correctness, section 19). The simulator checks the rules of
 //! pulls and purges.
 
+mod troubles;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -190,6 +192,7 @@ async fn a_context_and_a_session_of_another_site_cover_a_write_that_has_not_arri
 #[tokio::test(start_paused = true)]
 async fn a_shared_bucket_keeps_its_kind_and_feed_and_cannot_be_shared_again_after_a_drop() {
     let (_internet, fra, nyc) = two_sites(1).await;
+    fra.put(1, &key(), "v").ok().await;
     share(&fra, &nyc).await;
     for wrong in [
         json!({"exact": true}),

@@ -8,7 +8,7 @@ use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 
 use crate::backup::contents::BackupContents;
-use crate::backup::list::rfc3339;
+use crate::backup::list::{rfc3339, rfc3339_with_ms};
 use crate::dump::Entry;
 use crate::exit::in_one_line;
 use crate::import::{FoundEntry, Limits};
@@ -58,7 +58,7 @@ impl BucketReading {
 fn entry_of(key: &Key, versions: &[Version]) -> Entry {
     let version = |version: &Version| {
         let mut entry = Entry {
-            modified: Some(rfc3339(version.stamp().wall_ms())),
+            modified: Some(rfc3339_with_ms(version.stamp().wall_ms())),
             expires: version.expires_ms().map(rfc3339),
             ..Entry::default()
         };

@@ -117,7 +117,7 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
 
 /// Reports the other direction. If the other site does not respond, `stuck` reports that instead.
 pub fn not_pulled(facts: &Facts) -> Option<Finding> {
-    let reached = running(facts).filter(|pull| pull.link.is_reached());
+    let reached = running(facts).filter(|pull| pull.link.is_pulled());
     let late = reached.filter_map(|pull| {
         let note = pull.link.reverse.as_ref()?;
         let failing_ms =

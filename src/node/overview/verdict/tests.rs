@@ -3,7 +3,7 @@
 use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, PullFacts, verdict};
 use crate::view::{Severity, VerdictView};
 use starling_peer::messages::StartStage;
-use starling_protocol::pull::{PullNote, PullTrouble};
+use starling_protocol::pull::{Contact, LinkNote, PullNote, PullTrouble};
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
 fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
@@ -479,4 +479,48 @@ fn all_buckets_with_stuck_pulls_from_a_site_are_named() {
     let told = format!("{:?}", verdict(&Facts { pulls, ..well(3) }));
     assert!(told.contains("Bucket b gets no changes"), "{told}");
     assert!(told.contains("Pulls from nyc are also stuck for a and c."), "{told}");
+}
+
+fn with_pull(change: impl FnOnce(&mut PullFacts)) -> Facts {
+    let (site, bucket) = (SiteName::new("nyc").expect("valid"), Bucket::new("b").expect("valid"));
+    let note = PullNote::default().after_report(None, false, Some(0));
+    let mut pull = PullFacts {
+        site,
+        bucket,
+        note,
+        link: LinkNote { contact: Contact::Open, ..<_>::default() },
+    };
+    change(&mut pull);
+    Facts { pulls: vec![pull], ..well(3) }
+}
+
+#[test]
+fn a_rollback_is_reported_at_once_and_hides_the_stuck_pulls() {
+    let stuck = |pull: &mut PullFacts| {
+        pull.note.trouble = Some((PullTrouble::Failing("why".into()), 90_000))
+    };
+    let here = verdict(&Facts { is_rolled_back: true, ..with_pull(stuck) });
+    assert!(
+        here.sentence.ends_with("run `starling site rejoin` here.") && here.also.is_empty(),
+        "{here:?}"
+    );
+    let there = verdict(&with_pull(|pull| pull.link.contact = Contact::RolledBack));
+    assert!(there.sentence.ends_with("run `starling site rejoin` at nyc."), "{there:?}");
+}
+
+#[test]
+fn a_long_copy_is_reported_in_both_directions() {
+    let copying = PullNote::default().after_report(None, true, None).aged(80_000);
+    let own = verdict(&with_pull(|pull| pull.note = copying.clone()));
+    assert!(own.sentence.contains("Bucket b is being copied from site nyc"), "{own:?}");
+    let reverse = verdict(&with_pull(|pull| pull.link.reverse = Some(copying.clone())));
+    assert!(reverse.sentence.ends_with("of writes to bucket b: wait for its copy."), "{reverse:?}");
+}
+
+#[test]
+fn another_sites_clock_is_blamed_only_while_the_local_clocks_agree() {
+    let mut facts = with_pull(|pull| pull.link.clock_ahead_ms = Some(30_000));
+    assert!(format!("{:?}", verdict(&facts)).contains("The clock of site nyc is"));
+    facts.wrong_clocks = vec![(ids([2]).remove(0), -30_000)];
+    assert!(!format!("{:?}", verdict(&facts)).contains("nyc"));
 }
