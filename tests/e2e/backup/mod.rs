@@ -2,6 +2,7 @@
 
 mod buckets;
 mod clocks;
+mod dates;
 mod documents;
 mod exact;
 mod folder;
