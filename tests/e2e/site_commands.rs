@@ -16,12 +16,12 @@ use crate::secured::Secured;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Runs commands at one site.
-struct SiteShell {
+pub struct SiteShell {
     flags: String,
 }
 
 impl SiteShell {
-    fn at(node: SocketAddr) -> Self {
+    pub fn at(node: SocketAddr) -> Self {
         Self { flags: format!("--node {node}") }
     }
 
@@ -33,19 +33,30 @@ impl SiteShell {
         }
     }
 
-    async fn ok(&self, line: &str) -> String {
-        let output = run(&words(&format!("{line} {}", self.flags))).await;
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).expect("UTF-8")
-    }
-
-    async fn fails(&self, line: &str, code: i32, message: &str) {
+    /// Runs a command that has to end with this code. Returns its stdout and its stderr.
+    pub async fn ends(&self, line: &str, code: i32) -> [String; 2] {
         let output = run(&words(&format!("{line} {}", self.flags))).await;
         assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{line}: {output:?}");
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"))
     }
 
-    async fn sites_of(&self, bucket: &str) -> Value {
+    pub async fn ok(&self, line: &str) -> String {
+        let [stdout, _] = self.ends(line, 0).await;
+        stdout
+    }
+
+    /// Returns the whole error.
+    pub async fn fails(&self, line: &str, code: i32, message: &str) -> String {
+        let [_, stderr] = self.ends(line, code).await;
+        assert!(stderr.contains(message), "{line}: {stderr}");
+        stderr
+    }
+
+    pub fn spawn(&self, line: &str, log: &Path) -> Process {
+        Process::start(&words(&format!("{line} {}", self.flags)), log)
+    }
+
+    pub async fn sites_of(&self, bucket: &str) -> Value {
         let printed = self.ok(&format!("bucket get {bucket} --json")).await;
         serde_json::from_str::<Value>(&printed).expect("JSON")["sites"].take()
     }
@@ -55,7 +66,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-async fn until_printed(process: &Process, text: &str) {
+pub async fn until_printed(process: &Process, text: &str) {
     eventually(text, PATIENCE, || async {
         let log = process.log();
         assert!(!log.contains("starling: "), "{log}");
@@ -141,8 +152,7 @@ async fn wait_outlasts_restarts_and_ends_only_with_the_last_write() {
     local.kill9(0);
     fra.ok("put carts ada tea").await;
     remote.kill9(0);
-    let line = format!("site wait fra {}", nyc.flags);
-    let mut wait = Process::start(&words(&line), &local.folder().join("wait.txt"));
+    let mut wait = nyc.spawn("site wait fra", &local.folder().join("wait.txt"));
     until_printed(&wait, "waiting: can't reach").await;
     local.launch(0);
     until_printed(&wait, "waiting: carts can't be pulled from fra").await;
@@ -206,7 +216,7 @@ async fn secured_sites_share_a_bucket_until_the_operator_confirms_the_end() {
 
     nyc.fails("bucket clear carts", 2, "at all sites").await;
     nyc.fails("bucket set carts --sites none", 2, "sharing of carts with fra for good").await;
-    nyc.fails("bucket set carts --sites none", 2, "`starling site wait` at each site").await;
+    nyc.fails("bucket set carts --sites none", 2, "first stop the bucket's clients").await;
     nyc.fails("bucket drop carts", 2, "first end the sharing").await;
     nyc.fails("site remove fra", 2, "sharing of carts for good").await;
     assert_eq!(nyc.sites_of("carts").await, json!(["fra"]));
@@ -230,8 +240,7 @@ async fn a_restore_and_an_import_wait_for_increments_of_another_site() {
         remote.kill9(0);
         local.launch(0);
         nyc.ok("cluster wait").await;
-        let (line, log) = (format!("{line} {}", nyc.flags), format!("{folder}/{sum}.log"));
-        let mut command = Process::start(&words(&line), Path::new(&log));
+        let mut command = nyc.spawn(&line, &local.folder().join(format!("{sum}.log")));
         let is_waiting = || async { command.log().contains("waiting: views") };
         eventually("the command waits for fra", PATIENCE, is_waiting).await;
         remote.launch(0);

@@ -1,7 +1,13 @@
 //! Clusters that share buckets, while links and nodes fail.
 
+mod advice;
+mod ending;
 mod link;
 mod refusals;
+mod rollback;
+mod site;
+mod status;
+mod trouble;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,6 +1,7 @@
-//! TCP proxies between sites, which a test can cut.
+//! TCP proxies between sites, which a test can cut or stall.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::pin;
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -9,9 +10,17 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum LinkState {
+    #[default]
+    Open,
+    Stalled,
+    Cut,
+}
+
 #[derive(Default)]
 pub struct Link {
-    is_cut: watch::Sender<bool>,
+    state: watch::Sender<LinkState>,
     proxies: JoinSet<()>,
 }
 
@@ -22,10 +31,10 @@ impl Link {
         for node in site.http_all() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
             addresses.push(listener.local_addr().expect("it is bound"));
-            let is_cut = self.is_cut.subscribe();
+            let state = self.state.subscribe();
             self.proxies.spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
-                    tokio::spawn(forward(client, node, is_cut.clone()));
+                    tokio::spawn(forward(client, node, state.clone()));
                 }
             });
         }
@@ -34,20 +43,31 @@ impl Link {
 
     /// Closes all connections, and each new one.
     pub fn cut(&self) {
-        self.is_cut.send_replace(true);
+        self.state.send_replace(LinkState::Cut);
+    }
+
+    /// Delays all bytes, and keeps the connections open.
+    pub fn stall(&self) {
+        self.state.send_replace(LinkState::Stalled);
     }
 
     pub fn restore(&self) {
-        self.is_cut.send_replace(false);
+        self.state.send_replace(LinkState::Open);
     }
 }
 
-async fn forward(mut client: TcpStream, node: SocketAddr, mut is_cut: watch::Receiver<bool>) {
-    let copy =
-        async { copy_bidirectional(&mut client, &mut TcpStream::connect(node).await?).await };
-    tokio::select! {
-        biased;
-        _ = is_cut.wait_for(|is_cut| *is_cut) => {}
-        _ = copy => {}
+async fn forward(mut client: TcpStream, node: SocketAddr, mut state: watch::Receiver<LinkState>) {
+    let mut copy =
+        pin!(async { copy_bidirectional(&mut client, &mut TcpStream::connect(node).await?).await });
+    while state
+        .wait_for(|it| *it != LinkState::Stalled)
+        .await
+        .is_ok_and(|it| *it == LinkState::Open)
+    {
+        tokio::select! {
+            biased;
+            _ = state.changed() => {}
+            _ = &mut copy => return,
+        }
     }
 }

@@ -93,6 +93,7 @@ async fn requests_that_break_a_rule_of_sharing_are_conflicts() {
         let bucket = fra.ask(0, reset).await.expect(200).json();
         assert_eq!((&bucket["sites"], &bucket["changes"]), (&json!(["other"]), &json!(true)));
     }
+    nyc.ask(0, Request::put("/v1/kv/empty/k", "exchanged")).await.expect(204);
     fra.ask(0, Request::new("POST", format!("{OTHER}/copy")).body("")).await.expect(204);
     wait_caught_up(&fra, "empty").await;
 
