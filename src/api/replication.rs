@@ -89,6 +89,13 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub position: Option<String>,
+    /// For a check: this cluster was rolled back, and has not finished its rejoin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
+    /// For a check: this cluster has all writes that any site had acknowledged by this date, in ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub caught_up_ms: Option<u64>,
     /// For `describe`: this cluster holds nothing of the bucket, and has never exchanged a record of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]

@@ -45,8 +45,8 @@ pub struct PullNote {
     /// How often the pull was handed to the next node.
     pub handovers: u64,
     /// How far the other site's change feed has been read. In this site, a write quorum has stored every record before
-    /// this position.
-    pub position: Option<String>,
+    /// this position. After era 0, it begins with this site's era and a slash.
+    position: Option<String>,
     /// The time since the running full copy of the bucket began. `None` if no copy is running.
     copy_ms: Option<u64>,
     /// The replication lag: this site has all writes that the other site acknowledged at least this long ago. `None`
@@ -61,6 +61,10 @@ pub struct PullNote {
 pub struct PulledPage {
     /// The position after this page.
     pub next: String,
+    /// This site's era.
+    pub era: u64,
+    /// The other site's clock when it sent the page, if its release reports that.
+    pub sent_ms: Option<u64>,
     /// The page started a full copy.
     pub is_reset: bool,
     /// The copy is not finished.
@@ -75,6 +79,14 @@ impl PullNote {
     /// Whether a full copy of the bucket is running, or the first one has yet to finish.
     pub const fn is_copying(&self) -> bool {
         self.copy_ms.is_some() || self.behind_ms.is_none()
+    }
+
+    /// The position, if it was reached in this era of this site. The snapshots of a rollback may be of different
+    /// moments, so an earlier position may claim records that the site lacks.
+    pub fn position(&self, era: u64) -> Option<String> {
+        let text = self.position.as_deref()?;
+        let (of, position) = text.split_once('/').unwrap_or(("0", text));
+        (of.parse() == Ok(era)).then(|| position.to_owned())
     }
 
     /// How long the running copy has lasted, in ms.
@@ -114,7 +126,9 @@ impl PullNote {
     /// The note after a page. Ages in `self` and in the result are relative to the time the page was requested.
     #[must_use]
     pub fn after_page(mut self, page: PulledPage) -> Self {
-        (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(page.next));
+        let position =
+            if page.era == 0 { page.next } else { format!("{}/{}", page.era, page.next) };
+        (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(position));
         self.failing_ms = None;
         if page.is_reset {
             self.copy_ms = Some(0);
@@ -124,9 +138,10 @@ impl PullNote {
         self.with_trouble((!page.has_same_sites).then_some(PullTrouble::Differs))
     }
 
-    /// The note after an attempt that has succeeded without moving the position.
+    /// The note after a step of a rejoin, which counts as part of the copy that follows it.
     #[must_use]
-    pub fn after_success(mut self) -> Self {
+    pub fn after_rejoin_step(mut self) -> Self {
+        self.copy_ms.get_or_insert(0);
         (self.pages, self.failures, self.failing_ms) = (self.pages + 1, 0, None);
         self.with_trouble(None)
     }
@@ -200,6 +215,8 @@ pub struct LinkNote {
     pub rejoined_era: u64,
     /// The era of a running rejoin, and the point at which it continues.
     pub rejoin: Option<(u64, String)>,
+    /// The other site's clock when it sent the last page with which the pull caught up.
+    pub caught_up_ms: Option<u64>,
     /// Whether the bucket at the other site names this one. `None` until that site has responded.
     pub is_named: Option<bool>,
     /// The other site's pull from this one, as that site last reported it.
@@ -247,6 +264,8 @@ mod tests {
     fn page() -> PulledPage {
         PulledPage {
             next: "p".into(),
+            era: 0,
+            sent_ms: None,
             is_reset: false,
             is_copying: false,
             is_caught_up: false,
@@ -266,6 +285,14 @@ mod tests {
             copied.after_page(PulledPage { is_caught_up: true, ..page() }).behind_ms,
             Some(0)
         );
+    }
+
+    #[test]
+    fn a_position_counts_only_in_its_era() {
+        for era in [0, 2] {
+            let note = PullNote::default().after_page(PulledPage { era, ..page() });
+            assert_eq!((note.position(era).as_deref(), note.position(era + 1)), (Some("p"), None));
+        }
     }
 
     #[test]

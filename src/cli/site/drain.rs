@@ -75,7 +75,9 @@ pub(crate) async fn drain(
         };
         if let Some(lag) = lags.iter().find(has_hope).filter(|_| waits) {
             let ((from, to), bucket) = (lag.ends(), &lag.direction.bucket);
-            bail!(NotYet(format!("the last writes to {bucket} at {from} have not reached {to}")));
+            bail!(NotYet(format!(
+                "the last writes to {bucket} at {from} have not reached {to}; --no-wait skips this"
+            )));
         }
         Ok(lags)
     };

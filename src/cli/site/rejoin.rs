@@ -48,10 +48,13 @@ fn doubt(view: &SitesView) -> Option<String> {
     let knows_lag =
         |pull: &PullView| pull.reverse.as_ref().is_some_and(|it| it.behind_seconds.is_some());
     let is_covered = |bucket| pulls().any(|(other, pull)| other == bucket && knows_lag(pull));
-    let (bucket, _) =
-        pulls().find(|(bucket, pull)| pull.named_there != Some(false) && !is_covered(*bucket))?;
+    // If neither pull has finished a copy, the sharing has only just begun, and nothing was purged.
+    let is_new = |pull: &PullView| {
+        pull.named_there == Some(false) || (pull.behind_seconds.is_none() && pull.reverse.is_some())
+    };
+    let (bucket, _) = pulls().find(|(bucket, pull)| !is_new(pull) && !is_covered(*bucket))?;
     Some(format!(
-        "no other site has reported how far it had pulled {bucket}, so keys that were deleted since the copy may \
-         return. Retry when `starling site status` shows a time under REVERSE, or say --yes"
+        "no other site has reported how far it had pulled {bucket}, so keys that were deleted since the snapshots may \
+         return. If a site is down, retry once it is back. Otherwise say --yes"
     ))
 }

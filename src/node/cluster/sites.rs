@@ -50,30 +50,20 @@ impl Topology {
 
     /// Ends a halt with an era above `seen`. Each pull then rejoins its site, and copies all keys.
     pub async fn rejoin_sites(&self, seen: u64) -> Result<(), TopologyError> {
-        self.start_pulls_over(|history| {
+        self.edit_history(|history| {
             history.begin_era(seen);
             history.halt = None;
         })
         .await
     }
 
-    /// Makes all pulls copy again, because this node has lost records. If its disk may also have brought purged keys
+    /// Voids the notes of all pulls, because this node has lost records. If its disk may also have brought purged keys
     /// back, the pulls first rejoin their sites.
     pub async fn report_loss(&self, may_revive: bool) -> Result<(), TopologyError> {
-        self.start_pulls_over(|history| {
-            if may_revive {
-                history.begin_era(0);
-            }
-        })
-        .await
-    }
-
-    async fn start_pulls_over(
-        &self,
-        change: impl Fn(&mut SiteHistory),
-    ) -> Result<(), TopologyError> {
         self.edit(|features| {
-            features.change_site_history(&change);
+            if may_revive {
+                features.change_site_history(|history| history.begin_era(0));
+            }
             features.change_sites(|sites| sites.copy_again(None));
             Ok(())
         })

@@ -143,7 +143,7 @@ impl Links {
 
     /// The last position that a pull has got from its site.
     pub fn seen(&self, id: &PullId) -> Option<String> {
-        self.notes.link(id).seen.or_else(|| self.notes.get(id).position)
+        self.notes.link(id).seen.or_else(|| self.notes.get(id).position(0))
     }
 
     /// Whether a bucket has yet to rejoin its sites in this era. Until then no record of it passes in either direction.
@@ -253,8 +253,14 @@ impl Links {
         keys: Vec<ExpectedRecord>,
     ) -> Vec<bool> {
         let sites = layout.state.features.sites().of(bucket);
-        let asked = sites.map(|(_, site)| {
-            self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() })
+        let asked = sites.map(async |(_, site)| {
+            let response =
+                self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() }).await;
+            // A node that is cut off from its cluster confirms nothing, and can't tell that it is the cause.
+            if response.as_ref().is_ok_and(|response| !response.held.contains(&true)) {
+                self.first_urls().entry(site.cluster).and_modify(|index| *index += 1);
+            }
+            response
         });
         // Don't accept the confirmation of a site that shares the bucket with a different set of sites. That site could
         // receive the key again from a site that this one has not asked.

@@ -33,22 +33,29 @@ impl Rollback {
         Self { parts: parts.clone(), noticed: Mutex::default() }
     }
 
-    /// Compares a position that another site has got from this one with this site's disks.
+    /// Whether this site has lost writes up to a position that another site has got from it, in any era.
+    pub fn has_lost(&self, layout: &Layout, bucket: &Bucket, position: &str) -> bool {
+        let (seen, text) = split_era(position);
+        let position = FeedPosition::open(text, bucket, b"");
+        seen > layout.state.features.site_history().era
+            || position.is_ok_and(|it| self.lacks(layout, bucket, &it.witnesses))
+    }
+
+    /// Stops this node's sharing if the position shows a rollback that no rejoin has ended.
     pub fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
-        let Some((seen, text)) = position.map(split_era) else { return };
-        let era = layout.state.features.site_history().era;
-        let has_lost = || {
-            let position = FeedPosition::open(text, bucket, b"");
-            position.is_ok_and(|position| self.has_lost(layout, bucket, &position.witnesses))
-        };
-        let is_rolled_back = seen > era || (seen == era && has_lost());
-        if is_rolled_back && !self.parts.runtime.instruments.has(PlantedBug::RollbackIgnored) {
-            if !self.is_halted(layout) {
-                tracing::error!(%bucket, "this site was restored from older copies of its disks; see `starling site status`");
-            }
-            let mut noticed = self.lock();
-            *noticed = (*noticed).max(Some(NoticedRollback { era, seen }));
+        let Some(position) = position else { return };
+        let (era, seen) = (layout.state.features.site_history().era, split_era(position).0);
+        if seen < era
+            || !self.has_lost(layout, bucket, position)
+            || self.parts.runtime.instruments.has(PlantedBug::RollbackIgnored)
+        {
+            return;
         }
+        if !self.is_halted(layout) {
+            tracing::error!(%bucket, "this site was restored from older copies of its disks; see `starling site status`");
+        }
+        let mut noticed = self.lock();
+        *noticed = (*noticed).max(Some(NoticedRollback { era, seen }));
     }
 
     /// The rollback that this node has noticed in the present era.
@@ -67,7 +74,7 @@ impl Rollback {
     }
 
     /// Whether a disk went back in time, and the other replicas of some partition don't make up for that.
-    fn has_lost(&self, layout: &Layout, bucket: &Bucket, witnesses: &Witnesses) -> bool {
+    fn lacks(&self, layout: &Layout, bucket: &Bucket, witnesses: &Witnesses) -> bool {
         let starts = &self.parts.peers.starts;
         let lacks = |peer: &Arc<Peer>| {
             let seen = *witnesses.get(&peer.incarnation.into())?;

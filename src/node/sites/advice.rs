@@ -130,8 +130,8 @@ fn steps(
         false => String::new(),
     };
     let mut steps = format!(
-        "Empty it {at}: stop its clients {at}, and run {unshare}`starling export {bucket} {bucket}.ndjson` and \
-         `starling bucket drop {bucket} --yes`. Then share it, first {other} and last {at}. If the exported keys matter, \
+        "Empty it {at}: stop its clients {at}, note its properties and indexes, and run {unshare}`starling export {bucket} {bucket}.ndjson` and \
+         `starling bucket drop {bucket} --yes`. Then set the properties and indexes again, and share it, first {other} and last {at}. If the exported keys matter, \
          run `starling import {bucket} {bucket}.ndjson --only-missing` {at}: that adds the missing keys, and lists those \
          that differ"
     );

@@ -81,11 +81,7 @@ impl Sharing {
     }
 }
 
-/// The lag that a site has reported, plus the time that its response has taken.
-pub(super) fn behind_ms(pull: &ReversePull, taken: Duration) -> Option<u64> {
-    pull.behind_seconds.map(|seconds| ((seconds + taken.as_secs_f64()) * 1_000.0).ceil() as u64)
-}
-
+/// `taken` is the time that the report has needed. It adds to the lag.
 fn reverse_note(before: PullNote, pull: &ReversePull, taken: Duration) -> PullNote {
     let trouble = match pull.state {
         Some(PullState::Waiting) => Some(PullTrouble::Waiting),
@@ -95,7 +91,10 @@ fn reverse_note(before: PullNote, pull: &ReversePull, taken: Duration) -> PullNo
         }
         _ => None,
     };
-    before.after_report(trouble, pull.state == Some(PullState::Copying), behind_ms(pull, taken))
+    let behind_ms = pull
+        .behind_seconds
+        .map(|seconds| ((seconds + taken.as_secs_f64()) * 1_000.0).ceil() as u64);
+    before.after_report(trouble, pull.state == Some(PullState::Copying), behind_ms)
 }
 
 #[cfg(test)]

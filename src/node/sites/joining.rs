@@ -20,6 +20,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::HexClusterId;
 use starling_peer::messages::{Answer, Request};
 use starling_protocol::cluster::sites::{Site, SiteListChange};
+use starling_protocol::pull::LinkId;
 use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -137,10 +138,11 @@ impl Sharing {
         name: &SiteName,
         change: &SiteListChange,
     ) -> Result<(), TopologyError> {
-        let theirs =
-            self.describe(layout, bucket, name, layout.state.features.sites().named(name)?).await?;
+        let site = layout.state.features.sites().named(name)?;
+        let theirs = self.describe(layout, bucket, name, site).await?;
         let is_new_there = theirs.is_new == Some(true);
-        if !is_new_there && !self.is_new(bucket).await? {
+        let was_undone = self.was_undone(layout, &(bucket.clone(), site.cluster), &theirs);
+        if !is_new_there && !was_undone && !self.is_new(bucket).await? {
             return Err(conflict(self.advise(layout, bucket, name).await?));
         }
         let own: BTreeSet<_> = change
@@ -173,6 +175,14 @@ impl Sharing {
             )));
         }
         Ok(())
+    }
+
+    /// Whether a rollback of this site has taken the other site off its list. The name may then be added again, and the
+    /// rejoin keeps purged keys from returning.
+    fn was_undone(&self, layout: &Layout, link: &LinkId, theirs: &ReplicationResponse) -> bool {
+        let is_lost = |seen: &String| self.links.rollback.has_lost(layout, &link.0, seen);
+        theirs.seen.as_ref().is_some_and(is_lost)
+            && !layout.state.features.site_history().ended.contains(link)
     }
 
     async fn describe(

@@ -3,24 +3,19 @@
 //! A pull's position says that this site has stored all earlier records. A loss makes that untrue, unless other replicas
 //! still have them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::Sharing;
 use crate::cluster::StartError;
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Request};
 use starling_protocol::pull::{PullId, PullNote};
 use starling_protocol::quorum::majority;
 use starling_types::SITE_HISTORY_SINCE;
-
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -88,13 +83,12 @@ impl Sharing {
         drop(self.parts.disk.directory().note_unreported_loss(false).await);
     }
 
-    /// A pull's note, without the claims that a loss at this node may have made untrue.
+    /// A pull's note; an empty one while a loss at this node may have made its claims untrue.
     pub(super) fn proved_note(&self, id: &PullId) -> PullNote {
-        let mut note = self.links.notes.get(id);
-        if self.has_unreported_loss.load(Ordering::SeqCst) {
-            (note.position, note.behind_ms) = (None, None);
+        match self.has_unreported_loss.load(Ordering::SeqCst) {
+            true => PullNote::default(),
+            false => self.links.notes.get(id),
         }
-        note
     }
 
     fn sharing_layout(&self) -> Option<Arc<Layout>> {
@@ -105,30 +99,16 @@ impl Sharing {
     }
 
     async fn backing(&self, layout: &Layout) -> Backing {
-        let deadline = Instant::now() + ASK_TIMEOUT;
-        let asked = layout.others().map(|peer| async move {
-            match self
-                .parts
-                .peers
-                .call_until_stop(&layout.stamp, peer, Request::Status, deadline)
-                .await
-            {
-                Ok(Answer::Status(status)) if status.starting.is_none() => {
-                    Some((&peer.id, status.incomplete))
-                }
-                _ => None,
-            }
-        });
-        let incomplete: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+        let statuses = self.statuses(layout, layout.others()).await;
         let buckets = layout.state.features.sites().shared();
         let sets = buckets
             .flat_map(|bucket| layout.state.partitions.iter().map(|it| layout.set_in(bucket, it)));
         let own = sets.filter(|set| set.indices().any(|replica| set.is_here(replica)));
         let backing = own.map(|set| {
             let is_intact = |replica: &_| {
-                incomplete
+                statuses
                     .get(&set.peer(*replica).id)
-                    .is_some_and(|vnodes| !vnodes.has(set.vnode_at(*replica)))
+                    .is_some_and(|status| !status.incomplete.has(set.vnode_at(*replica)))
             };
             match set.indices().take(set.n().into()).filter(is_intact).count() {
                 0 => Backing::None,

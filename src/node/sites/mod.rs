@@ -26,10 +26,12 @@ mod responses;
 mod status;
 mod upkeep;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use self::status::FetchCounts;
@@ -37,15 +39,19 @@ use self::upkeep::SiteUpkeep;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Topology};
 use crate::coordinator::Coordinator;
-use crate::layout::Layout;
+use crate::layout::{Layout, Peer};
 use crate::links::Links;
 use crate::parts::CoreParts;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 use crate::transfer::{Mending, Transfer};
+use starling_peer::messages::{Answer, Request, Status};
+use starling_types::NodeId;
 
 /// The timeout of a call to this site's own replicas.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Sharing {
     parts: CoreParts,
@@ -92,6 +98,31 @@ impl Sharing {
     fn record_terms(&self, layout: &Layout) -> CallTerms {
         let deadline = Instant::now() + self.parts.runtime.time_for_records(LOCAL_TIMEOUT);
         CallTerms { at: layout.stamp, deadline, request_id: None }
+    }
+
+    /// The statuses of those of these nodes that serve.
+    async fn statuses<'a>(
+        &self,
+        layout: &Layout,
+        peers: impl Iterator<Item = &'a Arc<Peer>>,
+    ) -> BTreeMap<&'a NodeId, Box<Status>> {
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        let asked: Vec<_> = peers
+            .map(|peer| async move {
+                match self
+                    .parts
+                    .peers
+                    .call_until_stop(&layout.stamp, peer, Request::Status, deadline)
+                    .await
+                {
+                    Ok(Answer::Status(status)) if status.starting.is_none() => {
+                        Some((&peer.id, status))
+                    }
+                    _ => None,
+                }
+            })
+            .collect();
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     fn has(&self, bug: PlantedBug) -> bool {

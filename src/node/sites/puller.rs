@@ -97,7 +97,7 @@ impl Puller {
             drop(sharing.contact(layout, (&id, site), DESCRIBE).await);
             Err(halted())
         } else if links.is_rejoining(layout, &id.bucket) {
-            self.rejoin(layout, site).await.map(|()| note.clone().after_success())
+            self.rejoin(layout, site).await.map(|()| note.clone().after_rejoin_step())
         } else {
             self.pull_page(layout, site, &note, asked_at).await
         };
@@ -116,12 +116,16 @@ impl Puller {
         }
     }
 
-    /// The first pull of a bucket rejoins all its sites. The other pulls wait for that.
+    /// The first pull of a bucket rejoins all its sites. The other pulls wait for that, and share its trouble.
     async fn rejoin(&self, layout: &Layout, site: &Site) -> Result<(), PullTrouble> {
         let pulls = self.sharing.links.pulls_of(layout, &self.id.bucket);
-        drop(self.sharing.contact(layout, (&self.id, site), DESCRIBE).await);
+        let reached = self.sharing.contact(layout, (&self.id, site), DESCRIBE).await;
         if pulls[0].id == self.id {
             return self.sharing.rejoin_page(layout, &pulls).await;
+        }
+        reached.map_err(|failure| PullTrouble::Failing(failure.to_string()))?;
+        if let Some((trouble, _)) = self.sharing.links.notes.get(&pulls[0].id).trouble {
+            return Err(trouble);
         }
         sleep(RETRY_AFTER).await;
         Ok(())
@@ -147,7 +151,8 @@ impl Puller {
             notes.change_link(&id, |link| link.ahead = Some(page.next));
             return Ok(failing(why));
         }
-        let (changes, page) = self.next_page(layout, site, note.position.clone()).await?;
+        let position = note.position(layout.state.features.site_history().era);
+        let (changes, page) = self.next_page(layout, site, position).await?;
         if sharing.has(PlantedBug::PositionStoredFirst) {
             notes.offer(id.clone(), note.clone().after_page(page.clone()), asked_at);
         }
@@ -163,6 +168,9 @@ impl Puller {
         self.gap = gap.clone().map(|why| (why, Instant::now() + RETRY_GAP_AFTER));
         notes.change_link(&id, |link| {
             link.ahead = gap.is_some().then(|| ahead.unwrap_or_else(|| page.next.clone()));
+            if gap.is_none() && page.is_caught_up {
+                link.caught_up_ms = page.sent_ms;
+            }
         });
         Ok(gap.map_or_else(|| note.clone().after_page(page), failing))
     }
@@ -181,6 +189,8 @@ impl Puller {
             changes,
             PulledPage {
                 next,
+                era: layout.state.features.site_history().era,
+                sent_ms: response.now_ms,
                 is_reset: reset,
                 is_copying: copying,
                 is_caught_up: caught_up,

@@ -1,31 +1,33 @@
 //! Lets a site share again after it was rolled back (correctness, section 19, rule 13).
 //!
 //! The restored disks may hold values that the other sites have deleted and purged since. The other sites had pulled
-//! every old version. So an old version that none of them knows was purged, and is removed. Newer versions stay.
+//! every old version. So an old version that they don't know was purged, and is removed. Newer versions stay.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::Sharing;
-use super::contact::{DESCRIBE, HALTED, ahead_ms, behind_ms, wrong_response};
+use super::contact::{DESCRIBE, HALTED, ahead_ms, wrong_response};
 use super::records::RecordRun;
-use crate::layout::Layout;
+use crate::layout::{Layout, Peer};
 use crate::links::Pull;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteError, TopologyError};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, ExpectedRecord, HexDigest, MOST_KEYS};
-use starling_protocol::causality::{Record, Version};
+use starling_protocol::causality::Record;
 use starling_protocol::cluster::site_history::split_era;
 use starling_protocol::listing::CopyPoint;
-use starling_protocol::pull::{CLOCKS_MAY_DIFFER_MS, Contact, PullTrouble};
-use starling_types::{Key, KeyPath, Level, SITE_HISTORY_SINCE};
+use starling_protocol::pull::{CLOCKS_MAY_DIFFER_MS, Contact, PullId, PullTrouble};
+use starling_types::{Bucket, Key, KeyPath, Level, SITE_HISTORY_SINCE};
 
-/// Another site's response to a check.
-struct Check {
-    response: ReplicationResponse,
+/// Another site's knowledge of a key.
+struct Testimony {
+    record: Record,
     /// The site had pulled every version with an earlier stamp. Zero if it can't tell.
     pulled_before_ms: u64,
+    /// The site was rolled back too, so its record may hold purged versions.
+    is_restored: bool,
 }
 
 impl Sharing {
@@ -72,25 +74,35 @@ impl Sharing {
     ) -> Result<(), PullTrouble> {
         let (id, era) = (&pulls[0].id, layout.state.features.site_history().era);
         let resumed = self.links.notes.link(id).rejoin.filter(|(of, _)| *of == era);
-        let at = resumed.and_then(|(_, point)| CopyPoint::parse(&point)).unwrap_or_default();
-        let mut knowing = Vec::new();
+        let at = resumed.and_then(|(_, point)| CopyPoint::parse(&point));
+        let (mut sharing, mut may_have_purged) = (Vec::new(), false);
         for pull in pulls {
             // A site that does not name this one has purged nothing with it.
-            let Check { response, pulled_before_ms } = self.check(layout, pull, DESCRIBE).await?;
-            knowing.extend(response.pull.map(|_| (pull, pulled_before_ms)));
+            let response = self.check(layout, pull, DESCRIBE).await?;
+            may_have_purged |= response.caught_up_ms.is_some();
+            sharing.extend(response.pull.map(|_| pull));
         }
         let mut next = None;
-        if knowing.iter().any(|(_, pulled_before_ms)| *pulled_before_ms > 0) {
-            let pulls: Vec<_> = knowing.into_iter().map(|(pull, _)| pull).collect();
+        if may_have_purged {
+            if at.is_none() {
+                self.refuse_hints(layout).await?;
+            }
             let (terms, limit) =
                 (self.record_terms(layout), self.parts.runtime.instruments.site_page(MOST_KEYS));
-            let listed =
-                self.coordinator.list_digests(layout, &terms, (&id.bucket, Level::All), at, limit);
+            let listed = self.coordinator.list_digests(
+                layout,
+                &terms,
+                (&id.bucket, Level::All),
+                at.unwrap_or_default(),
+                limit,
+            );
             let keys;
             (keys, next) = listed.await.map_err(needs_all_nodes)?;
-            let mut paths = self.differing(layout, pulls[0], keys).await?;
+            let keys = self.differing(layout, &sharing, keys).await?;
+            let mut paths: Vec<_> =
+                keys.map(|key| KeyPath { bucket: id.bucket.clone(), key }).collect();
             while !paths.is_empty() {
-                let checked = self.remove_purged(layout, &pulls, &paths).await?;
+                let checked = self.remove_purged(layout, &sharing, &paths).await?;
                 paths.drain(..checked);
             }
         }
@@ -103,23 +115,43 @@ impl Sharing {
         Ok(())
     }
 
-    /// The keys whose records the other site does not hold unchanged.
+    /// Fails while any node stores hints. A restored hint could bring a purged key back after its check.
+    async fn refuse_hints(&self, layout: &Layout) -> Result<(), PullTrouble> {
+        let statuses = self.statuses(layout, layout.peers.iter()).await;
+        for Peer { id, .. } in layout.peers.iter().map(|peer| &**peer) {
+            let status = statuses
+                .get(id)
+                .ok_or_else(|| needs_all_nodes(format!("{id} does not respond")))?;
+            if status.hints.iter().any(|hints| hints.count > 0) {
+                return Err(PullTrouble::Failing(format!(
+                    "the rejoin waits until {id} has delivered its hints"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The keys whose records some other site does not hold unchanged.
     async fn differing(
         &self,
         layout: &Layout,
-        pull: &Pull<'_>,
-        listed: Vec<(Key, Option<u64>)>,
-    ) -> Result<Vec<KeyPath>, PullTrouble> {
+        pulls: &[&Pull<'_>],
+        mut listed: Vec<(Key, Option<u64>)>,
+    ) -> Result<impl Iterator<Item = Key> + use<>, PullTrouble> {
         let expected = |(key, digest): &(Key, Option<u64>)| ExpectedRecord {
             key64: Base64Key(key.clone()),
             digests: [digest.unwrap_or(0); 2].map(HexDigest),
         };
-        let ask = ReplicationAsk::Holds { keys: listed.iter().map(expected).collect() };
-        let held = self.check(layout, pull, ask).await?.response.held;
-        let listed = listed.into_iter().enumerate();
-        let differing =
-            listed.filter(|(at, (_, digest))| digest.is_none() || held.get(*at) != Some(&true));
-        Ok(differing.map(|(_, (key, _))| KeyPath { bucket: pull.id.bucket.clone(), key }).collect())
+        for pull in pulls {
+            let ask = ReplicationAsk::Holds { keys: listed.iter().map(expected).collect() };
+            let mut held = self.check(layout, pull, ask).await?.held.into_iter();
+            for (_, digest) in &mut listed {
+                if held.next() != Some(true) {
+                    *digest = None;
+                }
+            }
+        }
+        Ok(listed.into_iter().filter(|(_, digest)| digest.is_none()).map(|(key, _)| key))
     }
 
     /// Removes the purged versions of the leading keys from all replicas. Returns the number of those keys, at least one.
@@ -136,34 +168,33 @@ impl Sharing {
         if let Some(error) = error.filter(|_| own.is_empty()) {
             return Err(needs_all_nodes(error));
         }
-        let (mut count, mut pulled_before_ms, mut others) = (own.len(), 0, Vec::new());
+        let (mut count, mut responses) = (own.len(), Vec::new());
         for pull in pulls {
             let keys64 = paths[..count].iter().map(|path| Base64Key(path.key.clone())).collect();
-            let check = self.check(layout, pull, ReplicationAsk::Records { keys64 }).await?;
-            let ReplicationResponse { records, unread, .. } = check.response;
-            if records.is_empty() {
+            let response = self.check(layout, pull, ReplicationAsk::Records { keys64 }).await?;
+            if response.records.is_empty() {
                 let damaged = |why| {
                     PullTrouble::Failing(format!(
                         "the rejoin waits for a key at {}: {why}",
                         pull.name
                     ))
                 };
-                return Err(unread.map_or_else(wrong_response, damaged));
+                return Err(response.unread.map_or_else(wrong_response, damaged));
             }
-            (count, pulled_before_ms) =
-                (count.min(records.len()), pulled_before_ms.max(check.pulled_before_ms));
-            others.push(records.into_iter().map(|record| record.map(|it| it.0)));
-        }
-        if self.has(PlantedBug::RejoinRemovesNew) {
-            pulled_before_ms = u64::MAX;
-        } else if self.has(PlantedBug::RejoinKeepsAll) {
-            pulled_before_ms = 0;
+            count = count.min(response.records.len());
+            responses.push(response);
         }
         let mut changed = Vec::new();
-        for (path, own) in paths.iter().zip(own).take(count) {
-            let theirs = others.iter_mut().map(|records| decode(records.next().flatten()));
-            let theirs = theirs.collect::<Result<Vec<_>, _>>()?;
-            let kept = without_purged(decode(own)?, &theirs, pulled_before_ms);
+        for (at, (path, own)) in paths.iter().zip(own).take(count).enumerate() {
+            let theirs = responses.iter().map(|response| {
+                Ok(Testimony {
+                    record: decode(response.records[at].clone().map(|record| record.0))?,
+                    pulled_before_ms: self.pulled_before_ms(&path.bucket, response),
+                    is_restored: response.is_restored,
+                })
+            });
+            let theirs = theirs.collect::<Result<Vec<_>, PullTrouble>>()?;
+            let kept = without_purged(decode(own)?, &theirs);
             changed.extend(kept.map(|record| (path.clone(), record.to_stored_bytes())));
         }
         self.confirm_epoch(layout).await?;
@@ -173,45 +204,67 @@ impl Sharing {
         merged.await.map(|()| count).map_err(needs_all_nodes)
     }
 
+    /// A purged version is a whole grace older than the other site's last catch-up, and a new one is younger than it.
+    /// The middle leaves the most room for wrong clocks.
+    fn pulled_before_ms(&self, bucket: &Bucket, response: &ReplicationResponse) -> u64 {
+        match response.caught_up_ms {
+            _ if self.has(PlantedBug::RejoinRemovesNew) => u64::MAX,
+            _ if self.has(PlantedBug::RejoinKeepsAll) => 0,
+            date_ms => date_ms.unwrap_or(0).saturating_sub(self.parts.layout.grace_ms(bucket) / 2),
+        }
+    }
+
+    /// For the rejoin of the site of the pull `id`: when this site last had the writes of all its sites. `None` if it
+    /// may have lost records since.
+    pub(super) fn caught_up_ms(&self, layout: &Layout, id: &PullId) -> Option<u64> {
+        self.proved_note(id).behind_ms?;
+        let (notes, now_ms) = (&self.links.notes, self.parts.runtime.clock.wall_ms());
+        // A clock may have been wrong then, or may have jumped since. So date each catch-up in both ways.
+        let dates =
+            self.links.pulls_of(layout, &id.bucket).into_iter().flat_map(|Pull { id, .. }| {
+                [
+                    notes.get(&id).behind_ms.map(|ms| now_ms.saturating_sub(ms)),
+                    notes.link(&id).caught_up_ms,
+                ]
+            });
+        dates.flatten().min()
+    }
+
     async fn check(
         &self,
         layout: &Layout,
         pull: &Pull<'_>,
         ask: ReplicationAsk,
-    ) -> Result<Check, PullTrouble> {
+    ) -> Result<ReplicationResponse, PullTrouble> {
         let (clock, Pull { id, name, site }) = (&self.parts.runtime.clock, pull);
         let waits =
             |why: String| PullTrouble::Failing(format!("the rejoin waits for {name}: {why}"));
-        let (sent_ms, sent_at) = (clock.wall_ms(), clock.steady());
+        let sent_ms = clock.wall_ms();
         let asked = self.links.ask_for_check(layout, site, &id.bucket, ask).await;
         let response = asked.map_err(|failure| waits(failure.to_string()))?;
-        let (now_ms, grace_ms) = (clock.wall_ms(), self.parts.layout.grace_ms(&id.bucket));
-        let apart_ms = response.now_ms.map_or(0, |ms| ahead_ms(ms, sent_ms, now_ms).unsigned_abs());
-        if apart_ms > CLOCKS_MAY_DIFFER_MS.max(grace_ms / 4) {
+        let apart_ms =
+            response.now_ms.map_or(0, |ms| ahead_ms(ms, sent_ms, clock.wall_ms()).unsigned_abs());
+        if apart_ms > CLOCKS_MAY_DIFFER_MS.max(self.parts.layout.grace_ms(&id.bucket) / 4) {
             return Err(waits(format!(
                 "the clocks of the two sites differ by {} s; correct them",
                 apart_ms / 1_000
             )));
         }
-        // A purged version is a whole grace older than the last catch-up, and a new one is younger than it. The middle
-        // leaves the most room for wrong clocks.
-        let taken = clock.steady().saturating_sub(sent_at);
-        let behind_ms = response.pull.as_ref().and_then(|pull| behind_ms(pull, taken));
-        let pulled_before_ms =
-            behind_ms.map_or(0, |ms| now_ms.saturating_sub(ms.saturating_add(grace_ms / 2)));
-        Ok(Check { response, pulled_before_ms })
+        Ok(response)
     }
 }
 
-/// Removes the old versions that no other site knows, and merges the other sites' records. `None` if nothing changes.
-fn without_purged(mut own: Record, theirs: &[Record], pulled_before_ms: u64) -> Option<Record> {
+/// Merges the other sites' records, and removes the versions that one of them has purged. `None` if nothing changes.
+fn without_purged(mut own: Record, theirs: &[Testimony]) -> Option<Record> {
     let before = own.digest();
-    own.retain_versions(|version: &Version| {
-        version.stamp().wall_ms() >= pulled_before_ms
-            || theirs.iter().any(|record| record.context().contains(version.dot()))
-    });
     // A pull brings no husks, so a restored tombstone would stay for ever beside another site's later husk.
-    theirs.iter().for_each(|record| drop(own.merge(record)));
+    theirs.iter().for_each(|site| drop(own.merge(&site.record)));
+    own.retain_versions(|version| {
+        let knows = |site: &Testimony| site.record.context().contains(version.dot());
+        let has_purged =
+            |site: &Testimony| !knows(site) && version.stamp().wall_ms() < site.pulled_before_ms;
+        !theirs.iter().any(has_purged) || theirs.iter().any(|site| knows(site) && !site.is_restored)
+    });
     (own.digest() != before).then_some(own)
 }
 

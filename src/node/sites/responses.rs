@@ -50,13 +50,14 @@ impl Sharing {
             (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
         let mut response = ReplicationResponse { sites, documents, ..<_>::default() };
         if let Some(id) = self.links.pull_of(&layout, &bucket, request.from.0) {
-            self.report_pull(&layout, &id, request.is_check, &mut response).await;
+            self.report_pull(&layout, &id, request.is_check, &mut response).await?;
         }
         match &request.ask {
             ReplicationAsk::Describe { count } => {
                 response.is_new = Some(self.is_new(&bucket).await?);
                 response.has_exchanged = Some(layout.state.features.has_exchanged(&bucket));
                 if *count {
+                    refuse_exact(&layout, &bucket)?;
                     response.count = self.count(&layout, &bucket).await;
                 }
             }
@@ -115,15 +116,23 @@ impl Sharing {
         id: &PullId,
         is_check: bool,
         response: &mut ReplicationResponse,
-    ) {
+    ) -> Result<(), TopologyError> {
         let notes = &self.links.notes;
         if is_check {
             // A check decides about keys, so it needs the newest note.
+            let cut_off =
+                |_| TopologyError::Silent("this node reaches too few nodes of its site".into());
+            self.confirm_epoch(layout).await.map_err(cut_off)?;
             let up = layout.others().filter(|peer| peer.is_up());
             join_all(up.map(|peer| notes.learn_from(layout, peer))).await;
-            response.position = self.proved_note(id).position;
+            response.position =
+                self.proved_note(id).position(layout.state.features.site_history().era);
+            response.caught_up_ms = self.caught_up_ms(layout, id);
+            response.is_restored = self.links.rollback.is_halted(layout)
+                || self.links.is_rejoining(layout, &id.bucket);
         }
         (response.seen, response.pull) = (self.links.seen(id), Some(self.pull_for_site(id)));
+        Ok(())
     }
 
     async fn page(
@@ -262,6 +271,13 @@ impl Sharing {
         };
         holders.into_iter().map(|count| count >= needed).collect()
     }
+}
+
+/// Keeps a refused join from advising to drop an exact bucket.
+fn refuse_exact(layout: &Layout, bucket: &Bucket) -> Result<(), SiteError> {
+    let why =
+        || format!("bucket {bucket} is exact at that site, and an exact bucket can't be shared");
+    layout.state.features.exact(bucket).map_or(Ok(()), |_| Err(SiteError::Conflict(why())))
 }
 
 fn path_of(bucket: &Bucket, key: &Base64Key) -> KeyPath {

@@ -1,5 +1,5 @@
-//! The past of a site that matters to other sites: its rollbacks, and the shared buckets that it has never used
-//! (correctness, section 19).
+//! The past of a site that matters to other sites: its rollbacks, its ended sharings, and the shared buckets that it has
+//! never used (correctness, section 19).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Features;
+use crate::pull::LinkId;
 use starling_types::{Bucket, SITE_HISTORY_SINCE};
 
 /// Field number: the history.
@@ -21,6 +22,8 @@ pub struct SiteHistory {
     pub halt: Option<u64>,
     /// The buckets that have named other sites, but have never sent or received a record.
     pub unused: BTreeSet<Bucket>,
+    /// The sharings that an operator has ended here, unlike those that a rollback has undone.
+    pub ended: BTreeSet<LinkId>,
 }
 
 impl SiteHistory {

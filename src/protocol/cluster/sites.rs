@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::Arrangement;
 use super::{ChangeError, ClusterState, Features};
+use crate::pull::LinkId;
 use starling_types::{Bucket, ClusterId, SiteName};
 
 /// Field number: the sites.
@@ -109,6 +110,12 @@ impl Sites {
         self.lists.iter().filter(|(_, list)| !list.is_empty()).map(|(bucket, _)| bucket)
     }
 
+    fn links(&self) -> BTreeSet<LinkId> {
+        self.shared()
+            .flat_map(|bucket| self.of(bucket).map(|(_, site)| (bucket.clone(), site.cluster)))
+            .collect()
+    }
+
     /// Whether a bucket has other sites now.
     pub fn is_shared(&self, bucket: &Bucket) -> bool {
         self.of(bucket).next().is_some()
@@ -180,12 +187,14 @@ impl Features {
         let mut sites = self.sites().clone();
         let result = change(&mut sites);
         if sites != *self.sites {
+            let (before, after) = (self.sites.links(), sites.links());
             self.set(SITES, &sites);
             self.sites = Arc::new(sites);
-            if self.sites.shared().next().is_none() {
+            self.change_site_history(|history| {
+                history.ended.extend(before.difference(&after).cloned());
                 // A rollback can't harm the sites that join later.
-                self.change_site_history(|history| history.halt = None);
-            }
+                history.halt = history.halt.filter(|_| !after.is_empty());
+            });
         }
         result
     }

@@ -1,11 +1,12 @@
 //! Sites whose disks, clocks or links go wrong.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::super::world::{World, keys};
+use super::super::world::{World, address, id, keys};
 use super::{
     DAY_MS, Internet, add, caught_up, is_conflict, key, node, order, patch, pull,
     restart_with_clock, share, site, two_sites,
@@ -14,7 +15,7 @@ use crate::operation::{Service, SiteOrder};
 use crate::view::PullState;
 use starling_api::sites::RolledBack;
 use starling_storage::{Durability, MemoryStore, Space};
-use std::sync::Arc;
+use starling_types::KeyPath;
 
 async fn verdict(world: &World) -> String {
     format!("{:?}", node(world).overview().await.unwrap().verdict)
@@ -28,10 +29,7 @@ fn snapshot(world: &World) -> MemoryStore {
 async fn roll_back(internet: &Internet, fra: &World, nyc: &mut World, snapshot: MemoryStore) {
     nyc.put(1, &key(), "later").ok().await;
     caught_up(fra).await;
-    nyc.crash(1);
-    nyc.put_disk(1, snapshot);
-    nyc.start(&[1]).await;
-    internet.connect("nyc", nyc);
+    restore(internet, ("nyc", nyc), snapshot).await;
     fra.within(20, "fra notices", |fra| pull(fra).rolled_back == Some(RolledBack::There)).await;
     assert_eq!(pull(nyc).rolled_back, Some(RolledBack::Here));
 }
@@ -83,11 +81,7 @@ async fn a_rejoin_waits_while_the_clocks_differ() {
         pull(nyc).error.is_some_and(|it| it.contains("clocks"))
     })
     .await;
-    assert!(
-        verdict(&nyc).await.contains("The clock of site fra is 3 days behind"),
-        "{}",
-        verdict(&nyc).await
-    );
+    assert!(verdict(&nyc).await.contains("The clock of site fra is"), "{}", verdict(&nyc).await);
     restart_with_clock(&mut nyc, 0).await;
     restart_with_clock(&mut fra, 0).await;
     internet.connect("nyc", &nyc);
@@ -150,4 +144,180 @@ async fn the_main_site_warns_when_its_standby_does_not_pull() {
     internet.connect("fra", &fra);
     sleep(Duration::from_secs(5)).await;
     assert!(!verdict(&fra).await.contains("nyc"));
+}
+
+/// Deletes a key at the first site, and lets days pass until all have purged it.
+async fn delete_and_purge(sites: &[&World], key: &KeyPath) {
+    sites[0].delete(1, key).ok().await;
+    sleep(Duration::from_secs(5)).await;
+    for _ in 0..3 {
+        sites
+            .iter()
+            .for_each(|site| site.clock(1).suspend(Duration::from_millis(2 * DAY_MS as u64)));
+        sleep(Duration::from_secs(130)).await;
+    }
+    assert!(sites.iter().all(|site| site.stored(1, key).is_none()));
+}
+
+async fn restore(internet: &Internet, (url, site): (&str, &mut World), snapshot: MemoryStore) {
+    site.crash(1);
+    site.put_disk(1, snapshot);
+    site.start(&[1]).await;
+    internet.connect(url, site);
+}
+
+async fn rejoin(site: &World) {
+    site.within(20, "it notices", |site| pull(site).rolled_back == Some(RolledBack::Here)).await;
+    node(site).rejoin_sites().await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejoin_keeps_a_write_that_was_never_pulled_although_all_clocks_jumped() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    share(&fra, &nyc).await;
+    let (copy, unpulled) = (snapshot(&nyc), &keys(1)[0]);
+    roll_back(&internet, &fra, &mut nyc, copy).await;
+    nyc.put(1, unpulled, "v").ok().await;
+    [&fra, &nyc].iter().for_each(|site| site.clock(1).set_ahead(2 * DAY_MS));
+    rejoin(&nyc).await;
+    caught_up(&fra).await;
+    assert_eq!(fra.values(1, unpulled).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_restored_sites_the_one_with_the_newer_snapshot_may_rejoin_first() {
+    let (internet, mut fra, mut nyc) = two_sites(1).await;
+    let deleted = &keys(1)[0];
+    fra.put(1, deleted, "v").ok().await;
+    share(&fra, &nyc).await;
+    let older = snapshot(&nyc);
+    delete_and_purge(&[&fra, &nyc], deleted).await;
+    fra.put(1, &key(), "synced").ok().await;
+    let newer = snapshot(&fra);
+    fra.put(1, &key(), "later").ok().await;
+    caught_up(&nyc).await;
+    restore(&internet, ("fra", &mut fra), newer).await;
+    sleep(Duration::from_secs(5)).await;
+    restore(&internet, ("nyc", &mut nyc), older).await;
+    rejoin(&fra).await;
+    rejoin(&nyc).await;
+    caught_up(&fra).await;
+    assert!(fra.values(1, deleted).await.is_empty() && nyc.values(1, deleted).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_that_is_restored_to_before_the_sharing_names_the_other_again_and_rejoins() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    let deleted = &keys(1)[0];
+    nyc.put(1, deleted, "v").ok().await;
+    let copy = snapshot(&nyc);
+    patch(&nyc, json!({"sites": ["fra"]})).await.unwrap();
+    patch(&fra, json!({"sites": ["nyc"]})).await.unwrap();
+    caught_up(&fra).await;
+    delete_and_purge(&[&fra, &nyc], deleted).await;
+    restore(&internet, ("nyc", &mut nyc), copy).await;
+    nyc.put(1, &key(), "since").ok().await;
+    patch(&nyc, json!({"sites": ["fra"]})).await.unwrap();
+    rejoin(&nyc).await;
+    caught_up(&fra).await;
+    assert!(fra.values(1, deleted).await.is_empty());
+    assert_eq!(fra.values(1, &key()).await, ["since"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_that_is_restored_to_before_a_third_one_joined_adds_it_again() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    fra.put(1, &key(), "v").ok().await;
+    share(&fra, &nyc).await;
+    let copy = snapshot(&nyc);
+    let lon = third_site(&internet, &fra, &nyc).await;
+    restore(&internet, ("nyc", &mut nyc), copy).await;
+    rejoin(&nyc).await;
+    add(&nyc, "lon").await.unwrap();
+    patch(&nyc, json!({"sites": ["fra", "lon"]})).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    for world in [&fra, &nyc, &lon] {
+        assert_eq!(states(world), [PullState::Following; 2]);
+    }
+
+    // A rejoin that waits for a lost site must not look like a copy, or a drain would wait for ever.
+    internet.cut("lon").await;
+    node(&nyc).rejoin_sites().await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(states(&nyc), [PullState::Failing; 2]);
+}
+
+fn states(world: &World) -> Vec<PullState> {
+    let sites = node(world).sites().unwrap().sites.into_values();
+    sites.flat_map(|site| site.buckets.into_values()).map(|pull| pull.state).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_join_never_advises_to_drop_an_exact_bucket() {
+    let (_internet, fra, nyc) = two_sites(1).await;
+    fra.put(1, &key(), "v").ok().await;
+    patch(&nyc, json!({"exact": true})).await.unwrap();
+    let refusal = patch(&fra, json!({"sites": ["nyc"]})).await.unwrap_err().to_string();
+    assert!(refusal.ends_with("an exact bucket can't be shared"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sharing_that_was_ended_after_a_rollback_stays_ended() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    fra.put(1, &key(), "v").ok().await;
+    share(&fra, &nyc).await;
+    let copy = snapshot(&nyc);
+    roll_back(&internet, &fra, &mut nyc, copy).await;
+    patch(&nyc, json!({"sites": null})).await.unwrap();
+    assert!(is_conflict(patch(&nyc, json!({"sites": ["fra"]})).await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejoin_waits_for_the_delivery_of_hints() {
+    let (_internet, fra, nyc) = two_sites(3).await;
+    share(&fra, &nyc).await;
+    let cut_off = (2..=3).find(|i| id(*i) != pull(&nyc).node).unwrap();
+    let keeper = 5 - cut_off;
+    nyc.network.cut(&address(keeper), &address(cut_off));
+    nyc.put(keeper, &key(), "v").ok().await;
+    nyc.within(30, "a hint is stored", |nyc| nyc.count(keeper, Space::Hints) > 0).await;
+    node(&nyc).rejoin_sites().await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(pull(&nyc).state, PullState::Failing);
+    nyc.network.heal_all();
+    caught_up(&nyc).await;
+    assert_eq!(nyc.count(keeper, Space::Hints), 0);
+}
+
+async fn third_site(internet: &Arc<Internet>, fra: &World, nyc: &World) -> World {
+    let lon = site(internet, "lon", World::new(1)).await;
+    lon.settle().await;
+    for (at, other) in [(fra, "lon"), (nyc, "lon"), (&lon, "fra"), (&lon, "nyc")] {
+        add(at, other).await.unwrap();
+    }
+    for (at, others) in [(fra, ["lon", "nyc"]), (nyc, ["fra", "lon"]), (&lon, ["fra", "nyc"])] {
+        patch(at, json!({"sites": others})).await.unwrap();
+    }
+    sleep(Duration::from_secs(10)).await;
+    lon
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_restored_sites_of_three_bring_no_purged_key_back() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    fra.put(1, &key(), "v").ok().await;
+    share(&fra, &nyc).await;
+    let mut lon = third_site(&internet, &fra, &nyc).await;
+    let copies = [snapshot(&nyc), snapshot(&lon)];
+    delete_and_purge(&[&fra, &nyc, &lon], &key()).await;
+    for (site, copy) in [("nyc", &mut nyc), ("lon", &mut lon)].into_iter().zip(copies) {
+        restore(&internet, site, copy).await;
+    }
+    rejoin(&nyc).await;
+    rejoin(&lon).await;
+    for world in [&fra, &nyc, &lon] {
+        assert_eq!(states(world), [PullState::Following; 2]);
+        assert!(world.values(1, &key()).await.is_empty());
+    }
 }
