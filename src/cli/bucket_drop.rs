@@ -51,7 +51,7 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
             ),
             None if !before.sites.is_empty() => format!(
                 "{bucket} is shared with {}, and can't be dropped. To drop it here, first end the sharing with \
-                 `starling bucket set {bucket} --sites none`. `starling bucket clear` deletes its keys at all sites",
+                 `starling bucket set {bucket} --sites none --yes`. `starling bucket clear` deletes its keys at all sites",
                 site::list::join(&before.sites)
             ),
             None => {

@@ -42,7 +42,8 @@ fn doubt(view: &SitesView) -> Option<String> {
     let is_at = |place| pulls().any(|(_, pull)| pull.rolled_back == Some(place));
     if !is_at(RolledBack::Here) {
         // If another site was rolled back, the node refuses and names it.
-        let why = "no rollback of this site was noticed. Say --yes if its disks were restored all the same";
+        let why = "no rollback stops this site. After a rejoin, `starling site status` shows its progress. \
+                   Say --yes if this site's disks were restored and nothing has noticed it";
         return (!is_at(RolledBack::There)).then(|| why.into());
     }
     let knows_lag =

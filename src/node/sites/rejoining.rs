@@ -15,11 +15,12 @@ use crate::links::Pull;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteError, TopologyError};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, ExpectedRecord, HexDigest, MOST_KEYS};
-use starling_protocol::causality::Record;
+use starling_protocol::causality::{Context, Record};
 use starling_protocol::cluster::site_history::split_era;
+use starling_protocol::document::DocumentState;
 use starling_protocol::listing::CopyPoint;
 use starling_protocol::pull::{CLOCKS_MAY_DIFFER_MS, Contact, PullId, PullTrouble};
-use starling_types::{Bucket, Key, KeyPath, Level, SITE_HISTORY_SINCE};
+use starling_types::{ActorId, Bucket, Key, KeyPath, Level, SITE_HISTORY_SINCE};
 
 /// Another site's knowledge of a key.
 struct Testimony {
@@ -194,14 +195,43 @@ impl Sharing {
                 })
             });
             let theirs = theirs.collect::<Result<Vec<_>, PullTrouble>>()?;
-            let kept = without_purged(decode(own)?, &theirs);
-            changed.extend(kept.map(|record| (path.clone(), record.to_stored_bytes())));
+            let mut record = decode(own)?;
+            let before = record.digest();
+            remove_versions(&mut record, &theirs);
+            if layout.state.features.has_documents(&path.bucket) {
+                self.remove_fields(&mut record, &theirs);
+            }
+            if record.digest() != before {
+                changed.push((path.clone(), record.to_stored_bytes()));
+            }
         }
         self.confirm_epoch(layout).await?;
         let terms = self.record_terms(layout);
         let merged =
             self.coordinator.merge_pulled(layout, &terms, (changed, Level::All), &mut numbers);
         merged.await.map(|()| count).map_err(needs_all_nodes)
+    }
+
+    /// An edit after the rollback has copied a purged document into a new version. So this adds the DELETE again, as if
+    /// it had been concurrent with the edit.
+    fn remove_fields(&self, record: &mut Record, theirs: &[Testimony]) {
+        let runtime = &self.parts.runtime;
+        let state_of = |record| DocumentState::of_record(record, runtime.shared_ms());
+        let states =
+            theirs.iter().map(|site| state_of(&site.record)).collect::<Result<Vec<_>, _>>();
+        let (Ok(own), Ok(states)) = (state_of(record), states) else { return };
+        let deletion = own.deletion_of(|slot, date_ms| {
+            was_purged(theirs, date_ms, |at| states[at].has_slot(slot))
+        });
+        if let Some(deletion) = deletion {
+            record.update(
+                &Context::empty(),
+                deletion,
+                runtime.next_stamp(None),
+                ActorId::new(runtime.random.u64()),
+                0,
+            );
+        }
     }
 
     /// A purged version is a whole grace older than the other site's last catch-up, and a new one is younger than it.
@@ -254,18 +284,22 @@ impl Sharing {
     }
 }
 
-/// Merges the other sites' records, and removes the versions that one of them has purged. `None` if nothing changes.
-fn without_purged(mut own: Record, theirs: &[Testimony]) -> Option<Record> {
-    let before = own.digest();
+/// Merges the other sites' records, and removes the versions that one of them has purged.
+fn remove_versions(own: &mut Record, theirs: &[Testimony]) {
     // A pull brings no husks, so a restored tombstone would stay for ever beside another site's later husk.
     theirs.iter().for_each(|site| drop(own.merge(&site.record)));
     own.retain_versions(|version| {
-        let knows = |site: &Testimony| site.record.context().contains(version.dot());
-        let has_purged =
-            |site: &Testimony| !knows(site) && version.stamp().wall_ms() < site.pulled_before_ms;
-        !theirs.iter().any(has_purged) || theirs.iter().any(|site| knows(site) && !site.is_restored)
+        !was_purged(theirs, version.stamp().wall_ms(), |at| {
+            theirs[at].record.context().contains(version.dot())
+        })
     });
-    (own.digest() != before).then_some(own)
+}
+
+/// Whether a write of this date was purged. `knows` says for each site's index whether that site has seen the write.
+fn was_purged(theirs: &[Testimony], date_ms: u64, knows: impl Fn(usize) -> bool) -> bool {
+    let sites = || theirs.iter().enumerate();
+    sites().any(|(at, site)| !knows(at) && date_ms < site.pulled_before_ms)
+        && sites().all(|(at, site)| !knows(at) || site.is_restored)
 }
 
 fn decode(stored: Option<Bytes>) -> Result<Record, PullTrouble> {
@@ -273,7 +307,10 @@ fn decode(stored: Option<Bytes>) -> Result<Record, PullTrouble> {
 }
 
 fn needs_all_nodes(error: impl std::fmt::Display) -> PullTrouble {
+    // The rest of the error is advice for clients.
+    let error = error.to_string();
+    let cause = error.split(';').next().unwrap_or_default();
     PullTrouble::Failing(format!(
-        "the rejoin needs all nodes of this site; see `starling cluster status`: {error}"
+        "the rejoin needs all nodes of this site, with room on their disks; see `starling cluster status`: {cause}"
     ))
 }

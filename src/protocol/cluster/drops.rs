@@ -120,7 +120,7 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
     }
     if state.features.sites().is_shared(bucket) {
         let why = format!(
-            "bucket {bucket} is shared with other sites; end that first with `starling bucket set {bucket} --sites none`"
+            "bucket {bucket} is shared with other sites; end that first with `starling bucket set {bucket} --sites none --yes`"
         );
         return Err(SiteError::Conflict(why).into());
     }

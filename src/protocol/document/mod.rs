@@ -10,6 +10,7 @@
 //! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
 //! | `draft.rs`, `change.rs` | make the next state from clients' writes |
+//! | `purged.rs` | removes the writes that a rollback has brought back |
 //! | `memory.rs` | estimates the memory that parsing takes |
 //!
 //! Sources: Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018), for the rule that a join drops an
@@ -23,6 +24,7 @@ mod join;
 mod json;
 mod memory;
 mod plain;
+mod purged;
 mod receipts;
 mod state;
 

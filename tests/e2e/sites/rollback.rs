@@ -79,7 +79,7 @@ async fn a_rejoin_without_a_noticed_rollback_needs_consent_and_removes_nothing()
     let [fra, nyc] = Site::pair("").await;
     put(&fra.cluster, "ada", "tea").await;
     fra.share("carts", &nyc).await;
-    nyc.fails("site rejoin", 2, "no rollback of this site was noticed. Say --yes").await;
+    nyc.fails("site rejoin", 2, "no rollback stops this site").await;
     put(&nyc.cluster, "bob", "rice").await;
     nyc.ok("site rejoin --yes").await;
     fra.exchange(&nyc).await;

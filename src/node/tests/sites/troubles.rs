@@ -14,6 +14,7 @@ use super::{
 use crate::operation::{Service, SiteOrder};
 use crate::view::PullState;
 use starling_api::sites::RolledBack;
+use starling_protocol::document::WriteKind;
 use starling_storage::{Durability, MemoryStore, Space};
 use starling_types::KeyPath;
 
@@ -319,5 +320,32 @@ async fn two_restored_sites_of_three_bring_no_purged_key_back() {
     for world in [&fra, &nyc, &lon] {
         assert_eq!(states(world), [PullState::Following; 2]);
         assert!(world.values(1, &key()).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edit_after_a_rollback_stays_without_the_purged_document() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    let (deleted, kept) = (key(), &keys(1)[0]);
+    for site in [&fra, &nyc] {
+        patch(site, json!({"documents": true})).await.unwrap();
+    }
+    for key in [&deleted, kept] {
+        fra.put(1, key, r#"{"card":"4111","visits":100}"#).ok().await;
+    }
+    share(&fra, &nyc).await;
+    let copy = snapshot(&nyc);
+    delete_and_purge(&[&fra, &nyc], &deleted).await;
+    restore(&internet, ("nyc", &mut nyc), copy).await;
+    for key in [&deleted, kept] {
+        let mut edit = nyc.put(1, key, r#"{"increment":{"/visits":1}}"#);
+        edit.write.kind = WriteKind::Edit;
+        edit.ok().await;
+    }
+    rejoin(&nyc).await;
+    caught_up(&fra).await;
+    for site in [&fra, &nyc] {
+        assert_eq!(site.values(1, &deleted).await, [r#"{"visits":1}"#]);
+        assert_eq!(site.values(1, kept).await, [r#"{"card":"4111","visits":101}"#]);
     }
 }
