@@ -32,6 +32,10 @@ pub struct ReplicationRequest {
     /// The cluster that asks only checks its own records. It gets a response even from a cluster that was rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_check: bool,
+    /// For a check: the last era in which the cluster that asks has shared the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub era: Option<u64>,
     /// The question.
     #[serde(flatten)]
     pub ask: ReplicationAsk,

@@ -1,5 +1,7 @@
 //! The progress of a site's pulls, as its nodes pass it on and store it (correctness, section 19).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, ClusterId, RecoveryNumber};
@@ -215,8 +217,8 @@ pub struct LinkNote {
     pub rejoined_era: u64,
     /// The era of a running rejoin, and the point at which it continues.
     pub rejoin: Option<(u64, String)>,
-    /// The other site's clock when it sent the last page with which the pull caught up.
-    pub caught_up_ms: Option<u64>,
+    /// For each era of the other site: the date, by its clock, up to which the pull has all its writes.
+    pub caught_up_ms: BTreeMap<u64, u64>,
     /// Whether the bucket at the other site names this one. `None` until that site has responded.
     pub is_named: Option<bool>,
     /// The other site's pull from this one, as that site last reported it.
@@ -231,6 +233,13 @@ impl LinkNote {
     pub fn aged(self, by_ms: u64) -> Self {
         let reverse = self.reverse.map(|note| note.aged(by_ms));
         Self { age_ms: self.age_ms.saturating_add(by_ms), reverse, ..self }
+    }
+
+    /// The date of the last catch-up that covers the other site's data of an era. A later era may have begun from older
+    /// snapshots, so its catch-ups say nothing about that data.
+    pub fn caught_up_in(&self, era: u64) -> Option<u64> {
+        let dates = &self.caught_up_ms;
+        dates.range(..=era).next_back().or(dates.first_key_value()).map(|(_, date_ms)| *date_ms)
     }
 
     /// How far the other site's clock is ahead, if the difference matters and is current.

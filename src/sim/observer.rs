@@ -128,10 +128,10 @@ impl Observer {
         self.lock().latest.clone()
     }
 
-    /// Forgets the cluster states and the purges that a rollback of all disks to these snapshots undoes.
+    /// Forgets the cluster states that a rollback of all disks to these snapshots undoes.
     pub fn roll_back(&self, snapshots: &[MemoryStore]) {
         let state = &mut *self.lock();
-        (state.states, state.latest, state.purged) = <_>::default();
+        (state.states, state.latest) = <_>::default();
         for (node, disk) in snapshots.iter().enumerate() {
             let stored = disk
                 .entries(Space::Meta)

@@ -28,8 +28,8 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
 
 #[test]
 fn sites_converge_after_random_faults() {
-    // In the last two, sites have different husks after a rollback, and a removed node still responds.
-    (0..6).chain([81_000_109, 81_000_229]).for_each(assert_good);
+    // In the last two, a rollback follows a long copy, and a restored node is filled from another restored one.
+    (0..6).chain([81_000_157, 81_000_209]).for_each(assert_good);
 }
 
 #[test]

@@ -26,7 +26,7 @@ impl Changes {
     /// Returns this node's current witness, or `None` if its disk was rolled back to before `seen`.
     pub fn answer_witness(&self, seen: Witness) -> Option<Witness> {
         let starts = &self.peers.starts;
-        (!starts.lacks_here(seen)).then(|| starts.own_mark().to_witness())
+        (starts.lacks_here(seen) != Some(true)).then(|| starts.own_mark().to_witness())
     }
 }
 

@@ -148,10 +148,15 @@ impl Links {
 
     /// Whether a bucket has yet to rejoin its sites in this era. Until then no record of it passes in either direction.
     pub fn is_rejoining(&self, layout: &Layout, bucket: &Bucket) -> bool {
-        let era = layout.state.features.site_history().era;
+        self.shared_era(layout, bucket) < Some(layout.state.features.site_history().era)
+    }
+
+    /// The last era in which records of a shared bucket could pass.
+    fn shared_era(&self, layout: &Layout, bucket: &Bucket) -> Option<u64> {
         self.pulls_of(layout, bucket)
             .iter()
-            .all(|pull| self.notes.link(&pull.id).rejoined_era < era)
+            .map(|pull| self.notes.link(&pull.id).rejoined_era)
+            .max()
     }
 
     /// Calls a site, trying its URLs in turn. A stop of this node cancels the call.
@@ -174,7 +179,8 @@ impl Links {
         ask: ReplicationAsk,
     ) -> Result<ReplicationResponse, SiteFailure> {
         let request = self.request(layout, site, bucket, ask);
-        self.send(site, bucket, ReplicationRequest { is_check: true, ..request }).await
+        let era = self.shared_era(layout, bucket);
+        self.send(site, bucket, ReplicationRequest { is_check: true, era, ..request }).await
     }
 
     fn request(
@@ -190,6 +196,7 @@ impl Links {
             feature_level: layout.state.features.level().get(),
             seen: self.pull_of(layout, bucket, site.cluster).and_then(|id| self.seen(&id)),
             is_check: false,
+            era: None,
             ask,
         }
     }

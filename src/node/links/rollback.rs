@@ -79,9 +79,8 @@ impl Rollback {
         let lacks = |peer: &Arc<Peer>| {
             let seen = *witnesses.get(&peer.incarnation.into())?;
             let is_here = Arc::ptr_eq(peer, layout.this());
-            let lacks =
-                if is_here { starts.lacks_here(seen) } else { starts.lacks_at(peer, seen)? };
-            Some((peer.incarnation, lacks))
+            let lacks = if is_here { starts.lacks_here(seen) } else { starts.lacks_at(peer, seen) };
+            Some((peer.incarnation, lacks?))
         };
         let known: BTreeMap<_, bool> = layout.peers.iter().filter_map(lacks).collect();
         let is_lost = |partition| {

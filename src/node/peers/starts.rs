@@ -133,17 +133,17 @@ impl Starts {
         Mark { start: self.runtime.opened.boot.this, position }
     }
 
-    /// Whether this node's disk has lost writes up to a witness, and no peer has noticed that.
-    pub fn lacks_here(&self, seen: Witness) -> bool {
+    /// See [`lacks_unnoticed`].
+    pub fn lacks_here(&self, seen: Witness) -> Option<bool> {
         let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
         lacks_unnoticed(ends, *restored, self.own_mark().to_witness(), seen)
     }
 
-    /// Like [`Self::lacks_here`], for a peer. `None` until the two have greeted, and while the peer is known to be behind.
+    /// Like [`Self::lacks_here`], for a peer. Also `None` until the two have greeted, and while the peer is known to be behind.
     pub fn lacks_at(&self, peer: &Peer, seen: Witness) -> Option<bool> {
         self.with(peer.incarnation, |KnownStart { note, greeted, .. }| {
             let (_, report) = greeted.as_ref().filter(|_| !note.is_lacking)?;
-            Some(lacks_unnoticed(&report.ends, report.restored, note.mark.to_witness(), seen))
+            lacks_unnoticed(&report.ends, report.restored, note.mark.to_witness(), seen)
         })?
     }
 

@@ -24,6 +24,7 @@ use crate::links::sites_of;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteFailure};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, DigestsPage, KeyDigest, MOST_KEYS};
+use starling_protocol::cluster::site_history::split_era;
 use starling_protocol::cluster::sites::Site;
 use starling_protocol::pull::{PullId, PullNote, PullTrouble, PulledPage};
 use starling_types::{KeyPath, Level};
@@ -166,13 +167,22 @@ impl Puller {
             self.take(layout, site, changes, AtGap::Skip).await?
         };
         self.gap = gap.clone().map(|why| (why, Instant::now() + RETRY_GAP_AFTER));
+        if let Some(why) = gap {
+            notes.change_link(&id, |link| link.ahead = Some(ahead.unwrap_or(page.next)));
+            return Ok(failing(why));
+        }
+        let (era, sent_ms, next) =
+            (split_era(&page.next).0, page.sent_ms, note.clone().after_page(page));
+        let gained_ms = next.behind_ms.filter(|ms| *ms == 0 || Some(*ms) != note.behind_ms);
         notes.change_link(&id, |link| {
-            link.ahead = gap.is_some().then(|| ahead.unwrap_or_else(|| page.next.clone()));
-            if gap.is_none() && page.is_caught_up {
-                link.caught_up_ms = page.sent_ms;
-            }
+            link.ahead = None;
+            link.caught_up_ms.extend(
+                sent_ms
+                    .zip(gained_ms)
+                    .map(|(sent_ms, behind_ms)| (era, sent_ms.saturating_sub(behind_ms))),
+            );
         });
-        Ok(gap.map_or_else(|| note.clone().after_page(page), failing))
+        Ok(next)
     }
 
     async fn next_page(

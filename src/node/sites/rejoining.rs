@@ -197,10 +197,11 @@ impl Sharing {
             let theirs = theirs.collect::<Result<Vec<_>, PullTrouble>>()?;
             let mut record = decode(own)?;
             let before = record.digest();
-            remove_versions(&mut record, &theirs);
+            merge_all(&mut record, &theirs);
             if layout.state.features.has_documents(&path.bucket) {
                 self.remove_fields(&mut record, &theirs);
             }
+            remove_versions(&mut record, &theirs);
             if record.digest() != before {
                 changed.push((path.clone(), record.to_stored_bytes()));
             }
@@ -212,8 +213,8 @@ impl Sharing {
         merged.await.map(|()| count).map_err(needs_all_nodes)
     }
 
-    /// An edit after the rollback has copied a purged document into a new version. So this adds the DELETE again, as if
-    /// it had been concurrent with the edit.
+    /// An edit after the rollback copies a purged document into a new version, perhaps at this moment. So this adds the
+    /// DELETE again, as if it were concurrent with the edit.
     fn remove_fields(&self, record: &mut Record, theirs: &[Testimony]) {
         let runtime = &self.parts.runtime;
         let state_of = |record| DocumentState::of_record(record, runtime.shared_ms());
@@ -244,19 +245,16 @@ impl Sharing {
         }
     }
 
-    /// For the rejoin of the site of the pull `id`: when this site last had the writes of all its sites. `None` if it
-    /// may have lost records since.
-    pub(super) fn caught_up_ms(&self, layout: &Layout, id: &PullId) -> Option<u64> {
+    /// For the rejoin of the site of the pull `id`, whose data is of `era`: when this site last had the writes of all its
+    /// sites. `None` if it may have lost records since.
+    pub(super) fn caught_up_ms(&self, layout: &Layout, id: &PullId, era: u64) -> Option<u64> {
         self.proved_note(id).behind_ms?;
         let (notes, now_ms) = (&self.links.notes, self.parts.runtime.clock.wall_ms());
         // A clock may have been wrong then, or may have jumped since. So date each catch-up in both ways.
-        let dates =
-            self.links.pulls_of(layout, &id.bucket).into_iter().flat_map(|Pull { id, .. }| {
-                [
-                    notes.get(&id).behind_ms.map(|ms| now_ms.saturating_sub(ms)),
-                    notes.link(&id).caught_up_ms,
-                ]
-            });
+        let dates = self.links.pulls_of(layout, &id.bucket).into_iter().flat_map(|pull| {
+            let by_age = notes.get(&pull.id).behind_ms.map(|ms| now_ms.saturating_sub(ms));
+            [by_age, notes.link(&pull.id).caught_up_in(if pull.id == *id { era } else { u64::MAX })]
+        });
         dates.flatten().min()
     }
 
@@ -284,10 +282,17 @@ impl Sharing {
     }
 }
 
-/// Merges the other sites' records, and removes the versions that one of them has purged.
+/// Merges husks too, because a restored tombstone would otherwise stay for ever beside a later husk. But while an intact
+/// site still has the tombstone, this site needs it too: only a record with versions spreads its larger context.
+fn merge_all(own: &mut Record, theirs: &[Testimony]) {
+    let takes_husks =
+        theirs.iter().all(|site| site.is_restored || site.record.versions().is_empty());
+    for Testimony { record, .. } in theirs.iter().filter(|it| takes_husks || !it.record.is_husk()) {
+        own.merge(record);
+    }
+}
+
 fn remove_versions(own: &mut Record, theirs: &[Testimony]) {
-    // A pull brings no husks, so a restored tombstone would stay for ever beside another site's later husk.
-    theirs.iter().for_each(|site| drop(own.merge(&site.record)));
     own.retain_versions(|version| {
         !was_purged(theirs, version.stamp().wall_ms(), |at| {
             theirs[at].record.context().contains(version.dot())

@@ -50,7 +50,7 @@ impl Sharing {
             (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
         let mut response = ReplicationResponse { sites, documents, ..<_>::default() };
         if let Some(id) = self.links.pull_of(&layout, &bucket, request.from.0) {
-            self.report_pull(&layout, &id, request.is_check, &mut response).await?;
+            self.report_pull(&layout, &id, &request, &mut response).await?;
         }
         match &request.ask {
             ReplicationAsk::Describe { count } => {
@@ -114,11 +114,11 @@ impl Sharing {
         &self,
         layout: &Layout,
         id: &PullId,
-        is_check: bool,
+        request: &ReplicationRequest,
         response: &mut ReplicationResponse,
     ) -> Result<(), TopologyError> {
         let notes = &self.links.notes;
-        if is_check {
+        if request.is_check {
             // A check decides about keys, so it needs the newest note.
             let cut_off =
                 |_| TopologyError::Silent("this node reaches too few nodes of its site".into());
@@ -127,7 +127,7 @@ impl Sharing {
             join_all(up.map(|peer| notes.learn_from(layout, peer))).await;
             response.position =
                 self.proved_note(id).position(layout.state.features.site_history().era);
-            response.caught_up_ms = self.caught_up_ms(layout, id);
+            response.caught_up_ms = self.caught_up_ms(layout, id, request.era.unwrap_or(0));
             response.is_restored = self.links.rollback.is_halted(layout)
                 || self.links.is_rejoining(layout, &id.bucket);
         }

@@ -75,8 +75,14 @@ impl StartReport {
 }
 
 /// Whether a data directory has lost writes up to a witness, and no peer has noticed that. `now` names its present start.
-/// `ends` and `restored` are as in [`StartReport`].
-pub fn lacks_unnoticed(ends: &[Mark], restored: BootNumber, now: Witness, seen: Witness) -> bool {
+/// `ends` and `restored` are as in [`StartReport`]. `None` if a peer has noticed such a loss: the directory is then only
+/// as complete as the peers from which it was filled.
+pub fn lacks_unnoticed(
+    ends: &[Mark],
+    restored: BootNumber,
+    now: Witness,
+    seen: Witness,
+) -> Option<bool> {
     let mut witnesses = ends.iter().map(|end| end.to_witness());
     let is_whole = match witnesses.find(|end| end.is_of_same_start(&seen)) {
         Some(end) => end.sequence >= seen.sequence,
@@ -87,8 +93,7 @@ pub fn lacks_unnoticed(ends: &[Mark], restored: BootNumber, now: Witness, seen: 
             now.is_of_same_start(&seen) || seen.start < oldest.start
         }
     };
-    // If the rollback was detected at a later boot, the node has received the current data from its peers.
-    !is_whole && restored.get() <= seen.start
+    (is_whole || restored.get() <= seen.start).then_some(!is_whole)
 }
 
 /// A node's knowledge of a peer's data directory.

@@ -22,6 +22,7 @@ use starling_node::Node;
 use starling_node::operation::{
     BucketPatch, Service, SiteChange, SiteError, SiteOrder, TopologyError,
 };
+use starling_protocol::cluster::site_history::SiteHistory;
 use starling_storage::MemoryStore;
 use starling_types::{Bucket, SiteName};
 
@@ -173,12 +174,13 @@ impl Deployment {
         snapshots.into_iter().enumerate().for_each(|(number, it)| self.restore(site, number, it));
     }
 
-    /// Waits until a site has stored that it was rolled back.
+    /// Waits until a site has stored that it was rolled back. If a node looks older than its peers, that begins an era.
     pub async fn halts(&self, site: usize) -> Checked {
         let (observer, until) = (&self.worlds[site].observer, Instant::now() + ACCEPTED_WITHIN);
-        while observer
+        let has_noticed = |history: &SiteHistory| history.halt.is_some() || history.era > 0;
+        while !observer
             .latest_state()
-            .is_none_or(|state| state.features.site_history().halt.is_none())
+            .is_some_and(|state| has_noticed(state.features.site_history()))
         {
             if Instant::now() >= until {
                 return Err(at_site(

@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use self::troubles::{
-    a_damaged_key_is_healed, a_damaged_write_was_never_pulled, a_site_is_rolled_back,
-    a_site_is_rolled_back_while_another_is_cut_off, a_sole_replica_is_restored_with_a_purged_value,
-    a_sole_replica_is_restored_without_a_value, clocks_jump_past_an_expiry_and_back,
-    full_disks_refuse_a_read_repair,
+    a_damaged_key_is_healed, a_damaged_write_was_never_pulled, a_rollback_leaves_different_husks,
+    a_site_is_rolled_back, a_site_is_rolled_back_while_another_is_cut_off,
+    a_sole_replica_is_restored_with_a_purged_value, a_sole_replica_is_restored_without_a_value,
+    clocks_jump_past_an_expiry_and_back, full_disks_refuse_a_read_repair,
 };
 use super::deployment::{Checked, Deployment};
 use super::network::Blockage::{Hold, HoldAll, Refuse, RefuseAll};
@@ -76,6 +76,7 @@ const PLOTS: &[SitePlot] = plots![
     a_removed_site_returns_empty(2, Free) finds JoinsAgain,
     a_site_is_rolled_back(2, Free) finds RollbackIgnored | RejoinKeepsAll | RejoinRemovesNew,
     a_site_is_rolled_back_while_another_is_cut_off(3, Free),
+    a_rollback_leaves_different_husks(2, Free),
     a_sole_replica_is_restored_without_a_value(2, Free) finds LossUnreported,
     a_sole_replica_is_restored_with_a_purged_value(2, Free),
     a_damaged_key_is_healed(2, Free),
@@ -158,6 +159,8 @@ async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
 }
 
 async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
+    // The first record begins a new epoch before it is fetched.
+    stage.put_everywhere(B, Y).await?;
     // Pause B's polling until x is on all of A's replicas. Otherwise a later page of changes could report x again, and
     // hide that the first fetch was lost.
     let changes = stop_polls(stage).await?;
@@ -168,7 +171,7 @@ async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
     sleep(ROUND_TIME).await;
     stage.kill(B, stage.puller(B, A));
     drop(fetch);
-    stage.ends_with(&[X]).await
+    stage.ends_with(&[X, Y]).await
 }
 
 /// Holds B's requests for changes before they reach A. B still reports its pull as `following`, until a request has

@@ -189,6 +189,13 @@ impl<'a> Visits<'a> {
                 key.purged.join(&there.purged);
             }
         }
+        // A rollback can undo the purge of an expired value that all other sites still hold.
+        for key in keys.iter_mut().filter(|_| self.doubt.borrow().is_some()) {
+            let held = key.finals.iter().flat_map(|(_, record)| record.versions());
+            for expiring in held.filter(|version| version.expires_ms().is_some()) {
+                key.purged.remove(expiring.dot());
+            }
+        }
         let mut evidence = Evidence::new(&worlds[site].scenario, recorded, keys);
         evidence.promises.may_lose_a_disk = worlds.iter().any(|world| world.scenario.loses_data());
         evidence

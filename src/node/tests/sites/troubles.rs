@@ -349,3 +349,23 @@ async fn an_edit_after_a_rollback_stays_without_the_purged_document() {
         assert_eq!(site.values(1, kept).await, [r#"{"card":"4111","visits":101}"#]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn newer_snapshots_that_are_restored_after_a_rejoin_keep_their_unpulled_writes() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    share(&fra, &nyc).await;
+    let (older, unpulled) = (snapshot(&nyc), &keys(1)[0]);
+    nyc.put(1, &key(), "pulled").ok().await;
+    caught_up(&fra).await;
+    internet.cut("nyc").await;
+    nyc.put(1, unpulled, "v").ok().await;
+    let newer = snapshot(&nyc);
+    restore(&internet, ("nyc", &mut nyc), older).await;
+    rejoin(&nyc).await;
+    [&fra, &nyc].iter().for_each(|site| site.clock(1).set_ahead(DAY_MS));
+    caught_up(&fra).await;
+    restore(&internet, ("nyc", &mut nyc), newer).await;
+    rejoin(&nyc).await;
+    caught_up(&fra).await;
+    assert_eq!(fra.values(1, unpulled).await, ["v"]);
+}

@@ -5,7 +5,9 @@ use tokio::time::sleep;
 use super::{A, B, C, X, Y};
 use crate::evidence::Violation;
 use crate::sites::deployment::Checked;
-use crate::sites::network::Blockage::RefuseAll;
+use crate::sites::network::Blockage::{Refuse, RefuseAll};
+use crate::sites::network::Leg::Request;
+use crate::sites::network::Question::MayFence;
 use crate::sites::stage::{PURGE_TIME, ROUND_TIME, SiteStage};
 use starling_storage::MemoryStore;
 
@@ -54,6 +56,28 @@ pub(super) async fn a_site_is_rolled_back_while_another_is_cut_off(
     stage.catches_up(A, B).await?;
     drop((a_c, c_a));
     stage.ends_with(&[X, Y]).await
+}
+
+/// B's snapshots have the husk of x. At the rollback, A has only the husk of y.
+pub(super) async fn a_rollback_leaves_different_husks(stage: &SiteStage<'_>) -> Checked {
+    let x = stage.put_everywhere(B, X).await?;
+    let fence = stage.block(B, A, Refuse(Request(MayFence)));
+    stage.delete(B, x).await?;
+    stage.purges(A).await?;
+    let snapshots = stage.sites.snapshots(B);
+    drop(fence);
+    stage.purges(B).await?;
+    let y = stage.put_everywhere(A, Y).await?;
+    let fence = stage.block(A, B, Refuse(Request(MayFence)));
+    stage.delete(A, y).await?;
+    stage.purges(B).await?;
+    let other_fence = stage.block(B, A, Refuse(Request(MayFence)));
+    stage.sites.roll_back(B, snapshots);
+    stage.sites.halts(B).await?;
+    stage.sites.rejoin(B).await?;
+    stage.all_catch_up().await?;
+    drop((fence, other_fence));
+    stage.ends_with(&[]).await
 }
 
 pub(super) async fn a_sole_replica_is_restored_without_a_value(stage: &SiteStage<'_>) -> Checked {
