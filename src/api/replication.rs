@@ -112,6 +112,9 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "KeyCount")]
     pub count: Option<KeyCount>,
+    /// For `changes`: a node of this cluster is not up, so the pages may lack writes below `quorum`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_nodes: bool,
     /// For `changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DigestsPage")]

@@ -65,7 +65,7 @@ pub struct PulledPage {
     pub next: String,
     /// This site's era.
     pub era: u64,
-    /// The other site's clock when it sent the page, if its release reports that.
+    /// The other site's clock when it sent the page. `None` if one of its nodes was down, or its release is too old.
     pub sent_ms: Option<u64>,
     /// The page started a full copy.
     pub is_reset: bool,

@@ -200,7 +200,7 @@ impl Puller {
             PulledPage {
                 next,
                 era: layout.state.features.site_history().era,
-                sent_ms: response.now_ms,
+                sent_ms: response.now_ms.filter(|_| !response.lacks_nodes),
                 is_reset: reset,
                 is_copying: copying,
                 is_caught_up: caught_up,

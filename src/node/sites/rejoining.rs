@@ -288,7 +288,7 @@ fn merge_all(own: &mut Record, theirs: &[Testimony]) {
     let takes_husks =
         theirs.iter().all(|site| site.is_restored || site.record.versions().is_empty());
     for Testimony { record, .. } in theirs.iter().filter(|it| takes_husks || !it.record.is_husk()) {
-        own.merge(record);
+        drop(own.merge(record));
     }
 }
 

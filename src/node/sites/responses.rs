@@ -63,6 +63,7 @@ impl Sharing {
             }
             ReplicationAsk::Changes { since } => {
                 response.page = Some(self.page(&layout, &bucket, since.as_deref()).await?);
+                response.lacks_nodes = layout.others().any(|peer| !peer.is_up());
                 // A node that was silent before may have revealed a rollback meanwhile. This page would then replace
                 // the only position that proves it.
                 self.admit(&bucket, &request)?;

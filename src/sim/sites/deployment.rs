@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::name_of;
@@ -18,13 +17,15 @@ use crate::run::{Options, RunOutcome, with_trace};
 use crate::scenario::{Scenario, Workload};
 use crate::trace::Trace;
 use crate::world::{Selection, Surroundings, World};
-use starling_node::Node;
+use starling_api::replication::HexClusterId;
 use starling_node::operation::{
-    BucketPatch, Service, SiteChange, SiteError, SiteOrder, TopologyError,
+    BucketPatch, ReplicationAsk, ReplicationRequest, Service, SiteChange, SiteError, SiteOrder,
+    TopologyError,
 };
+use starling_node::{Clock, Node};
 use starling_protocol::cluster::site_history::SiteHistory;
 use starling_storage::MemoryStore;
-use starling_types::{Bucket, SiteName};
+use starling_types::{Bucket, Release, SiteName};
 
 /// How long operators retry a request. This is longer than all faults and the recovery from them.
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(300);
@@ -198,19 +199,35 @@ impl Deployment {
         self.insist(site, "site rejoin", |node| async move { node.rejoin_sites().await }).await
     }
 
-    /// Waits until all other sites have pulled the writes that `site` has acknowledged so far.
+    /// Waits until each other site would tell the rejoin of `site` that it has all writes made so far.
     pub async fn pulled_from(&self, site: usize) -> Checked {
-        let begun = Instant::now();
-        let waits = self.members().into_iter().filter(|at| *at != site).map(|at| {
-            let request = move |node: Arc<Node>| async move {
-                let (waited, view) = (begun.elapsed().as_secs_f64(), node.sites()?);
-                let mut pulls = view.sites[&site_name(site)].buckets.values();
-                let has_all = pulls.all(|pull| pull.behind_seconds.is_some_and(|it| it < waited));
-                has_all.then_some(()).ok_or(TopologyError::Wrong("not caught up".into()))
+        let cluster_of = |at: usize| {
+            HexClusterId(self.worlds[at].observer.latest_state().expect("it has formed").cluster)
+        };
+        let now_ms = self.worlds[site].machines[0].clock.wall_ms();
+        for at in self.members().into_iter().filter(|at| *at != site) {
+            let check = ReplicationRequest {
+                from: cluster_of(site),
+                to: cluster_of(at),
+                feature_level: Release::THIS.level.get(),
+                seen: None,
+                is_check: true,
+                era: None,
+                ask: ReplicationAsk::Describe { count: false },
             };
-            self.insist(at, "site wait", request)
-        });
-        try_join_all(waits).await.map(drop)
+            for bucket in self.buckets() {
+                let request = |node: Arc<Node>| {
+                    let (bucket, check) = (bucket.clone(), check.clone());
+                    async move {
+                        let has_all =
+                            node.answer_site(bucket, check).await?.caught_up_ms >= Some(now_ms);
+                        has_all.then_some(()).ok_or(TopologyError::Wrong("not caught up".into()))
+                    }
+                };
+                self.insist(at, "a check", request).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Sends a request to one node after the other, until it succeeds.
