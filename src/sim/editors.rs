@@ -169,6 +169,9 @@ impl Shared {
             match random.random_range(0..40) {
                 _ if !is_set_up => is_set_up = self.set_up(node, editor == 0).await,
                 0..12 => drop(self.read(node, key, level).await),
+                // A part may expire between the read and the PUT, which then does change counters. Between sites, that
+                // part can be old enough for this to happen.
+                12..16 if key + 1 == EDITED_KEYS && world.common.sites.is_some() => {}
                 12..16 => self.put_back(node, key, random.random()).await,
                 16 if key % 2 == 1 => {
                     self.send(key, level, (true, None), random.random()).await;

@@ -16,7 +16,7 @@ use crate::view::PullState;
 use starling_api::sites::RolledBack;
 use starling_protocol::document::WriteKind;
 use starling_storage::{Durability, MemoryStore, Space};
-use starling_types::KeyPath;
+use starling_types::{KeyPath, Level};
 
 async fn verdict(world: &World) -> String {
     format!("{:?}", node(world).overview().await.unwrap().verdict)
@@ -368,4 +368,28 @@ async fn newer_snapshots_that_are_restored_after_a_rejoin_keep_their_unpulled_wr
     rejoin(&nyc).await;
     caught_up(&fra).await;
     assert_eq!(fra.values(1, unpulled).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejoin_keeps_a_write_that_was_only_on_a_node_that_was_down() {
+    let (internet, fra, mut nyc) = two_sites(3).await;
+    share(&fra, &nyc).await;
+    internet.cut("nyc").await;
+    nyc.network.isolate(&address(3));
+    nyc.put(3, &key(), "v").level(Level::One).ok().await;
+    nyc.crash(3);
+    nyc.network.heal_all();
+    nyc.settle().await;
+    internet.connect("nyc", &nyc);
+    [fra.clock(1), nyc.clock(1), nyc.clock(2), nyc.clock(3)]
+        .iter()
+        .for_each(|it| it.set_ahead(DAY_MS));
+    caught_up(&fra).await;
+    internet.cut("nyc").await;
+    nyc.start(&[3]).await;
+    node(&nyc).rejoin_sites().await.unwrap();
+    caught_up(&nyc).await;
+    internet.connect("nyc", &nyc);
+    caught_up(&fra).await;
+    assert_eq!(fra.values(1, &key()).await, ["v"]);
 }
