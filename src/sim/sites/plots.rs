@@ -160,7 +160,7 @@ async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
 
 async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
     // The first record begins a new epoch before it is fetched.
-    stage.put_everywhere(B, Y).await?;
+    stage.put_everywhere(A, Y).await?;
     // Pause B's polling until x is on all of A's replicas. Otherwise a later page of changes could report x again, and
     // hide that the first fetch was lost.
     let changes = stop_polls(stage).await?;
