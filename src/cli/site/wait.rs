@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -32,9 +32,31 @@ pub(crate) struct SiteWaitArgs {
 
 pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
     let (begun, client, name) = (Instant::now(), args.site.node.client()?, &args.site.name);
-    let site = polling::until(args.timeout, async || check(&client, name, begun).await).await?;
+    // In this order, a loss that is accepted between the two checks has already voided the pulls' notes.
+    let has_all = async || {
+        refuse_lost_disks(&client).await?;
+        check(&client, name, begun).await
+    };
+    let site = polling::until(args.timeout, has_all).await?;
     let buckets = list::join(site.buckets.keys());
     Ok(output::write_line(&format!("caught up with {name} in {buckets}"))?)
+}
+
+/// Fails while a lost disk may have held the only copy of pulled records. The pulls learn of that only once an operator
+/// accepts the loss.
+async fn refuse_lost_disks(client: &Client) -> anyhow::Result<()> {
+    let cluster = polling::fetch(client, "/v1/cluster").await?;
+    let verdict = &cluster["verdict"];
+    let mut commands =
+        verdict["advice"].as_array().into_iter().flatten().filter_map(|it| it["command"].as_str());
+    ensure!(
+        verdict["code"] != "no-quorum" || !commands.any(|it| it.contains("--accept-loss")),
+        NotYet(
+            "this site has lost disks, and perhaps pulled keys; follow `starling cluster status`"
+                .into()
+        )
+    );
+    Ok(())
 }
 
 /// Checks that this site has pulled all writes that site `name` had acknowledged by the time `begun`.

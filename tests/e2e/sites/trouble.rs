@@ -13,6 +13,7 @@ use crate::copies::{put_back, save};
 use crate::disk_faults::{data_file_of, value};
 use crate::http::Request;
 use crate::process::eventually;
+use crate::site_commands::until_printed;
 
 async fn wait_status(site: &Site, key: &str, status: u16) {
     let request = Request::get(format!("/v1/kv/carts/{key}"));
@@ -39,6 +40,28 @@ async fn after_the_restore_of_a_sole_replica_a_wait_ends_with_equal_keys() {
     for site in [&fra, &nyc] {
         assert_eq!((site.keys("later").await.len(), site.keys("deleted").await.len()), (30, 0));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_does_not_succeed_while_pulled_keys_were_only_on_a_lost_disk() {
+    let [fra, mut nyc] =
+        Site::connected(Site::start("fra", 1, ""), Site::start("nyc", 3, ONE_REPLICA)).await;
+    fra.fill("k", 30).await;
+    fra.share("carts", &nyc).await;
+    nyc.cluster.kill9(2);
+    fs::remove_dir_all(nyc.cluster.nodes[2].data_dir()).expect("removed");
+    nyc.cluster.launch_with(2, &["--rebuild"]);
+    eventually("the loss is seen", PATIENCE, || async {
+        nyc.json("/v1/cluster").await["verdict"].to_string().contains("--accept-loss")
+    })
+    .await;
+    let mut wait = nyc.spawn("site wait fra", &nyc.cluster.folder().join("wait.log"));
+    until_printed(&wait, "this site has lost disks").await;
+    let node = &nyc.cluster.nodes[2].id;
+    nyc.ok(&format!("cluster apply --replace {node}={node} --accept-loss --yes")).await;
+    assert!(wait.wait(PATIENCE).await.success(), "{}", wait.log());
+    nyc.ok("cluster wait").await;
+    assert_eq!(nyc.keys("").await.len(), 30);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
