@@ -58,7 +58,9 @@ async fn a_seeded_standby_adds_its_own_keys_and_replaces_no_newer_value() {
         }
         get(&site.cluster, "deleted").await.expect(404);
     }
-    assert_eq!(listed, "differs \"changed\"\ndeleted \"deleted\"\n");
+    let mut listed: Vec<_> = listed.lines().collect();
+    listed.sort_unstable();
+    assert_eq!(listed, ["deleted \"deleted\"", "differs \"changed\""]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
