@@ -19,33 +19,27 @@
 //! This crate must never contain sockets, files, HTTP or RocksDB. Only `runtime/seams.rs` reads the wall clock or the
 //! system's randomness.
 
-mod backup;
-mod callers;
-mod census;
+mod access;
+mod buckets;
 mod changes;
 mod cluster;
 mod coordinator;
 mod disk;
 mod exact;
-mod explain;
-mod forwarded;
+mod greeting;
 mod handler;
 mod handoff;
-mod indexes;
 #[cfg(any(test, feature = "sim"))]
 mod inspect;
-mod keys;
 mod layout;
 mod links;
 #[cfg(any(test, feature = "sim"))]
 mod lone_writes;
 pub mod memory;
-mod mentions;
 pub mod operation;
 mod overview;
 mod parts;
 mod peers;
-mod quotas;
 mod reach;
 mod repair;
 mod replica;
@@ -53,14 +47,13 @@ mod runtime;
 mod service;
 mod sites;
 mod start;
+mod start_error;
 mod transfer;
 pub mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use backup::ExactMembership;
-pub use cluster::{Duplicate, StartError};
 pub use disk::directory::DirectoryError;
 pub use exact::{ExactStoreError, StoredBucket};
 pub use replica::hints::Hint;
@@ -71,25 +64,29 @@ pub use runtime::instruments::{Instruments, MintedWrite, PlantedBug};
 pub use runtime::process::{Process, Running};
 pub use runtime::seams::{AdminFile, Clock, Randomness, SystemClock};
 pub use runtime::watched::Watched;
+pub use service::ExactMembership;
 pub use start::Seams;
+pub use start_error::{Duplicate, StartError};
 
+use self::access::Access;
+use self::buckets::Buckets;
 use self::changes::Changes;
 use self::cluster::Cluster;
+use self::cluster::startup::{FirstState, Restoration};
 use self::coordinator::Coordinator;
+use self::coordinator::forwarded::Forwarded;
 use self::disk::Disk;
 use self::exact::Exact;
-use self::forwarded::Forwarded;
+use self::greeting::Greetings;
 use self::handoff::Handoff;
 use self::layout::CurrentLayout;
 use self::overview::Overview;
 use self::peers::Peers;
-use self::quotas::Quotas;
 use self::repair::{Doubts, Repair};
-use self::replica::Replica;
+use self::replica::{HintStore, Replica};
 use self::runtime::Runtime;
 use self::sites::Sharing;
 use self::transfer::Transfer;
-use crate::replica::HintStore;
 
 /// A node. Made by [`Node::open`], brought to service by [`Node::start`].
 pub struct Node {
@@ -106,9 +103,13 @@ pub struct Node {
     handoff: Arc<Handoff>,
     repair: Arc<Repair>,
     transfer: Arc<Transfer>,
+    greetings: Arc<Greetings>,
     cluster: Cluster,
+    first_state: Arc<FirstState>,
+    restoration: Arc<Restoration>,
+    access: Arc<Access>,
+    buckets: Arc<Buckets>,
     overview: Overview,
-    quotas: Arc<Quotas>,
     forwarded: Forwarded,
     has_lost_data: bool,
     doubts: Doubts,

@@ -36,37 +36,42 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Node;
-use super::changes::Changes;
-use super::cluster::{Cluster, Epochs, Greeted, RECOVERING, StartError};
-use super::coordinator::Coordinator;
-use super::disk::Disk;
-use super::disk::directory::{Directory, DirectoryError};
-use super::exact::Exact;
-use super::forwarded::Forwarded;
-use super::handoff::Handoff;
-use super::layout::{CurrentLayout, Layout};
-use super::links::Links;
-use super::mentions;
-use super::operation::SiteTransport;
-use super::overview::Overview;
-use super::parts::CoreParts;
-use super::peers::{Learn, Peers};
-use super::quotas::Quotas;
-use super::repair::{Doubts, Repair};
-use super::replica::Replica;
-use super::replica::feed::FeedUpkeep;
-use super::replica::index::IndexUpkeep;
-use super::replica::sizes::SizeUpkeep;
-use super::replica::vnodes::Retirement;
-use super::runtime::instruments::{Instruments, PlantedBug};
-use super::runtime::opened::Opened;
-use super::runtime::process::Process;
-use super::runtime::seams::{AdminFile, Clock, Randomness};
-use super::runtime::{Phase, Runtime};
-use super::sites::Sharing;
-use super::transfer::Transfer;
+use crate::Node;
+use crate::access::Access;
+use crate::buckets::Buckets;
+use crate::changes::Changes;
+use crate::cluster::startup::mentions;
+use crate::cluster::startup::{FirstState, Restoration};
+use crate::cluster::{Cluster, Epochs, RECOVERING};
+use crate::coordinator::Coordinator;
+use crate::coordinator::forwarded::Forwarded;
+use crate::disk::Disk;
+use crate::disk::directory::{Directory, DirectoryError};
+use crate::exact::Exact;
+use crate::greeting::Greeted;
+use crate::greeting::Greetings;
+use crate::handoff::Handoff;
+use crate::layout::{CurrentLayout, Layout};
+use crate::links::Links;
+use crate::operation::SiteTransport;
+use crate::overview::Overview;
+use crate::parts::CoreParts;
+use crate::peers::{Learn, Peers};
+use crate::repair::{Doubts, Repair};
 use crate::replica::HintStore;
+use crate::replica::Replica;
+use crate::replica::feed::FeedUpkeep;
+use crate::replica::index::IndexUpkeep;
+use crate::replica::sizes::SizeUpkeep;
+use crate::replica::vnodes::Retirement;
+use crate::runtime::instruments::{Instruments, PlantedBug};
+use crate::runtime::opened::Opened;
+use crate::runtime::process::Process;
+use crate::runtime::seams::{AdminFile, Clock, Randomness};
+use crate::runtime::{Phase, Runtime};
+use crate::sites::Sharing;
+use crate::start_error::StartError;
+use crate::transfer::Transfer;
 use starling_config::Settings;
 use starling_peer::Transport;
 use starling_protocol::cluster::ClusterState;
@@ -148,7 +153,7 @@ impl Node {
     /// Resolves when the node has to stop, for example because a peer reports that its data directory is outdated.
     /// After some errors the caller should reopen and restart the node: see [`StartError::starts_again`].
     pub async fn must_end(&self) -> StartError {
-        self.cluster.greetings.past.must_end().await
+        self.greetings.past.must_end().await
     }
 
     /// Opens the data directory for this node.
@@ -186,26 +191,25 @@ impl Node {
         let links = Arc::new(Links::new(&parts, seams.sites));
         let repair = Arc::new(Repair::new(&parts, &links));
         let exact = Arc::new(Exact::open(&parts).await.map_err(DirectoryError::from)?);
-        let cluster = Cluster::new(&parts, &transfer, &exact);
+        let greetings = Arc::new(Greetings::new(&parts));
+        let cluster = Cluster::new(&parts, &greetings, &transfer, &exact);
+        let Cluster { epochs, register, topology, .. } = &cluster;
         let coordinator = Arc::new(Coordinator::new(&parts, &links));
-        let quotas = Arc::new(Quotas::new(&parts, &exact));
         let changes = Arc::new(Changes::new(&parts, &coordinator, &exact));
-        let sharing = Sharing::new(&parts, &links, &coordinator, &changes, &cluster, &transfer);
+        let sharing =
+            Arc::new(Sharing::new(&parts, &links, &coordinator, &changes, &cluster, &transfer));
+        let buckets = Arc::new(Buckets::new(&parts, &cluster, &coordinator, &exact, &sharing));
         let node = Arc::new(Self {
-            sharing: Arc::new(sharing),
+            first_state: Arc::new(FirstState::new(&parts, epochs)),
+            restoration: Arc::new(Restoration::new(&parts, &greetings, epochs, register)),
+            access: Arc::new(Access::new(&parts, register)),
+            handoff: Arc::new(Handoff::new(&parts)),
+            overview: Overview::new(&parts, &repair, &transfer, topology, &exact, &buckets, &links),
+            greetings,
+            sharing,
             changes,
             coordinator,
-            handoff: Arc::new(Handoff::new(&parts)),
-            overview: Overview::new(
-                &parts,
-                &repair,
-                &transfer,
-                &cluster.topology,
-                &exact,
-                &quotas,
-                &links,
-            ),
-            quotas,
+            buckets,
             exact,
             repair,
             cluster,
@@ -231,13 +235,13 @@ impl Node {
     /// # Errors
     /// [`StartError`]: the process has to end.
     pub async fn start(self: &Arc<Self>) -> Result<(), StartError> {
-        self.cluster.greetings.claim_directory().await?;
+        self.greetings.claim_directory().await?;
         let is_new = self.runtime.opened.state.is_none();
         let state = match self.runtime.opened.state.clone() {
             Some(state) => {
                 mentions::another_cluster(&self.runtime.settings, &state);
                 mentions::settled_by_the_cluster(&self.runtime.settings, &state);
-                self.cluster.first_state.present_state(state).await?
+                self.first_state.present_state(state).await?
             }
             None => self.first_state().await?,
         };
@@ -253,33 +257,33 @@ impl Node {
                 return Ok(());
             }
         }
-        let greeted = self.cluster.greetings.greet_all().await?;
+        let greeted = self.greetings.greet_all().await?;
         let is_clean = self.retire_unless_clean(&greeted).await?;
         let has_lost_data = self.has_lost_data || !self.doubts.are_none();
         self.sharing.prepare(has_lost_data || self.runtime.opened.boot.may_lack_writes).await?;
         self.mark_what_may_lack_writes().await?;
-        let is_behind = self.cluster.greetings.past.behind().is_some();
+        let is_behind = self.greetings.past.behind().is_some();
         self.exact.retire_after_loss(is_behind, self.has_lost_data, self.doubts.ranges()).await?;
-        self.cluster.greetings.start();
+        self.greetings.start();
         catch_up(&self.cluster.epochs, &greeted).await;
-        self.cluster.restoration.prepare().await?;
+        self.restoration.prepare().await?;
         if is_behind {
             self.sharing.report_restored_disk().await;
         }
-        self.cluster.restoration.start();
+        self.restoration.start();
         if self.runtime.phase.borrow().is_over() {
-            return self.cluster.greetings.past.check_when_stored().await;
+            return self.greetings.past.check_when_stored().await;
         }
         if !is_clean || self.runtime.opened.lineage.is_uncompared {
             self.distrust_until_compared();
         }
-        self.cluster.drops.catch_up(|| self.begin_serving(is_new)).await?;
+        self.buckets.drops.catch_up(|| self.begin_serving(is_new)).await?;
         if self.runtime.phase.borrow().is_over() {
-            return self.cluster.greetings.past.check_when_stored().await;
+            return self.greetings.past.check_when_stored().await;
         }
         self.start_work(is_new).await;
         match self.runtime.opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
-            Some(renewal) => self.cluster.first_state.wait_until_merged(renewal).await,
+            Some(renewal) => self.first_state.wait_until_merged(renewal).await,
             None => Ok(()),
         }
     }
@@ -304,7 +308,7 @@ impl Node {
         self.runtime.run(FeedUpkeep::new(&self.replica));
         self.runtime.run(IndexUpkeep::new(&self.replica));
         self.runtime.run(SizeUpkeep::new(&self.replica));
-        self.quotas.start();
+        self.buckets.quotas.start();
         self.sharing.start();
         self.transfer.start_receiving();
         self.transfer.release.start();
@@ -313,10 +317,10 @@ impl Node {
             self.cluster.upgrades.set_up().await;
         }
         self.cluster.upgrades.start();
-        self.cluster.groups.start();
-        self.cluster.drops.start();
-        self.cluster.founder.start();
-        self.cluster.access.start();
+        self.buckets.kinds.start();
+        self.buckets.drops.start();
+        self.buckets.founder.start();
+        self.access.start();
         if *self.runtime.phase.borrow() == Phase::Serving {
             let epoch = self.layout.get().map_or(0, |layout| layout.state.epoch.get());
             tracing::info!(epoch, "serving");
@@ -337,12 +341,12 @@ impl Node {
     pub(super) async fn first_state(self: &Arc<Self>) -> Result<ClusterState, StartError> {
         if self.rebuilds {
             return match self.runtime.settings.named_peers().is_empty() {
-                false => self.cluster.first_state.wait_to_be_applied(true).await,
+                false => self.first_state.wait_to_be_applied(true).await,
                 true => Err(StartError::NobodyToRebuildFrom),
             };
         }
         let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
-        let first = &self.cluster.first_state;
+        let first = &self.first_state;
         if let Some(renewal) = opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
             return match first.form_of_folders(renewal).await? {
                 Some(state) => Ok(state),
@@ -364,16 +368,16 @@ impl Node {
         if !settings.join.is_empty() {
             return first.wait_to_be_applied(settings.auto_join).await;
         }
-        match self.cluster.first_state.form().await {
+        match self.first_state.form().await {
             // The node's disk was lost: it asks to replace itself.
             Err(StartError::Formation(error @ FormationError::FormedWithout(_))) => {
                 tracing::error!(%error, "this node has lost its disk, and has to be rebuilt");
-                self.cluster.first_state.wait_to_be_applied(self.runtime.settings.auto_join).await
+                self.first_state.wait_to_be_applied(self.runtime.settings.auto_join).await
             }
             // The node was away while its cluster formed and moved on.
             Err(StartError::Formation(error @ FormationError::FormedSince(_))) => {
                 tracing::info!(%error, "this node asks for the present state");
-                self.cluster.first_state.wait_to_be_applied(false).await
+                self.first_state.wait_to_be_applied(false).await
             }
             formed => formed,
         }
@@ -461,11 +465,7 @@ impl Node {
         if is_clean {
             let marked = async {
                 let is_uncompared = self.replica.uncompared.is_any();
-                self.cluster
-                    .greetings
-                    .past
-                    .change(|lineage| lineage.is_uncompared = is_uncompared)
-                    .await?;
+                self.greetings.past.change(|lineage| lineage.is_uncompared = is_uncompared).await?;
                 self.disk.directory().mark_clean_stop(self.runtime.opened.boot.this.number).await
             };
             match tokio::time::timeout(CLOSE, marked).await {
@@ -473,7 +473,7 @@ impl Node {
                 Ok(Err(error)) => tracing::error!(%error, "the stop could not be marked as clean"),
                 Err(_) => tracing::error!("marking the stop as clean took too long"),
             }
-        } else if self.cluster.greetings.claim.is_kept() {
+        } else if self.greetings.claim.is_kept() {
             tracing::warn!(is_drained, "this stop counts as unclean: actors will be retired");
         }
         match tokio::time::timeout(CLOSE, self.disk.store.close()).await {

@@ -30,10 +30,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::cluster::own_past::OwnPast;
 use crate::cluster::recovery::Recoveries;
 use crate::disk::Disk;
 use crate::disk::directory::Directory;
+use crate::greeting::own_past::OwnPast;
 use crate::layout::CurrentLayout;
 use crate::layout::{Layout, LayoutError};
 use crate::parts::CoreParts;
@@ -277,7 +277,7 @@ impl Epochs {
         let epochs = Arc::clone(self);
         let at = layout.stamp;
         self.runtime.tasks.spawn_untracked(async move {
-            let deadline = Instant::now() + super::greeting::GREET_TIMEOUT;
+            let deadline = Instant::now() + crate::greeting::GREET_TIMEOUT;
             if !epochs.layout.is_past(&at) && *epochs.runtime.phase.borrow() == Phase::Serving {
                 epochs.learn_from(address, deadline).await;
             }

@@ -11,14 +11,14 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use crate::cluster::Register;
-use crate::cluster::behind::abstains;
 use crate::disk::directory::Directory;
 use crate::layout::{Layout, Peer};
 use crate::peers::calls::{Outgoing, PeerFailure};
+use crate::runtime::opened::Behind;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::register::{Acceptor, Ask, Ballot, Proposal, Proposed, Vote};
-use starling_protocol::cluster::{ChangeError, ClusterState, StateStamp};
+use starling_protocol::cluster::{ChangeError, ClusterState, Standing, StateStamp};
 use starling_types::NodeId;
 
 /// The timeout of one request to the voters.
@@ -244,5 +244,15 @@ impl Register {
         let all = before.state.all_nodes().chain(decided.all_nodes());
         let others = all.filter(|node| node.id != self.runtime.opened.identity.node);
         others.filter_map(|node| self.peers.starts.address_of(node)).collect()
+    }
+}
+
+/// Whether this node must abstain from voting on the successor of `state`. A rolled-back directory may have forgotten a
+/// consensus promise or an accepted proposal.
+pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
+    match behind {
+        None => false,
+        Some(Behind::Found(_)) => true,
+        Some(Behind::Sorted(at)) => at.standing_of(state) != Standing::Ahead,
     }
 }

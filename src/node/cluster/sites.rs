@@ -13,7 +13,8 @@ impl Topology {
         cluster: ClusterId,
         address: &SiteAddress,
     ) -> Result<(), TopologyError> {
-        self.edit(|features| Ok(features.change_sites(|sites| sites.put(name, cluster, address))?))
+        self.register
+            .edit(|features| Ok(features.change_sites(|sites| sites.put(name, cluster, address))?))
             .await
     }
 
@@ -60,29 +61,32 @@ impl Topology {
     /// Voids the notes of all pulls, because this node has lost records. If its disk may also have brought purged keys
     /// back, the pulls first rejoin their sites.
     pub async fn report_loss(&self, may_revive: bool) -> Result<(), TopologyError> {
-        self.edit(|features| {
-            if may_revive {
-                features.change_site_history(|history| history.begin_era(0));
-            }
-            features.change_sites(|sites| sites.copy_again(None));
-            Ok(())
-        })
-        .await
+        self.register
+            .edit(|features| {
+                if may_revive {
+                    features.change_site_history(|history| history.begin_era(0));
+                }
+                features.change_sites(|sites| sites.copy_again(None));
+                Ok(())
+            })
+            .await
     }
 
     async fn edit_history(&self, change: impl Fn(&mut SiteHistory)) -> Result<(), TopologyError> {
-        self.edit(|features| {
-            features.change_site_history(&change);
-            Ok(())
-        })
-        .await
+        self.register
+            .edit(|features| {
+                features.change_site_history(&change);
+                Ok(())
+            })
+            .await
     }
 
     async fn edit_sites(&self, change: impl Fn(&mut Sites)) -> Result<(), TopologyError> {
-        self.edit(|features| {
-            features.change_sites(&change);
-            Ok(())
-        })
-        .await
+        self.register
+            .edit(|features| {
+                features.change_sites(&change);
+                Ok(())
+            })
+            .await
     }
 }

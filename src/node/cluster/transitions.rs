@@ -460,7 +460,7 @@ pub enum Unfit {
 }
 
 /// Whether this node is the first live voter, and so should propose.
-pub(super) fn is_first_voter(layout: &Layout) -> bool {
+pub fn is_first_voter(layout: &Layout) -> bool {
     let me = layout.this();
     // Compare the incarnations (data directories) too. A node that reuses a voter's name with a new data directory is
     // not that voter. The real voter may be gone.

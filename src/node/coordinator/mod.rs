@@ -3,9 +3,11 @@
 //! The state machines in `protocol/quorum` decide which requests go to which replicas. The drivers make the calls,
 //! enforce the deadlines, and hedge against slow replicas.
 
+pub mod census;
 mod changed;
 pub(crate) mod fetched;
 mod find;
+pub mod forwarded;
 mod freshness;
 mod get;
 mod list;

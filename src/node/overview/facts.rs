@@ -320,7 +320,7 @@ impl Overview {
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
             differing_limit: look.differing_limit(),
             indexes: look.unready_indexes(),
-            over_quota: self.quotas.exceeded(look.layout),
+            over_quota: self.buckets.quotas.exceeded(look.layout),
             pulls: self.pulls(look.layout),
             is_rolled_back: self.links.rollback.is_halted(look.layout),
             dropping: state.features.drops().running().cloned(),

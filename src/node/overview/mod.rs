@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use self::alarms::Alarms;
 use self::copies::{Counted, Lacking};
+use crate::buckets::Buckets;
 use crate::cluster::Topology;
 use crate::disk::Disk;
 use crate::exact::Exact;
@@ -29,7 +30,6 @@ use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::links::Links;
 use crate::parts::CoreParts;
 use crate::peers::Peers;
-use crate::quotas::Quotas;
 use crate::repair::Repair;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
@@ -53,7 +53,7 @@ pub struct Overview {
     transfer: Arc<Transfer>,
     topology: Arc<Topology>,
     exact: Arc<Exact>,
-    quotas: Arc<Quotas>,
+    buckets: Arc<Buckets>,
     links: Arc<Links>,
     /// In ms since 1970.
     started_ms: u64,
@@ -94,7 +94,7 @@ impl Overview {
         transfer: &Arc<Transfer>,
         topology: &Arc<Topology>,
         exact: &Arc<Exact>,
-        quotas: &Arc<Quotas>,
+        buckets: &Arc<Buckets>,
         links: &Arc<Links>,
     ) -> Self {
         let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
@@ -111,7 +111,7 @@ impl Overview {
             transfer: Arc::clone(transfer),
             topology: Arc::clone(topology),
             exact: Arc::clone(exact),
-            quotas: Arc::clone(quotas),
+            buckets: Arc::clone(buckets),
             links: Arc::clone(links),
             runtime,
             layout,

@@ -12,8 +12,7 @@ use crate::runtime::Phase;
 use crate::view::{HintsView, PairView, TaskView};
 use starling_peer::Condition;
 use starling_peer::messages::{
-    BuildReport, Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task,
-    VnodeSet,
+    Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
 };
 use starling_types::{ERAS_SINCE, NodeId};
 
@@ -92,13 +91,8 @@ impl Overview {
             members: if may_tell { self.exact.member_reports(layout) } else { Vec::new() },
             unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
             limits: if may_tell { self.limits() } else { Vec::new() },
-            builds: self.own_builds(layout),
+            builds: self.buckets.own_builds(layout),
         }
-    }
-
-    /// The states of this node's indexes.
-    pub fn own_builds(&self, layout: &Layout) -> Vec<BuildReport> {
-        [self.replica.indexes.reports(layout), self.exact.build_reports(layout)].concat()
     }
 
     fn limits(&self) -> Vec<(String, u64)> {

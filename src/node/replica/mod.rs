@@ -1,5 +1,6 @@
 //! This node's own records, with their indexes and hints: `reading` reads them, `change` changes them.
 
+mod census;
 mod change;
 mod damaged;
 mod disposal;

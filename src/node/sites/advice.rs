@@ -3,7 +3,7 @@
 use tokio::time::timeout;
 
 use super::{LOCAL_TIMEOUT, Sharing};
-use crate::census::count_keys;
+use crate::coordinator::census::count_keys;
 use crate::layout::Layout;
 use crate::operation::{ReplicationAsk, TopologyError};
 use starling_api::replication::KeyCount;

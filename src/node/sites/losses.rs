@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Sharing;
-use crate::cluster::StartError;
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
+use crate::start_error::StartError;
 use starling_protocol::pull::{PullId, PullNote};
 use starling_protocol::quorum::majority;
 use starling_types::SITE_HISTORY_SINCE;

@@ -109,7 +109,7 @@ async fn patches_of_different_properties_at_the_same_time_all_count() {
     }
     world.settle().await;
     for i in 1..=3 {
-        let view = world.member(i).node.bucket_view(&bucket).expect("it serves");
+        let view = world.member(i).node.buckets.view(&bucket).expect("it serves");
         let view = serde_json::to_value(view).expect("JSON");
         let expected = json!({
             "n": 3, "r": 1, "w": 3, "resolve": "lww", "sloppy": false, "changes": false, "ttl": "30m"

@@ -28,9 +28,7 @@ async fn spread_positions() {
 
 fn is_whole(world: &World, i: usize) -> bool {
     let node = &world.member(i).node;
-    world.serves(i)
-        && node.incomplete_vnodes().is_empty()
-        && node.cluster.greetings.past.behind().is_none()
+    world.serves(i) && node.incomplete_vnodes().is_empty() && node.greetings.past.behind().is_none()
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +68,7 @@ async fn a_snapshot_receives_what_it_lacks_and_votes_only_in_a_later_epoch() {
     assert!(matches!(started, Err(StartError::Behind { .. })), "{started:?}");
     world.crash(1);
     world.start(&[1]).await;
-    assert!(world.member(1).node.cluster.greetings.past.behind().is_some());
+    assert!(world.member(1).node.greetings.past.behind().is_some());
     for key in keys(20) {
         let read = world.get_at(1, &key, Level::One).await.expect("another replica answers");
         assert_eq!(values_of(&read), ["v"]);

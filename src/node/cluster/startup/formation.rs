@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::FirstState;
-use crate::cluster::StartError;
+use crate::cluster::startup::FirstState;
 use crate::disk::directory::Directory;
 use crate::peers::calls::Outgoing;
 use crate::runtime::Phase;
+use crate::start_error::StartError;
 use starling_config::InitialNode;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};

@@ -16,7 +16,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{Epochs, Greetings, Register, StartError};
+use crate::cluster::register::abstains;
+use crate::cluster::{Epochs, Register};
+use crate::greeting::Greetings;
+use crate::greeting::{TOO_MANY_BEHIND, are_too_many_behind, voting_peers};
 use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Learn;
@@ -25,52 +28,19 @@ use crate::replica::{Disposal, former_of_this};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::Behind;
 use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::start_error::StartError;
 use crate::transfer::roles::RolesError;
 use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
-use starling_protocol::cluster::{ChangeError, Standing, StateStamp};
+use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
 use starling_types::{NodeId, PurgeNumber, VnodeId};
-
-/// The status message when too many nodes are behind for any node to serve.
-pub(super) const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \
-    no node serves. To merge all folders, start every node with `--new-cluster NAME`. Otherwise stop the copies, and put \
-    the right directories back";
 
 /// How long a peer has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How soon the peers are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
-
-/// Whether so many voters are known to be behind that the rest are not a majority.
-pub(super) fn are_too_many_behind(greetings: &Greetings) -> bool {
-    let layout = greetings.layout.get().expect("the layout is set before greetings begin");
-    let is_behind = |peer: &&Arc<Peer>| match Arc::ptr_eq(peer, layout.this()) {
-        true => greetings.past.behind().is_some(),
-        false => greetings.peers.starts.is_behind(peer),
-    };
-    let (voters, behind) =
-        (layout.state.voters().count(), voting_peers(&layout).filter(is_behind).count());
-    behind > 0 && voters - behind <= voters / 2
-}
-
-/// The voters that may still be running, possibly including this node.
-fn voting_peers(layout: &Layout) -> impl Iterator<Item = &Arc<Peer>> {
-    layout.state.voters().filter_map(|voter| {
-        layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
-    })
-}
-
-/// Whether this node must abstain from voting on the successor of `state`. A rolled-back directory may have forgotten a
-/// consensus promise or an accepted proposal.
-pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
-    match behind {
-        None => false,
-        Some(Behind::Found(_)) => true,
-        Some(Behind::Sorted(at)) => at.standing_of(state) != Standing::Ahead,
-    }
-}
 
 /// The purge numbers reported by the peers that have the same cluster state as this node.
 struct ToldPurges<'a> {
@@ -110,7 +80,7 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    pub(super) fn new(
+    pub fn new(
         parts: &CoreParts,
         greetings: &Arc<Greetings>,
         epochs: &Arc<Epochs>,

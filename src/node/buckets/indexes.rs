@@ -4,21 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::Node;
+use crate::buckets::Buckets;
 use crate::layout::{Layout, Peer};
 use crate::operation::{
-    BucketPatch, FindError, FoundPage, IndexQuery, List, ListAnswer, OperationError, ReadFreshness,
-    TopologyError,
+    FindError, FoundPage, IndexQuery, List, ListAnswer, OperationError, ReadFreshness,
 };
 use crate::view::BucketView;
-use starling_api::indexes::{IndexState, parse_indexes};
+use starling_api::indexes::IndexState;
 use starling_peer::Condition;
 use starling_peer::messages::{
     Answer, BuildReport, IndexAnswer, IndexAsk, IndexRange, Refusal, Request,
 };
-use starling_protocol::cluster::{IndexChange, StateStamp};
+use starling_protocol::cluster::StateStamp;
 use starling_protocol::index::{BuildState, DeclaredIndex, positions_after};
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::ReplicaOutcome;
@@ -27,12 +26,8 @@ use starling_types::{Bucket, INDEXES_SINCE, PartitionId};
 /// The timeout for fetching the states of a node's index builds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a request that declares indexes waits until they are built, and how often it polls their states.
-const BUILD_PATIENCE: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(25);
-
 /// The builds of all nodes, in one cluster state.
-struct ClusterBuilds {
+pub(super) struct ClusterBuilds {
     layout: Arc<Layout>,
     reports: Vec<BuildReport>,
     /// A live, reachable node has not reported.
@@ -40,7 +35,7 @@ struct ClusterBuilds {
 }
 
 impl ClusterBuilds {
-    fn state_of(&self, bucket: &Bucket, index: &DeclaredIndex) -> IndexState {
+    pub fn state_of(&self, bucket: &Bucket, index: &DeclaredIndex) -> IndexState {
         let is_exact = self.layout.state.features.exact(bucket).is_some();
         let states = self.reports.iter().filter_map(|report| report.state_of(index.id));
         let state =
@@ -48,7 +43,7 @@ impl ClusterBuilds {
         state.as_ref().map_or(IndexState::Building, IndexState::from)
     }
 
-    fn fill_in(&self, bucket: &Bucket, view: &mut BucketView) {
+    pub fn fill_in(&self, bucket: &Bucket, view: &mut BucketView) {
         let declared = self.layout.state.features.indexes(bucket);
         for name in view.indexes.keys() {
             let index = declared.iter().find(|index| index.name == *name);
@@ -58,7 +53,7 @@ impl ClusterBuilds {
     }
 
     /// Whether a member of an exact bucket still has an index that was dropped. That index may still refuse writes.
-    fn has_dropped_index(&self, bucket: &Bucket) -> bool {
+    pub fn has_dropped_index(&self, bucket: &Bucket) -> bool {
         let declared = self.layout.state.features.indexes(bucket);
         let reports = self.reports.iter().filter(|report| report.bucket == *bucket);
         reports
@@ -67,13 +62,9 @@ impl ClusterBuilds {
     }
 }
 
-impl Node {
+impl Buckets {
     /// One page of a query. Restarts the page if the cluster state changes.
-    pub(super) async fn find(
-        &self,
-        list: List,
-        query: IndexQuery,
-    ) -> Result<ListAnswer, FindError> {
+    pub async fn find(&self, list: List, query: IndexQuery) -> Result<ListAnswer, FindError> {
         loop {
             let layout = self.layout.serving()?;
             let page = self.find_in(&layout, &list, &query).await;
@@ -143,7 +134,7 @@ impl Node {
     }
 
     /// Responds to a node that works with the same cluster state.
-    pub(super) async fn answer_index(
+    pub async fn answer_index(
         &self,
         at: &StateStamp,
         ask: IndexAsk,
@@ -153,13 +144,13 @@ impl Node {
                 self.replica.index_rows(at, &bucket, &range, limit as usize).await
             }
             IndexAsk::Builds => {
-                Ok(IndexAnswer::Builds(self.overview.own_builds(&*self.layout.serving_at(at)?)))
+                Ok(IndexAnswer::Builds(self.own_builds(&*self.layout.serving_at(at)?)))
             }
         }
     }
 
     /// Fills in the states of the buckets' indexes.
-    pub(super) async fn add_index_states(&self, buckets: Vec<(&Bucket, &mut BucketView)>) {
+    pub async fn add_index_states(&self, buckets: Vec<(&Bucket, &mut BucketView)>) {
         if buckets.iter().any(|(_, view)| !view.indexes.is_empty())
             && let Ok(builds) = self.cluster_builds().await
         {
@@ -167,55 +158,12 @@ impl Node {
         }
     }
 
-    /// Changes a bucket's properties; `None` resets all to their defaults. With `is_whole`, the patch's indexes, if
-    /// given, replace all existing ones. Waits a few seconds for new indexes to be built. The returned flag is true if
-    /// work continues in the background.
-    pub(super) async fn edit_bucket(
-        &self,
-        bucket: Bucket,
-        patch: Option<BucketPatch>,
-        is_whole: bool,
-    ) -> Result<(BucketView, bool), TopologyError> {
-        let until = Instant::now() + BUILD_PATIENCE;
-        let mut change = match patch.as_ref().map(|patch| &patch.indexes) {
-            Some(Some(indexes)) => {
-                parse_indexes(indexes, is_whole).map_err(TopologyError::Wrong)?
-            }
-            Some(None) => IndexChange::default(),
-            None => IndexChange { drops_others: true, ..IndexChange::default() },
-        };
-        let layout = self.layout.serving()?;
-        let before = layout.state.features.indexes(&bucket);
-        if before.iter().any(|it| it.definition.is_unique() && change.named.contains_key(&it.name))
-        {
-            let builds = self.cluster_builds().await?;
-            let failed =
-                before.iter().filter(|it| builds.state_of(&bucket, it) == IndexState::Failed);
-            change.failed = failed.map(|index| index.id).collect();
-        }
-        let sites = self.sharing.check_list(&bucket, patch.as_ref()).await?;
-        let (mut view, moves) = self
-            .cluster
-            .topology
-            .edit_bucket(bucket.clone(), patch, &change, sites.as_ref())
-            .await?;
-        view.used_bytes = self.bucket_view(&bucket).ok().and_then(|it| it.used_bytes);
-        if before.is_empty() && view.indexes.is_empty() {
-            return Ok((view, moves));
-        }
-        loop {
-            let builds = self.cluster_builds().await?;
-            builds.fill_in(&bucket, &mut view);
-            let is_building = |name| view.index_states.get(name) == Some(&IndexState::Building);
-            let goes_on = change.named.keys().any(is_building);
-            if !(goes_on || builds.has_dropped_index(&bucket)) || Instant::now() >= until {
-                return Ok((view, moves || goes_on));
-            }
-            sleep(LOOK_EVERY).await;
-        }
+    /// The states of this node's indexes.
+    pub fn own_builds(&self, layout: &Layout) -> Vec<BuildReport> {
+        [self.replica.indexes.reports(layout), self.exact.build_reports(layout)].concat()
     }
 
-    async fn cluster_builds(&self) -> Result<ClusterBuilds, OperationError> {
+    pub(super) async fn cluster_builds(&self) -> Result<ClusterBuilds, OperationError> {
         let (layout, deadline) = (self.layout.serving()?, Instant::now() + ASK_TIMEOUT);
         let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
         let answers = join_all(up.map(|peer| self.builds_of(&layout, peer, deadline))).await;

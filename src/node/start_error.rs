@@ -1,9 +1,11 @@
 //! Why a node can't start.
 
-use crate::cluster::duplicate::Duplicate;
+use std::fmt;
+
 use crate::disk::directory::DirectoryError;
 use crate::exact::ExactStoreError;
 use crate::transfer::roles::RolesError;
+use starling_peer::PeerAddress;
 use starling_protocol::cluster::formation::FormationError;
 use starling_protocol::cluster::renewal::RenewalError;
 use starling_storage::CommitError;
@@ -102,5 +104,25 @@ impl StartError {
     /// Whether the node is to be opened and started again at once.
     pub const fn starts_again(&self) -> bool {
         matches!(self, Self::Behind { .. } | Self::LacksDrop)
+    }
+}
+
+/// Another process on a copy of this node's data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Duplicate {
+    pub node: NodeId,
+    /// The process's peer address, if known.
+    pub peer: Option<PeerAddress>,
+    /// The process's client address.
+    pub http: String,
+}
+
+impl fmt::Display for Duplicate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} runs already", self.node)?;
+        if let Some(peer) = &self.peer {
+            write!(f, ", at {peer}")?;
+        }
+        write!(f, " (for clients: {})", self.http)
     }
 }

@@ -1,6 +1,5 @@
-//! Views for operators: a key's replicas and their contents, the ring, the buckets, repair and readiness.
+//! Views for operators: a key's replicas and their contents, the ring, repair and readiness.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,11 +11,10 @@ use crate::Node;
 use crate::layout::Place;
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
+use crate::view::rfc3339;
 use crate::view::{
-    BucketView, DroppingView, ExplainReplica, ExplainVersion, ExplainView, PartitionView,
-    Readiness, RepairView, RingView,
+    ExplainReplica, ExplainVersion, ExplainView, PartitionView, Readiness, RepairView, RingView,
 };
-use crate::view::{rfc3339, view_of};
 use starling_peer::messages::Refusal;
 use starling_peer::messages::{Answer, Held, HeldVersion, Request};
 use starling_protocol::causality::Version;
@@ -24,14 +22,14 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::operation::OperationError;
 use starling_protocol::ring::Table;
-use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 
 /// The timeout for the other nodes to discard their damaged records and hints.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Reports a key's replicas and their contents. Triggers no read repair.
-    pub(super) async fn explain(
+    pub(crate) async fn explain(
         self: &Arc<Self>,
         path: KeyPath,
         deadline: Instant,
@@ -77,7 +75,7 @@ impl Node {
     }
 
     /// This node's copy of a key, for operators.
-    pub(super) async fn held(&self, path: KeyPath) -> Result<Held, Refusal> {
+    pub(crate) async fn held(&self, path: KeyPath) -> Result<Held, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let set = layout.replica_set(&path);
         let here = set.indices().find(|replica| set.is_here(*replica));
@@ -107,7 +105,7 @@ impl Node {
     }
 
     /// How far this node's replicas agree with others', and which hints it keeps.
-    pub(super) fn repair_view(&self) -> Result<RepairView, OperationError> {
+    pub(crate) fn repair_view(&self) -> Result<RepairView, OperationError> {
         let layout = self.layout.serving()?;
         Ok(RepairView {
             debt_seconds: self.repair.proofs.debt(&layout).as_secs_f64(),
@@ -119,7 +117,7 @@ impl Node {
 
     /// Starts a comparison of all vnodes that this node shares with others. With `accept_loss`, every live node also
     /// discards its damaged records and hints; returns their number.
-    pub(super) async fn begin_repair(
+    pub(crate) async fn begin_repair(
         self: &Arc<Self>,
         accept_loss: bool,
     ) -> Result<u64, OperationError> {
@@ -147,17 +145,17 @@ impl Node {
         // Pull all keys from other sites again, since those sites may still have the lost records. Then refound the
         // exact buckets that have lost their majority. Both steps come last, because they change the cluster state.
         self.cluster.topology.copy_again(None).await.map_err(|error| failed(error.to_string()))?;
-        Ok(released + self.cluster.founder.accept_loss().await)
+        Ok(released + self.buckets.founder.accept_loss().await)
     }
 
     /// Gives up the damaged records and hints of this node, and returns how many there were.
-    pub(super) async fn accept_loss(&self) -> Result<u64, Refusal> {
+    pub(crate) async fn accept_loss(&self) -> Result<u64, Refusal> {
         Ok(self.replica.accept_loss().await? + self.hint_store.drop_damaged().await?)
     }
 
     /// The ring for replication factor `n`; with `next`, the ring after the running transition. `None` if there is no
     /// such table.
-    pub(super) fn ring_view(
+    pub(crate) fn ring_view(
         &self,
         n: Option<u8>,
         next: bool,
@@ -189,43 +187,9 @@ impl Node {
         Ok(table.map(view))
     }
 
-    /// A bucket's properties.
-    pub(super) fn bucket_view(&self, bucket: &Bucket) -> Result<BucketView, OperationError> {
-        Ok(self.bucket_view_at(&*self.layout.serving()?, bucket))
-    }
-
-    /// A bucket's properties in a layout.
-    fn bucket_view_at(&self, layout: &Layout, bucket: &Bucket) -> BucketView {
-        let n = layout.state.factor_of(bucket).get();
-        let features = &layout.state.features;
-        let waiting_for =
-            features.is_dropping(bucket).then(|| self.cluster.drops.waiting_for(layout));
-        let number = features.drops().finished() + 1;
-        BucketView {
-            next_n: Some(layout.state.next_factor_of(bucket).get()).filter(|next| *next != n),
-            used_bytes: features
-                .limits(bucket)
-                .get(Limit::StoredBytes)
-                .and_then(|_| self.quotas.used_bytes(bucket)),
-            dropping: waiting_for.map(|waiting_for| DroppingView { number, waiting_for }),
-            ..view_of(n, self.layout.bucket_settings(layout, bucket), features, bucket)
-        }
-    }
-
-    /// The buckets that the cluster state or the settings name.
-    pub(super) fn named_buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
-        let layout = self.layout.serving()?;
-        let dropping = layout.state.features.drops().running();
-        let decided = layout.state.buckets_with_properties().chain(dropping);
-        let named: BTreeSet<&Bucket> =
-            self.runtime.settings.buckets.keys().chain(decided).collect();
-        let view = |bucket: &Bucket| (bucket.clone(), self.bucket_view_at(&layout, bucket));
-        Ok(named.into_iter().map(view).collect())
-    }
-
     /// Why this node's view of its peers is not reliable yet. Peers count as up until there has been time to hear from
     /// them.
-    pub(super) fn why_unsure(&self) -> Option<String> {
+    pub(crate) fn why_unsure(&self) -> Option<String> {
         let layout = self.layout.get()?;
         if self.cluster.upgrades.is_setting_up() {
             return Some("The cluster has just formed, and is being set up.".into());
@@ -245,10 +209,10 @@ impl Node {
     }
 
     /// Whether clients should be sent here.
-    pub(super) fn readiness_view(&self) -> Readiness {
+    pub(crate) fn readiness_view(&self) -> Readiness {
         let why = match &*self.runtime.phase.borrow() {
             Phase::Serving if let Some(why) = self.disk.failure() => why,
-            Phase::Serving if self.cluster.first_state.is_merging.load(Ordering::Relaxed) => {
+            Phase::Serving if self.first_state.is_merging.load(Ordering::Relaxed) => {
                 "the folders of the new cluster are being merged; `starling cluster status` shows how far".into()
             }
             Phase::Serving if self.cluster.upgrades.is_setting_up() => {

@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::behind::{TOO_MANY_BEHIND, are_too_many_behind};
-use super::greeting::GreetingEnd;
-use super::{Greetings, StartError};
+use super::GreetingEnd;
+use super::Greetings;
+use super::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind};
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
 use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_types::{ClusterId, NodeId};
 

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::cluster::StartError;
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::{Behind, Lineage};
 use crate::runtime::watched::Watched;
+use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Opinion, StartReport};
 use starling_storage::CommitError;

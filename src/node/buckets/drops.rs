@@ -12,9 +12,7 @@ use anyhow::Context as _;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::register::ProposeError;
-use super::transitions::is_first_voter;
-use super::{Access, Epochs, Register, StartError};
+use crate::cluster::{Epochs, ProposeError, Register, is_first_voter};
 use crate::exact::Exact;
 use crate::layout::{Layout, Peer};
 use crate::operation::TopologyError;
@@ -23,6 +21,7 @@ use crate::replica::HintStore;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use crate::runtime::watched::Watched;
+use crate::start_error::StartError;
 use starling_peer::messages::{Answer, Reply, Request};
 use starling_protocol::cluster::drops::{abandoned, begun, confirmed};
 use starling_protocol::cluster::{ChangeError, StateStamp};
@@ -60,7 +59,6 @@ struct Confirmation {
 pub struct BucketDrops {
     parts: CoreParts,
     register: Arc<Register>,
-    access: Arc<Access>,
     epochs: Arc<Epochs>,
     exact: Arc<Exact>,
     confirmation: Watched<Option<Confirmation>>,
@@ -72,14 +70,12 @@ impl BucketDrops {
     pub fn new(
         parts: &CoreParts,
         register: &Arc<Register>,
-        access: &Arc<Access>,
         epochs: &Arc<Epochs>,
         exact: &Arc<Exact>,
     ) -> Self {
         Self {
             parts: parts.clone(),
             register: Arc::clone(register),
-            access: Arc::clone(access),
             epochs: Arc::clone(epochs),
             exact: Arc::clone(exact),
             confirmation: Watched::new(None),
@@ -110,7 +106,7 @@ impl BucketDrops {
         if self.wait_for(number, until).await {
             // Wait until all nodes have the new cluster state. A node without it would reject the client's next
             // request.
-            drop(self.access.confirm(&self.parts.layout.serving()?.state).await);
+            drop(self.register.confirm(&self.parts.layout.serving()?.state).await);
         }
         Ok(())
     }

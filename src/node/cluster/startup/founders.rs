@@ -11,8 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{FirstState, StartError};
+use crate::cluster::startup::FirstState;
 use crate::peers::calls::Outgoing;
+use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Newcomer, Reply, Request};
 use starling_protocol::cluster::ClusterState;

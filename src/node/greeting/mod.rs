@@ -12,6 +12,11 @@
 //!
 //! Releases up to 0.2.0 send only the numbers and nonces of their starts ([`Request::Hello`]).
 
+mod duplicate;
+pub mod own_past;
+mod rounds;
+mod too_many_behind;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +24,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::StartError;
-use crate::cluster::duplicate::Claim;
-use crate::cluster::own_past::{OwnPast, address_proof};
+use self::duplicate::Claim;
+use self::own_past::{OwnPast, address_proof};
 use crate::disk::Disk;
+pub use crate::greeting::rounds::Greeted;
+pub use crate::greeting::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind, voting_peers};
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
@@ -31,6 +37,7 @@ use crate::peers::starts::Registration;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::PeerNote;
 use crate::runtime::{Phase, Runtime};
+use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{
     Answer, Envelope, Greeting, GreetingAnswer, Hello, HelloAnswer, Opinion, PastBoot, Refusal,
@@ -73,7 +80,7 @@ pub(super) enum GreetingEnd {
 }
 
 impl Greetings {
-    pub(super) fn new(parts: &CoreParts) -> Self {
+    pub fn new(parts: &CoreParts) -> Self {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         Self {
             claim: Claim::new(),

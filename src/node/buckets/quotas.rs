@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::census::share_out;
+use crate::coordinator::census::share_out;
 use crate::exact::Exact;
 use crate::layout::Layout;
 use crate::parts::CoreParts;

@@ -19,20 +19,19 @@
 //! A process that can't answer, because it is suspended or cut off from all nodes, is not found.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::Greetings;
-use crate::cluster::StartError;
 use crate::disk::directory::Directory;
+use crate::greeting::Greetings;
 use crate::peers::calls::{Outgoing, deadline_of};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::Behind;
 use crate::runtime::watched::Watched;
+use crate::start_error::{Duplicate, StartError};
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Envelope, Hello, HelloAnswer, Refusal, Reply, Request};
 use starling_types::{DataIncarnation, NodeId};
@@ -60,26 +59,6 @@ enum Standing {
     Kept,
     /// Another process runs, or this start could not be stored.
     Lost,
-}
-
-/// Another process on a copy of this node's data directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Duplicate {
-    pub node: NodeId,
-    /// The process's peer address, if known.
-    pub peer: Option<PeerAddress>,
-    /// The process's client address.
-    pub http: String,
-}
-
-impl fmt::Display for Duplicate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} runs already", self.node)?;
-        if let Some(peer) = &self.peer {
-            write!(f, ", at {peer}")?;
-        }
-        write!(f, " (for clients: {})", self.http)
-    }
 }
 
 /// The process that responded to a probe.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::register::ProposeError;
-use super::transitions::is_first_voter;
-use super::{GroupFounder, Register};
+use super::exact_founding::GroupFounder;
+use crate::cluster::{ProposeError, Register, is_first_voter};
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::operation::{Freshness, RequestOptions, TopologyError};
@@ -34,7 +33,7 @@ const MAKE_WAY_MS: u64 = 20;
 /// the update is considered abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
-pub struct Groups {
+pub struct BucketKinds {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
@@ -44,13 +43,13 @@ pub struct Groups {
 }
 
 /// Reopens buckets that were left closed because a node died during the update.
-struct GroupRounds {
-    groups: Arc<Groups>,
+struct KindRounds {
+    kinds: Arc<BucketKinds>,
     /// The cluster state at the last check, if it had closed buckets.
     closed_at: Option<StateStamp>,
 }
 
-impl Recurring for GroupRounds {
+impl Recurring for KindRounds {
     const NAME: &'static str = "groups";
     const GIVES_WAY: bool = false;
 
@@ -59,7 +58,7 @@ impl Recurring for GroupRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let layout = self.groups.layout.get().expect("a serving node has a layout");
+        let layout = self.kinds.layout.get().expect("a serving node has a layout");
         let shut: Vec<Bucket> = layout.state.features.closed().cloned().collect();
         if shut.is_empty() {
             self.closed_at = None;
@@ -67,14 +66,14 @@ impl Recurring for GroupRounds {
         }
         if self.closed_at.replace(layout.stamp) == Some(layout.stamp) && is_first_voter(&layout) {
             for bucket in &shut {
-                self.groups.open(bucket).await;
+                self.kinds.open(bucket).await;
             }
         }
         Stand::Waiting("the change of a bucket's group_by, exact or documents".into())
     }
 }
 
-impl Groups {
+impl BucketKinds {
     pub fn new(
         parts: &CoreParts,
         register: &Arc<Register>,
@@ -94,7 +93,7 @@ impl Groups {
 
     /// Starts a task that reopens the buckets that abandoned updates left closed. The task runs until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
+        self.runtime.run(KindRounds { kinds: Arc::clone(self), closed_at: None });
     }
 
     /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` keeps a property. Concurrent updates of

@@ -5,14 +5,17 @@
 //! with another state or none. If the connection authenticates the sender, the sender must be the node that the request
 //! names, and must be allowed to send that request ([`Asker`]).
 
+mod callers;
+mod keys;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use self::callers::{check_caller, is_stranger};
 use crate::Node;
-use crate::callers::{check_caller, is_stranger};
-use crate::cluster::Greetings;
+use crate::greeting::Greetings;
 use crate::peers::ThisNode;
 use crate::peers::calls::{CallTerms, deadline_of};
 use crate::runtime::instruments::PlantedBug;
@@ -51,7 +54,7 @@ impl Handler for Node {
         }
         match decode_with::<Gossip>(&message, self.runtime.release.messages) {
             Ok((gossip, aside)) => {
-                self.cluster.first_state.hear_call(&gossip.address);
+                self.first_state.hear_call(&gossip.address);
                 self.cluster.epochs.hear_of(&gossip.stamp, &gossip.address);
                 if aside.sender.is_none_or(|sender| self.peers.starts.admit(sender, aside.mark)) {
                     self.peers.membership.receive(gossip);
@@ -234,7 +237,9 @@ impl Node {
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
                 .await
                 .map(|it| Answer::Exact(Box::new(it))),
-            Request::Sizes(buckets, vnodes) => self.quotas.answer(&terms.at, &buckets, &vnodes),
+            Request::Sizes(buckets, vnodes) => {
+                self.buckets.quotas.answer(&terms.at, &buckets, &vnodes)
+            }
             rarer => {
                 Box::pin(self.reply_to_rarer(terms.at, rarer, from.clone(), terms.deadline)).await
             }
@@ -269,30 +274,30 @@ impl Node {
 
     /// Handles requests from nodes with another cluster state, or none.
     async fn reply_in_any_state(self: &Arc<Self>, envelope: Envelope, caller: &Caller) -> Reply {
-        if !self.cluster.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
-            self.cluster.greetings.wait_for_claim(deadline_of(&envelope)).await?;
+        if !self.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
+            self.greetings.wait_for_claim(deadline_of(&envelope)).await?;
         }
         match &envelope.request {
-            Request::Found(offer) => self.cluster.first_state.answer_offer(offer).await,
+            Request::Found(offer) => self.first_state.answer_offer(offer).await,
             Request::Hello(hello) if Greetings::is_question(&envelope) => {
-                self.cluster.greetings.answer_question(&envelope, hello).await
+                self.greetings.answer_question(&envelope, hello).await
             }
-            Request::Hello(hello) => self.cluster.greetings.answer_hello(&envelope, hello).await,
+            Request::Hello(hello) => self.greetings.answer_hello(&envelope, hello).await,
             Request::Greet(greeting) => {
                 if let Some(address) = &greeting.report.address {
-                    self.cluster.first_state.hear_call(address.as_str());
+                    self.first_state.hear_call(address.as_str());
                 }
-                self.cluster.greetings.answer_greeting(&envelope, greeting).await
+                self.greetings.answer_greeting(&envelope, greeting).await
             }
             Request::PurgeNumbers
                 if envelope.to != Some(self.runtime.opened.identity.incarnation) =>
             {
                 Err(Refusal::OtherIncarnation)
             }
-            Request::PurgeNumbers => self.cluster.restoration.answer_purge_numbers(),
-            Request::Survey(caller) => self.cluster.first_state.answer_survey(caller),
-            Request::State => self.cluster.first_state.answer_state(),
-            Request::Describe => self.cluster.first_state.answer_describe().await,
+            Request::PurgeNumbers => self.restoration.answer_purge_numbers(),
+            Request::Survey(caller) => self.first_state.answer_survey(caller),
+            Request::State => self.first_state.answer_state(),
+            Request::Describe => self.first_state.answer_describe().await,
             Request::Learn(state) if is_stranger(&self.layout, caller) => {
                 self.cluster.epochs.ask_members(&state.stamp(), deadline_of(&envelope)).await
             }
@@ -335,13 +340,15 @@ impl Node {
             Request::Changes(ask) => Ok(Answer::Changes(Box::new(
                 self.replica.answer_changes(&at, *ask, deadline).await?,
             ))),
-            Request::Index(ask) => Ok(Answer::Index(Box::new(self.answer_index(&at, *ask).await?))),
+            Request::Index(ask) => {
+                Ok(Answer::Index(Box::new(self.buckets.answer_index(&at, *ask).await?)))
+            }
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }
             Request::PullNotes => Ok(Answer::PullNotes(self.sharing.links.notes.all().pulls)),
             Request::AllNotes => Ok(Answer::AllNotes(Box::new(self.sharing.links.notes.all()))),
-            Request::Dropped => self.cluster.drops.answer(&at).await,
+            Request::Dropped => self.buckets.drops.answer(&at).await,
             Request::Progress => {
                 let mut progress = self.transfer.progress().await;
                 self.exact.add_progress(&mut progress);
@@ -376,7 +383,7 @@ impl Node {
             | Request::Lacks { .. }
             | Request::Adopt { .. }
             | Request::SameRoots(_)) => self.transfer.source.answer_receiver(receiver).await,
-            Request::Census(vnodes) => self.answer_census(at, vnodes, deadline).await,
+            Request::Census(vnodes) => self.replica.answer_census(at, vnodes, deadline).await,
             exchange => self.repair.answer_exchange(at, exchange, from, deadline).await,
         }
     }

@@ -1,11 +1,15 @@
 //! The node as the HTTP API sees it.
 
+mod backup;
+mod explain;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+pub use self::backup::ExactMembership;
 use crate::Node;
 use crate::memory::Memory;
 use crate::operation::{
@@ -183,14 +187,14 @@ impl Service for Arc<Node> {
     }
 
     fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
-        Box::pin(Node::find(self, list, query))
+        Box::pin(self.buckets.find(list, query))
     }
 
     fn add_index_states<'a>(
         &'a self,
         buckets: Vec<(&'a Bucket, &'a mut BucketView)>,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(Node::add_index_states(self, buckets))
+        Box::pin(self.buckets.add_index_states(buckets))
     }
 
     fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
@@ -244,7 +248,7 @@ impl Service for Arc<Node> {
     }
 
     fn used_bytes(&self, bucket: &Bucket) -> Option<u64> {
-        self.quotas.used_bytes(bucket)
+        self.buckets.quotas.used_bytes(bucket)
     }
 
     fn explain(
@@ -300,19 +304,19 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         node: NodeId,
     ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(async move { self.cluster.founder.choose(&bucket, &node).await })
+        Box::pin(async move { self.buckets.founder.choose(&bucket, &node).await })
     }
 
     fn bucket(&self, bucket: &Bucket) -> Result<BucketView, OperationError> {
-        self.bucket_view(bucket)
+        self.buckets.view(bucket)
     }
 
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
-        self.named_buckets()
+        self.buckets.named()
     }
 
     fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
-        Box::pin(Node::census(self))
+        Box::pin(self.buckets.census())
     }
 
     fn plan(&self, request: ChangeRequest) -> BoxFuture<'_, Result<PlanView, TopologyError>> {
@@ -340,7 +344,7 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         change: Option<BucketChange>,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.edit_bucket(bucket, change.map(BucketPatch::from), true))
+        Box::pin(self.buckets.edit(bucket, change.map(BucketPatch::from), true))
     }
 
     fn patch_bucket(
@@ -348,13 +352,13 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.edit_bucket(bucket, Some(patch), false))
+        Box::pin(self.buckets.edit(bucket, Some(patch), false))
     }
 
     fn drop_bucket(&self, bucket: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
         Box::pin(async move {
-            self.cluster.drops.drop_bucket(&bucket).await?;
-            Ok(self.bucket_view(&bucket)?)
+            self.buckets.drops.drop_bucket(&bucket).await?;
+            Ok(self.buckets.view(&bucket)?)
         })
     }
 
@@ -411,7 +415,7 @@ impl Service for Arc<Node> {
         key: [u8; 32],
     ) -> BoxFuture<'_, Result<u64, TopologyError>> {
         let now_ms = self.runtime.clock.wall_ms();
-        Box::pin(self.cluster.access.invite(id, (node, key), now_ms))
+        Box::pin(self.access.invite(id, (node, key), now_ms))
     }
 
     fn invited(&self, id: InvitationId) -> Result<Option<Invited>, OperationError> {
@@ -419,7 +423,7 @@ impl Service for Arc<Node> {
     }
 
     fn redeem(&self, id: InvitationId, key: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(self.cluster.access.redeem(id, key, self.runtime.clock.wall_ms()))
+        Box::pin(self.access.redeem(id, key, self.runtime.clock.wall_ms()))
     }
 
     fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError> {
@@ -432,9 +436,7 @@ impl Service for Arc<Node> {
         until_ms: Option<u64>,
     ) -> BoxFuture<'_, Result<(), TopologyError>> {
         let now_ms = self.runtime.clock.wall_ms();
-        Box::pin(
-            async move { self.cluster.access.revoke_certificate(&serial, until_ms, now_ms).await },
-        )
+        Box::pin(async move { self.access.revoke_certificate(&serial, until_ms, now_ms).await })
     }
 
     fn auth(&self) -> AuthMode {
@@ -442,15 +444,15 @@ impl Service for Arc<Node> {
     }
 
     fn identify(&self, proof: Proof<'_>) -> Result<Caller, CallerError> {
-        self.cluster.access.identify(proof)
+        self.access.identify(proof)
     }
 
     fn tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
-        self.cluster.access.all_tokens()
+        self.access.all_tokens()
     }
 
     fn create_token(&self, new: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>> {
-        Box::pin(self.cluster.access.create_token(new))
+        Box::pin(self.access.create_token(new))
     }
 
     fn limit_token(
@@ -458,11 +460,11 @@ impl Service for Arc<Node> {
         id: TokenId,
         limits: LimitsPatch,
     ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>> {
-        Box::pin(self.cluster.access.limit_token(id, limits))
+        Box::pin(self.access.limit_token(id, limits))
     }
 
     fn revoke_token(&self, id: TokenId) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(self.cluster.access.revoke_token(id))
+        Box::pin(self.access.revoke_token(id))
     }
 
     fn memory(&self) -> &Memory {

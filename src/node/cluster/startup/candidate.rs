@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::cluster::FirstState;
-use crate::cluster::StartError;
+use crate::cluster::startup::FirstState;
 use crate::disk::directory::Directory;
 use crate::peers::calls::Outgoing;
+use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;

@@ -1,65 +1,40 @@
 //! Updates access control: the parts of the cluster state that nodes use to authorize callers.
 //!
-//! An update is complete once every live node has adopted it, so that revoked credentials are rejected everywhere. A
-//! node that is down learns the state when it greets the others, before it serves (`greeting.rs`).
+//! An update is complete once every live node has adopted it, so that revoked credentials are rejected everywhere.
+
+mod callers;
+mod certificates;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::Register;
-use super::register::ProposeError;
-use crate::layout::{CurrentLayout, Peer};
+use crate::cluster::{ProposeError, Register, Unconfirmed};
+use crate::layout::CurrentLayout;
 use crate::operation::{LimitsPatch, MadeToken, NewToken, TopologyError};
 use crate::parts::CoreParts;
-use crate::peers::Peers;
-use crate::peers::calls::Outgoing;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, Stand};
-use starling_peer::messages::{Answer, Request};
 use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_protocol::cluster::{
-    ChangeError, ClusterState, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
+    ChangeError, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
 };
-use starling_types::{ACCESS_SINCE, LIMITS_SINCE, NodeId, Right, SITES_SINCE, TokenId};
-
-/// How long a live node may take to adopt an update. A crashed node is known to be down by then.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
-
-/// The timeout of one attempt to send the state to a node.
-const TELL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The delay between attempts to send the state.
-const TELL_AGAIN: Duration = Duration::from_millis(100);
+use starling_types::{ACCESS_SINCE, LIMITS_SINCE, Right, SITES_SINCE, TokenId};
 
 /// The delay between attempts to add this node's own token.
 const ADD_AGAIN: Duration = Duration::from_secs(2);
 
 pub struct Access {
-    pub(super) runtime: Arc<Runtime>,
-    pub(super) layout: Arc<CurrentLayout>,
-    peers: Arc<Peers>,
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
     register: Arc<Register>,
-}
-
-/// Nodes that seem to be up, but did not confirm an update in time. The update is committed regardless.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "these nodes may still authorize callers with the previous state"]
-pub struct Unconfirmed(Vec<NodeId>);
-
-impl Unconfirmed {
-    /// Fails if any node has not confirmed the update.
-    pub fn refuse(self) -> Result<(), TopologyError> {
-        if self.0.is_empty() { Ok(()) } else { Err(TopologyError::Unconfirmed(self.0)) }
-    }
 }
 
 impl Access {
     pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
-        let CoreParts { runtime, layout, peers, .. } = parts.clone();
-        Self { runtime, layout, peers, register: Arc::clone(register) }
+        let CoreParts { runtime, layout, .. } = parts.clone();
+        Self { runtime, layout, register: Arc::clone(register) }
     }
 
     /// Applies `edit` to the cluster state's `Features` by consensus, and waits for every live node to adopt the
@@ -72,40 +47,14 @@ impl Access {
     ) -> Result<Unconfirmed, TopologyError> {
         self.layout.serving()?;
         match self.register.propose(|state| edited(state, &edit)).await {
-            Ok(decided) => Ok(self.confirm(&decided).await),
+            Ok(decided) => Ok(self.register.confirm(&decided).await),
             Err(ProposeError::Change(ChangeError::Nothing)) => {
-                Ok(self.confirm(&self.layout.serving()?.state).await)
+                Ok(self.register.confirm(&self.layout.serving()?.state).await)
             }
             Err(ProposeError::Change(ChangeError::LevelTooLow)) => {
                 Err(TopologyError::LevelTooLow(what.into()))
             }
             Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Waits until every other live node has adopted `state` or a later one.
-    pub(super) async fn confirm(self: &Arc<Self>, state: &ClusterState) -> Unconfirmed {
-        let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
-        let deadline = Instant::now() + CONFIRM_WITHIN;
-        let told = layout.others().map(|peer| async move {
-            let has_confirmed = self.tell(peer, state, deadline).await;
-            (!has_confirmed).then(|| peer.id.clone())
-        });
-        Unconfirmed(join_all(told).await.into_iter().flatten().collect())
-    }
-
-    /// Resends a state to a node until the node has adopted it, or is known to be down.
-    async fn tell(&self, peer: &Peer, state: &ClusterState, deadline: Instant) -> bool {
-        loop {
-            let now = Instant::now();
-            let learn = Request::Learn(Box::new(state.clone()));
-            let outgoing = Outgoing::control(learn, deadline.min(now + TELL_TIMEOUT));
-            match self.peers.call_address(&peer.address(), outgoing).await {
-                Ok(Answer::Learnt) => return true,
-                _ if !peer.is_up() => return true,
-                _ if now + TELL_AGAIN >= deadline => return false,
-                _ => sleep(TELL_AGAIN).await,
-            }
         }
     }
 

@@ -19,7 +19,7 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(70);
 const MOST: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub(super) struct Forwarded {
+pub struct Forwarded {
     recent: Mutex<Recent>,
 }
 
@@ -31,7 +31,7 @@ struct Recent {
 
 impl Forwarded {
     /// Whether an operation arrives for the first time, as far as is remembered.
-    pub(super) fn is_first(&self, operation: OperationId) -> bool {
+    pub fn is_first(&self, operation: OperationId) -> bool {
         let now = Instant::now();
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.forget(now);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::Register;
+use crate::cluster::Register;
 use crate::exact::{Exact, peer_with};
 use crate::layout::{CurrentLayout, Layout};
 use crate::operation::TopologyError;

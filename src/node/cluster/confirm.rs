@@ -1,0 +1,79 @@
+//! Waits until every live node has adopted a decided state. A node that is down learns the state when it greets the
+//! others, before it serves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::Register;
+use super::register::ProposeError;
+use crate::layout::Peer;
+use crate::operation::TopologyError;
+use crate::peers::calls::Outgoing;
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::cluster::{ChangeError, ClusterState, Features, edited};
+use starling_types::NodeId;
+
+/// How long a live node may take to adopt an update. A crashed node is known to be down by then.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
+
+/// The timeout of one attempt to send the state to a node.
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The delay between attempts to send the state.
+const SEND_AGAIN: Duration = Duration::from_millis(100);
+
+/// Nodes that seem to be up, but did not confirm an update in time. The update is committed regardless.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "these nodes may still use the previous state"]
+pub struct Unconfirmed(Vec<NodeId>);
+
+impl Unconfirmed {
+    /// Fails if any node has not confirmed the update.
+    pub fn refuse(self) -> Result<(), TopologyError> {
+        if self.0.is_empty() { Ok(()) } else { Err(TopologyError::Unconfirmed(self.0)) }
+    }
+}
+
+impl Register {
+    /// Changes features of the cluster state, and tells all nodes that are up.
+    pub async fn edit(
+        self: &Arc<Self>,
+        edit: impl Fn(&mut Features) -> Result<(), ChangeError>,
+    ) -> Result<(), TopologyError> {
+        match self.propose(|state| edited(state, &edit)).await {
+            Ok(state) => drop(self.confirm(&state).await),
+            Err(ProposeError::Change(ChangeError::Nothing)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Waits until every other live node has adopted `state` or a later one.
+    pub async fn confirm(&self, state: &ClusterState) -> Unconfirmed {
+        let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
+        let deadline = Instant::now() + CONFIRM_WITHIN;
+        let sends = layout.others().map(|peer| async move {
+            let has_confirmed = self.send_state(peer, state, deadline).await;
+            (!has_confirmed).then(|| peer.id.clone())
+        });
+        Unconfirmed(join_all(sends).await.into_iter().flatten().collect())
+    }
+
+    /// Resends a state to a node until the node has adopted it, or is known to be down.
+    async fn send_state(&self, peer: &Peer, state: &ClusterState, deadline: Instant) -> bool {
+        loop {
+            let now = Instant::now();
+            let learn = Request::Learn(Box::new(state.clone()));
+            let outgoing = Outgoing::control(learn, deadline.min(now + SEND_TIMEOUT));
+            match self.peers.call_address(&peer.address(), outgoing).await {
+                Ok(Answer::Learnt) => return true,
+                _ if !peer.is_up() => return true,
+                _ if now + SEND_AGAIN >= deadline => return false,
+                _ => sleep(SEND_AGAIN).await,
+            }
+        }
+    }
+}

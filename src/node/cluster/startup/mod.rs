@@ -1,0 +1,58 @@
+//! Brings a starting node into its cluster.
+//!
+//! - `founders` finds the nodes of a new cluster, and `formation` forms it. A `candidate` joins an existing one.
+//! - `behind` recovers a data directory that is an older copy.
+//! - `mentions` logs the settings that the stored cluster state overrides.
+
+mod behind;
+mod candidate;
+mod formation;
+mod founders;
+pub mod mentions;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+pub use self::behind::Restoration;
+use crate::cluster::Epochs;
+use crate::disk::Disk;
+use crate::layout::CurrentLayout;
+use crate::parts::CoreParts;
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
+use starling_peer::PeerAddress;
+use starling_protocol::cluster::formation::Formation;
+
+/// Obtains the first cluster state for a node that has none.
+pub struct FirstState {
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
+    disk: Arc<Disk>,
+    peers: Arc<Peers>,
+    epochs: Arc<Epochs>,
+    replica: Arc<Replica>,
+    formation: Mutex<Option<Formation>>,
+    /// The addresses of the nodes that contacted this node while it had no cluster state.
+    callers: Mutex<BTreeSet<PeerAddress>>,
+    /// The copied folders of a new cluster are not merged yet.
+    pub is_merging: AtomicBool,
+}
+
+impl FirstState {
+    pub fn new(parts: &CoreParts, epochs: &Arc<Epochs>) -> Self {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
+        Self {
+            is_merging: AtomicBool::new(runtime.opened.copied_folder().is_some()),
+            runtime,
+            layout,
+            disk,
+            peers,
+            epochs: Arc::clone(epochs),
+            replica,
+            formation: Mutex::default(),
+            callers: Mutex::default(),
+        }
+    }
+}

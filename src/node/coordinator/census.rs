@@ -1,0 +1,74 @@
+//! Finds all buckets that hold keys, and counts the keys. Each partition is counted by one of its replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::layout::Layout;
+use crate::peers::Peers;
+use starling_peer::messages::{Answer, BucketCount, Request};
+use starling_protocol::operation::OperationError;
+use starling_types::{Bucket, CENSUS_SINCE, NodeId, ReplicationFactor, VnodeId};
+
+/// How long a node may count.
+const COUNT_WITHIN: Duration = Duration::from_secs(30);
+
+/// Counts the keys of all buckets except exact ones. The partitions of a node that fails are counted by their next
+/// replicas.
+pub(crate) async fn count_keys(
+    peers: &Arc<Peers>,
+    layout: &Layout,
+) -> Result<BTreeMap<Bucket, BucketCount>, OperationError> {
+    let state = &layout.state;
+    if state.features.level() < CENSUS_SINCE {
+        return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
+    }
+    let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
+    let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
+    let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
+    let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCount>::new());
+    while !left.is_empty() {
+        let shares = share_out(layout, std::mem::take(&mut left), &failed)?;
+        let asked = shares.iter().map(|(id, vnodes)| async {
+            let (peer, request) = (layout.peer(id)?, Request::Census(vnodes.clone()));
+            let deadline = Instant::now() + COUNT_WITHIN;
+            peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()
+        });
+        let answers = join_all(asked).await;
+        for ((id, vnodes), answer) in shares.into_iter().zip(answers) {
+            let Some(Answer::Census(counts)) = answer else {
+                failed.insert(id);
+                left.extend(vnodes);
+                continue;
+            };
+            for (bucket, count) in counts {
+                *all.entry(bucket).or_default() += count;
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Gives each vnode to its first replica that is up and has not failed.
+pub(crate) fn share_out(
+    layout: &Layout,
+    vnodes: Vec<VnodeId>,
+    failed: &BTreeSet<NodeId>,
+) -> Result<BTreeMap<NodeId, Vec<VnodeId>>, OperationError> {
+    let mut shares: BTreeMap<NodeId, Vec<VnodeId>> = BTreeMap::new();
+    for vnode in vnodes {
+        let holders = layout.present_holders(vnode);
+        let Some(peer) = holders.iter().find(|it| layout.is_up(it) && !failed.contains(&it.id))
+        else {
+            return Err(OperationError::NotReady(format!(
+                "no replica of partition {} could count its keys: each is down, incomplete or too slow; try again later",
+                vnode.partition.get()
+            )));
+        };
+        shares.entry(peer.id.clone()).or_default().push(vnode);
+    }
+    Ok(shares)
+}

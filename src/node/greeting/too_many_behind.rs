@@ -1,0 +1,30 @@
+//! Decides whether too many nodes run on older copies of their data directories for any node to serve.
+
+use std::sync::Arc;
+
+use crate::greeting::Greetings;
+use crate::layout::{Layout, Peer};
+
+/// The status message when too many nodes are behind for any node to serve.
+pub const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \
+    no node serves. To merge all folders, start every node with `--new-cluster NAME`. Otherwise stop the copies, and put \
+    the right directories back";
+
+/// Whether so many voters are known to be behind that the rest are not a majority.
+pub fn are_too_many_behind(greetings: &Greetings) -> bool {
+    let layout = greetings.layout.get().expect("the layout is set before greetings begin");
+    let is_behind = |peer: &&Arc<Peer>| match Arc::ptr_eq(peer, layout.this()) {
+        true => greetings.past.behind().is_some(),
+        false => greetings.peers.starts.is_behind(peer),
+    };
+    let (voters, behind) =
+        (layout.state.voters().count(), voting_peers(&layout).filter(is_behind).count());
+    behind > 0 && voters - behind <= voters / 2
+}
+
+/// The voters that may still be running, possibly including this node.
+pub fn voting_peers(layout: &Layout) -> impl Iterator<Item = &Arc<Peer>> {
+    layout.state.voters().filter_map(|voter| {
+        layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
+    })
+}
