@@ -1,0 +1,154 @@
+//! `/v1/buckets`.
+
+use std::collections::BTreeMap;
+
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use super::hints;
+use crate::message::answer::{self, Answer};
+use crate::message::error::{Code, Failure};
+use crate::message::{query, target};
+use crate::request::app::{App, Call};
+use crate::request::body::RequestBody;
+use crate::request::{audit, json};
+use starling_api::buckets::{
+    BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, GrantView, ListedBucket,
+};
+use starling_types::{AuthMode, Bucket};
+
+/// `GET /v1/buckets?all=`: the buckets with their own properties, and with `all` also those that hold keys.
+///
+/// # Errors
+/// `invalid-parameter`, `upgrade-unfinished`, `not-ready`.
+pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    let wants_all = match query::only(call.head.uri.query(), "all")?.as_deref() {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(Failure::new(Code::InvalidParameter, "all is true or false")),
+    };
+    let mut buckets = BTreeMap::new();
+    let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
+    for (bucket, mut properties) in
+        app.service.buckets()?.into_iter().filter(|(it, _)| is_shown(it))
+    {
+        properties.used_bytes.take_if(|_| !may_count(app, call, &bucket));
+        let contents = (wants_all && may_count(app, call, &bucket)).then(BucketContents::default);
+        buckets.insert(bucket, ListedBucket { properties, contents });
+    }
+    if wants_all {
+        let counted = app.service.census().await?.into_iter();
+        for (bucket, contents) in counted.filter(|(bucket, _)| may_count(app, call, bucket)) {
+            let properties = app.service.bucket(&bucket)?;
+            buckets.insert(bucket, ListedBucket { properties, contents: Some(contents) });
+        }
+    }
+    app.service
+        .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
+        .await;
+    Ok(answer::json(&BucketsView { buckets, grant: enforced_grant(app, call) }))
+}
+
+fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {
+    let grant = &call.caller.as_ref()?.entry.grant;
+    (app.service.auth() == AuthMode::Enforce).then(|| GrantView {
+        rights: grant.rights().iter().map(|right| right.to_string()).collect(),
+        buckets: grant.buckets().iter().map(ToString::to_string).collect(),
+        prefix: grant.tenancy().prefix.clone(),
+    })
+}
+
+/// Whether the caller may see a bucket's size. A token must learn nothing about data outside its buckets or its prefix.
+fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
+    let grant = call.caller.as_ref().map(|caller| &caller.entry.grant);
+    app.service.auth() != AuthMode::Enforce
+        || grant.is_some_and(|it| it.is_for(bucket) && it.tenancy().prefix.is_none())
+}
+
+/// `GET /v1/buckets/{bucket}`; a bucket without properties of its own has the defaults.
+///
+/// # Errors
+/// `invalid-bucket`, `invalid-parameter`, `not-ready`.
+pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+    let bucket = target::bucket(name)?;
+    query::none(call.head.uri.query())?;
+    let mut view = app.service.bucket(&bucket)?;
+    app.service.add_index_states(vec![(&bucket, &mut view)]).await;
+    match may_count(app, call, &bucket) {
+        true => view.group = app.service.exact_group(&bucket).await,
+        false => view.used_bytes = None,
+    }
+    Ok(answer::json(&view))
+}
+
+/// `PUT` and `DELETE /v1/buckets/{bucket}`: responds with the bucket's new properties. The status is 202 if the
+/// bucket's data has to move, or if a declared index is still being built.
+///
+/// # Errors
+/// `invalid-bucket`, `unsupported-media-type`, `value-too-large`, `invalid-request`,
+/// `invalid-parameter`, `transition-running`.
+pub async fn change(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let bucket = target::bucket(call.rest())?;
+    call.subject = Some(format!("bucket {bucket}"));
+    query::none(call.head.uri.query())?;
+    let change: Option<BucketChange> = match call.head.method == Method::PUT {
+        true => Some(json::parse(call, body).await?),
+        false => None,
+    };
+    if let Some(change) = &change {
+        call.subject = Some(format!("bucket {bucket}: {}", audit::summary(change)));
+    }
+    let declared = index_names(change.as_ref().and_then(|change| change.indexes.as_ref()));
+    let (mut view, goes_on) = app.service.change_bucket(bucket.clone(), change).await?;
+    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    Ok(changed((view, goes_on)))
+}
+
+/// `PATCH /v1/buckets/{bucket}`: changes only the properties that the body names, and answers as a PUT does.
+///
+/// # Errors
+/// The errors of [`change`].
+pub async fn patch(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let bucket = target::bucket(call.rest())?;
+    call.subject = Some(format!("bucket {bucket}"));
+    query::none(call.head.uri.query())?;
+    let patch: BucketPatch = json::parse_patch(call, body).await?;
+    call.subject = Some(format!("bucket {bucket}: {}", audit::whole(&patch)));
+    let declared = index_names(patch.indexes.as_ref());
+    let (mut view, goes_on) = app.service.patch_bucket(bucket.clone(), patch).await?;
+    view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
+    Ok(changed((view, goes_on)))
+}
+
+fn index_names(indexes: Option<&Value>) -> Vec<String> {
+    indexes.and_then(Value::as_object).into_iter().flat_map(|all| all.keys().cloned()).collect()
+}
+
+/// `POST /v1/buckets/{bucket}/drop`: responds with the bucket's properties; 202 while the drop goes on.
+///
+/// # Errors
+/// `invalid-bucket`, `invalid-parameter`, `transition-running`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    let bucket = target::bucket(call.rest().strip_suffix("/drop").unwrap_or_default())?;
+    call.subject = Some(format!("bucket {bucket}"));
+    query::none(call.head.uri.query())?;
+    let view = app.service.drop_bucket(bucket).await?;
+    let goes_on = view.dropping.is_some();
+    Ok(changed((view, goes_on)))
+}
+
+fn changed((view, goes_on): (BucketView, bool)) -> Answer {
+    let mut answer = answer::json(&view);
+    if goes_on {
+        *answer.status_mut() = StatusCode::ACCEPTED;
+    }
+    answer
+}

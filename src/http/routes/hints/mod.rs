@@ -1,0 +1,172 @@
+//! Explains why a query or an index matches nothing, or too much.
+//!
+//! Most explanations need *probes*: further reads under the caller's key prefix. Tenants are not charged for probes.
+//! A probe that fails or is late gives no hint. No hint contains a queried value, because clients log each distinct
+//! hint once.
+
+mod fields;
+mod types;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use self::fields::Sample;
+use self::types::Conditions;
+use crate::request::app::{App, Call};
+use starling_api::buckets::BucketView;
+use starling_api::indexes::IndexState;
+use starling_node::operation::{
+    Freshness, IndexQuery, List, ListAnswer, QueryParts, RequestOptions, Selection, Service,
+};
+use starling_types::{Bucket, IndexName, Order};
+
+/// The time for all probes of one request.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The most keys that a probe reads. Its page also ends after 2 MiB of values.
+const SAMPLE_KEYS: usize = 16;
+
+/// The most pages that are read for a sample. Deleted keys can make a page empty.
+const SAMPLE_PAGES: usize = 4;
+
+/// Explains a query with an integer that the index rounds.
+pub(crate) fn of_rounding(bucket: &Bucket, index: &IndexName) -> String {
+    format!(
+        "index {index} of {bucket} rounds integers beyond 64 bits, so neighbouring integers match too. Finish the \
+         upgrade to 0.5.0, and declare the index under a new name"
+    )
+}
+
+/// Explains a query whose only page is empty.
+pub(crate) async fn of_query(
+    app: &App,
+    list: &List,
+    index: &IndexName,
+    parts: &QueryParts,
+) -> Option<String> {
+    let Selection { bucket, prefix, .. } = &list.selection;
+    let conditions = Conditions::of(parts)?;
+    let subject = || format!("index {index} of {bucket}");
+    if conditions.begins_with_null() {
+        return Some(format!(
+            "{} leaves out values whose first field is null or missing, so a query for null finds nothing. Store a \
+             placeholder such as \"\", or declare an index that has another field first",
+            subject()
+        ));
+    }
+    if app.service.memory().waiting() > 0 {
+        return None;
+    }
+    let turn =
+        app.probe_budget.take((bucket.as_str(), index.as_str(), prefix, conditions.shape()))?;
+    let fields = app.service.bucket(bucket).ok()?.indexes.remove(index)?.fields;
+    let now = Instant::now();
+    let deadline = now + PATIENCE.min(list.terms.deadline.saturating_duration_since(now) / 2);
+    let terms = RequestOptions { deadline, ..list.terms.clone() };
+    let probes = Probes::new(&*app.service, bucket, prefix.clone(), terms);
+    let explain = async {
+        if let Some(mismatch) = conditions.find_mismatch(&probes, index, &fields).await {
+            return Some(format!("{} {mismatch}", subject()));
+        }
+        // Require a visible mistake. An index without terms is normal otherwise, as in a job queue that is empty.
+        let mistake = probes.sample().await?.mistake_in(fields.first()?)?;
+        let hint = format!("no value has a term in {}: {mistake}", subject());
+        probes.has_no_terms(index).await.then_some(hint)
+    };
+    let hint = timeout_at(deadline, explain).await.ok()??;
+    turn.refund();
+    Some(hint)
+}
+
+/// Explains the `declared` indexes that are ready, and have no terms although the bucket has values. The caller is an
+/// admin, and so may read all keys.
+pub(crate) async fn of_declarations(
+    app: &App,
+    call: &Call<'_>,
+    (bucket, view): (&Bucket, &BucketView),
+    declared: &[String],
+) -> Option<String> {
+    let deadline = Instant::now() + PATIENCE;
+    let (request_id, freshness) = (call.request_id.clone(), Freshness::default());
+    let terms = RequestOptions { level: None, sloppy: None, deadline, request_id, freshness };
+    let probes = Probes::new(&*app.service, bucket, Bytes::new(), terms);
+    let explain = async {
+        let mut empty = Vec::new();
+        for (name, index) in &view.indexes {
+            if declared.iter().any(|it| it == name.as_str())
+                && view.index_states.get(name) == Some(&IndexState::Ready)
+                && probes.has_no_terms(name).await
+            {
+                empty.push((name, index.fields.first()?));
+            }
+        }
+        if empty.is_empty() {
+            return None;
+        }
+        let sample = probes.sample().await?;
+        let hints = empty.into_iter().map(|(name, field)| {
+            let why = sample.mistake_in(field).unwrap_or_else(|| {
+                format!(
+                    "{field} is missing or null. Check its spelling, unless values get it later"
+                )
+            });
+            format!("no value has a term in index {name} of {bucket}: {why}")
+        });
+        Some(Vec::from_iter(hints).join("; "))
+    };
+    timeout_at(deadline, Box::pin(explain)).await.ok()?
+}
+
+/// The reads for one hint.
+struct Probes<'a> {
+    service: &'a dyn Service,
+    /// The request for a sample of values.
+    list: List,
+}
+
+impl<'a> Probes<'a> {
+    fn new(
+        service: &'a dyn Service,
+        bucket: &Bucket,
+        prefix: Bytes,
+        terms: RequestOptions,
+    ) -> Self {
+        let (bucket, order) = (bucket.clone(), Order::Ascending);
+        let selection = Selection { bucket, prefix, start: Bytes::new(), end: None, order };
+        let list = List { selection, limit: SAMPLE_KEYS, with_values: true, cursor: None, terms };
+        Self { service, list }
+    }
+
+    /// Reads the first match of a query, without its value.
+    async fn first(&self, index: &IndexName, parts: &QueryParts) -> Option<ListAnswer> {
+        let list = List { limit: 1, with_values: false, ..self.list.clone() };
+        self.service.find(list, IndexQuery::new(index.clone(), parts).ok()?).await.ok()
+    }
+
+    async fn has_no_terms(&self, index: &IndexName) -> bool {
+        let page = self.first(index, &QueryParts::default()).await;
+        page.is_some_and(|page| page.keys.is_empty() && page.next.is_none())
+    }
+
+    /// Reads the values of the first matches of a query.
+    async fn matches(&self, index: &IndexName, parts: &QueryParts, order: Order) -> Option<Sample> {
+        let mut list = self.list.clone();
+        list.selection.order = order;
+        self.service.find(list, IndexQuery::new(index.clone(), parts).ok()?).await.ok().map(Sample)
+    }
+
+    /// Reads some values of the bucket. `None` if it finds none.
+    async fn sample(&self) -> Option<Sample> {
+        let mut list = self.list.clone();
+        for _ in 0..SAMPLE_PAGES {
+            let page = self.service.list(list.clone()).await.ok()?;
+            if !page.keys.is_empty() {
+                return Some(Sample(page));
+            }
+            list.cursor = Some(page.next?);
+        }
+        None
+    }
+}

@@ -1,0 +1,83 @@
+//! POST: an edit of a JSON value, and 200 with the numbers that it has incremented.
+
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+
+use super::write::{done, heed_date, prepare, take_body, value_head};
+use crate::message::answer::{self, Answer};
+use crate::message::error::{Code, Failure};
+use crate::request::app::{App, Call};
+use crate::request::body::RequestBody;
+use crate::request::usage;
+use starling_api::edits::Edited;
+use starling_node::operation::{OperationError, Write};
+use starling_protocol::causality::Content;
+use starling_protocol::document::{
+    DocumentEdit, DocumentError, MOST_SOURCE_BYTES, WriteKind, memory_for_source,
+};
+use starling_types::Lifespan;
+
+/// Edits a value.
+///
+/// # Errors
+/// `documents-off`, `wrong-type`, and the errors of a PUT.
+pub async fn edit(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let path = call.key_path()?;
+    let head = call.head;
+    let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
+    body.meter(call);
+    let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await?;
+    let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
+    make_edit(&mut write, source.clone())?;
+    drop(parsing);
+    take_body(app, call, &mut write, source.clone())?;
+    heed_date(app, &head.headers, &mut write).await?;
+    let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
+    let wrote = usage::write(app, call, write).await;
+    let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source, has_conditions))?;
+    let json = answer::json(&Edited { counters: std::mem::take(&mut wrote.counters) });
+    let mut answer = done(wrote);
+    *answer.status_mut() = StatusCode::OK;
+    answer.headers_mut().insert(CONTENT_TYPE, json.headers()[CONTENT_TYPE].clone());
+    *answer.body_mut() = json.into_body();
+    Ok(answer)
+}
+
+/// Turns a plain write into a document edit. `source` is the edit's JSON. The caller reserves the memory to parse it.
+///
+/// # Errors
+/// `invalid-request` and `value-too-large`.
+pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
+    let refused = |error: DocumentError| Failure::from(OperationError::from(error));
+    if let Content::Value(value) = &mut write.mutation.content {
+        (value.content_type, value.body) = (None, source);
+        DocumentEdit::of_value(value).map_err(refused)?;
+    }
+    write.kind = WriteKind::Edit;
+    if write.lifespan == Lifespan::OfBucket {
+        write.lifespan = Lifespan::Kept;
+    }
+    Ok(())
+}
+
+/// Adds edit-specific details to a failure. `has_conditions`: the edit has a context or an entity tag.
+pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
+    let detail = if failure.code() == Code::PreconditionFailed && DocumentEdit::names_bounds(source)
+    {
+        let other = if has_conditions { ", or another condition does not hold" } else { "" };
+        format!("the result would be outside at_least or at_most{other}; nothing was written")
+    } else if failure.as_result().maybe_applied {
+        let what = failure.detail().split([';', '.']).next().unwrap_or_default();
+        format!(
+            "{what}; the edit may have been applied. Send it again only with the same Idempotency-Key, or it may count twice"
+        )
+    } else {
+        return failure;
+    };
+    failure.with_detail(detail)
+}
