@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 use std::time::Duration;
 
 use clap::Args;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::mutate::Corpus;
@@ -201,7 +202,7 @@ fn play_all(totals: Vec<Total>, span: Duration, threads: usize, measure: Measure
     // Cap the time per seed, so that every target is fuzzed even in a short run.
     let share = span.mul_f64(threads as f64 / totals.len() as f64);
     let totals = Mutex::new(totals);
-    let lock = || totals.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || totals.lock();
     let next = || {
         let mut totals = lock();
         let whole = totals.iter_mut().enumerate().filter(|(_, it)| it.round.failure.is_none());

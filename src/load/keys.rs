@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::distr::Distribution as _;
 use rand::rngs::StdRng;
@@ -135,7 +136,7 @@ impl Keys {
 
     /// Marks an insert as finished, whether or not it succeeded.
     pub(super) fn end_insert(&self, key: u64) {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.early.lock();
         early.insert(key);
         let mut inserted = self.inserted.load(Ordering::Relaxed);
         while early.remove(&inserted) {

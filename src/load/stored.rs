@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::session::RequestOutcome;
 use super::workload::{BATCH_KEYS, Operation};
@@ -39,21 +40,21 @@ pub struct StoredKeys {
 
 impl StoredKeys {
     pub fn add(&self, keys: Range<u64>) {
-        let mut acknowledged = lock(&self.acknowledged);
+        let mut acknowledged = self.acknowledged.lock();
         keys.for_each(|key| acknowledged.insert(key));
     }
 
     pub fn all(&self) -> KeySet {
-        lock(&self.acknowledged).clone()
+        self.acknowledged.lock().clone()
     }
 
     /// The keys that had no value in a read that began after their write. A later write may have stored them again.
     pub fn missed(&self) -> BTreeSet<u64> {
-        lock(&self.missed).clone()
+        self.missed.lock().clone()
     }
 
     pub(super) fn contains(&self, key: u64) -> bool {
-        lock(&self.acknowledged).contains(key)
+        self.acknowledged.lock().contains(key)
     }
 
     /// Records a successful operation. `was_stored` says whether its key was stored before it began.
@@ -74,14 +75,10 @@ impl StoredKeys {
             | Operation::Increment => 1,
         };
         if was_stored && outcome == RequestOutcome::Missing {
-            lock(&self.missed).insert(key);
+            self.missed.lock().insert(key);
         }
         self.add(key..key + written);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

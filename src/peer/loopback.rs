@@ -15,12 +15,13 @@ mod state;
 mod tests;
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
+use parking_lot::Mutex;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -49,10 +50,6 @@ impl LoopbackNetwork {
         Self { state: Arc::new(Mutex::new(NetworkState::new(seed))) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, NetworkState> {
-        self.state.lock().expect("nothing panics while it holds the network")
-    }
-
     /// Attaches a node, replacing any node at that address, and returns its transport.
     pub fn attach(&self, address: PeerAddress, handler: Arc<dyn Handler>) -> Arc<dyn Transport> {
         self.attach_speaking(Release::THIS.messages, address, handler)
@@ -65,84 +62,84 @@ impl LoopbackNetwork {
         address: PeerAddress,
         handler: Arc<dyn Handler>,
     ) -> Arc<dyn Transport> {
-        self.lock().attach(address.clone(), handler, versions);
+        self.state.lock().attach(address.clone(), handler, versions);
         Arc::new(LoopbackTransport { network: self.clone(), address, versions })
     }
 
     /// Removes a node as if it had crashed. Calls in flight to it break, and later calls are not sent. Its running
     /// handlers continue, but their responses are lost.
     pub fn detach(&self, address: &PeerAddress) {
-        self.lock().detach(address);
+        self.state.lock().detach(address);
     }
 
     /// Drops all messages in one direction, those under way included: calls time out.
     pub fn cut(&self, from: &PeerAddress, to: &PeerAddress) {
-        self.lock().faults(from, to).cut = true;
+        self.state.lock().faults(from, to).cut = true;
     }
 
     /// Refuses connections one way: calls fail at once as not sent. Calls in flight break.
     pub fn refuse(&self, from: &PeerAddress, to: &PeerAddress) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.faults(from, to).refused = true;
         state.break_calls(from, to);
     }
 
     /// Delays each message in one direction by a random duration from `range`.
     pub fn delay(&self, from: &PeerAddress, to: &PeerAddress, range: RangeInclusive<Duration>) {
-        self.lock().faults(from, to).delay = range;
+        self.state.lock().faults(from, to).delay = range;
     }
 
     /// Loses each message sent one way with this probability, from 0 to 1.
     pub fn lose(&self, from: &PeerAddress, to: &PeerAddress, probability: f64) {
-        self.lock().faults(from, to).loss = probability.clamp(0.0, 1.0);
+        self.state.lock().faults(from, to).loss = probability.clamp(0.0, 1.0);
     }
 
     /// Sets the default faults. They apply between any two nodes for which no specific faults are set.
     pub fn set_climate(&self, climate: Link) {
-        self.lock().set_climate(climate);
+        self.state.lock().set_climate(climate);
     }
 
     /// Immediately delivers all messages in flight whose delay is a second or more.
     pub fn hurry(&self) {
-        self.lock().hurry();
+        self.state.lock().hurry();
     }
 
     /// Sets the observer of all network events. The observer must not use the network.
     pub fn set_witness(&self, witness: Witness) {
-        self.lock().set_witness(witness);
+        self.state.lock().set_witness(witness);
     }
 
     /// Breaks the connection from one node to another. Calls in flight fail at once, but the handlers of delivered
     /// requests keep running.
     pub fn break_calls(&self, from: &PeerAddress, to: &PeerAddress) {
-        self.lock().break_calls(from, to);
+        self.state.lock().break_calls(from, to);
     }
 
     /// Cuts a node off from all others, both ways, until [`rejoin`](Self::rejoin). It still reaches
     /// itself.
     pub fn isolate(&self, address: &PeerAddress) {
-        self.lock().isolated.insert(address.clone());
+        self.state.lock().isolated.insert(address.clone());
     }
 
     /// Ends the isolation of a node. Faults of single directions stay.
     pub fn rejoin(&self, address: &PeerAddress) {
-        self.lock().isolated.remove(address);
+        self.state.lock().isolated.remove(address);
     }
 
     /// Ends all faults of one direction; isolation stays.
     pub fn heal(&self, from: &PeerAddress, to: &PeerAddress) {
-        self.lock().heal(from, to);
+        self.state.lock().heal(from, to);
     }
 
     /// Ends all faults and isolations. Detached nodes stay detached.
     pub fn heal_all(&self) {
-        self.lock().heal_all();
+        self.state.lock().heal_all();
     }
 
     /// Waits until a message arrives, and returns its receiver. `None` if the message was dropped in transit.
     async fn land(&self, direction: &Direction, delay: Duration) -> Option<Arc<dyn Handler>> {
         self.travel(delay).await;
-        self.lock().arrival(direction)
+        self.state.lock().arrival(direction)
     }
 
     /// Waits for a message's delay. [`LoopbackNetwork::hurry`] ends a long one early.
@@ -153,7 +150,7 @@ impl LoopbackNetwork {
         if delay < LONG_DELAY {
             return sleep(delay).await;
         }
-        let hurried = self.lock().hurried();
+        let hurried = self.state.lock().hurried();
         tokio::select! {
             biased;
             () = hurried => {}
@@ -170,24 +167,24 @@ impl LoopbackNetwork {
         answered: oneshot::Sender<Result<Bytes, BreakReason>>,
     ) {
         let Some(handler) = self.land(&direction, passage.delay).await else {
-            return self.lock().saw(&direction, Happening::Swallowed, &request);
+            return self.state.lock().saw(&direction, Happening::Swallowed, &request);
         };
         if passage.breaks == Some(Breaks::Before) {
             return self.break_one(&direction, &request, answered);
         }
-        self.lock().saw(&direction, Happening::Arrived, &request);
+        self.state.lock().saw(&direction, Happening::Arrived, &request);
         let answer = handler.call(Caller::Unproven, request).await;
         if passage.breaks == Some(Breaks::After) {
             return self.break_one(&direction, &answer, answered);
         }
         let back = direction.back();
-        let route = self.lock().route(&back);
+        let route = self.state.lock().route(&back);
         let arrives = match route {
             Route::Arrives(passage) => self.land(&back, passage.delay).await.is_some(),
             Route::Lost | Route::Refused => false,
         };
         let what = if arrives { Happening::Answered } else { Happening::Swallowed };
-        self.lock().saw(&back, what, &answer);
+        self.state.lock().saw(&back, what, &answer);
         if arrives {
             // The caller may be gone.
             drop(answered.send(Ok(answer)));
@@ -197,9 +194,9 @@ impl LoopbackNetwork {
     /// Delivers a request a second time, unless another process has the address by then. Its answer is
     /// dropped.
     async fn exchange_again(self, direction: Direction, passage: Passage, request: Bytes) {
-        let before = self.lock().attachment(&direction.to);
+        let before = self.state.lock().attachment(&direction.to);
         self.travel(passage.delay).await;
-        let is_same = self.lock().attachment(&direction.to) == before;
+        let is_same = self.state.lock().attachment(&direction.to) == before;
         if is_same {
             let passage = Passage { delay: Duration::ZERO, ..passage };
             self.exchange(direction, passage, request, oneshot::channel().0).await;
@@ -212,7 +209,7 @@ impl LoopbackNetwork {
         bytes: &[u8],
         answered: oneshot::Sender<Result<Bytes, BreakReason>>,
     ) {
-        self.lock().saw(direction, Happening::Broken, bytes);
+        self.state.lock().saw(direction, Happening::Broken, bytes);
         drop(answered.send(Err(BreakReason::Closed)));
     }
 
@@ -220,7 +217,7 @@ impl LoopbackNetwork {
     async fn deliver(self, direction: Direction, delay: Duration, message: Bytes) {
         let handler = self.land(&direction, delay).await;
         let what = if handler.is_some() { Happening::Arrived } else { Happening::Swallowed };
-        self.lock().saw(&direction, what, &message);
+        self.state.lock().saw(&direction, what, &message);
         if let Some(handler) = handler {
             handler.receive(&Caller::Unproven, message);
         }
@@ -241,7 +238,7 @@ impl LoopbackTransport {
 
     /// The version that a connection to a peer would speak.
     fn chosen(&self, to: &PeerAddress) -> Result<u8, NotSentReason> {
-        match self.network.lock().versions(to) {
+        match self.network.state.lock().versions(to) {
             Some(theirs) => self.versions.common_with(theirs).ok_or(NotSentReason::NoCommonVersion),
             None => Ok(self.versions.newest()),
         }
@@ -277,7 +274,7 @@ impl Transport for LoopbackTransport {
         }
         let message = message.bytes;
         let (network, direction) = (self.network.clone(), self.direction(to));
-        let route = network.lock().begin_send(&direction, &message);
+        let route = network.state.lock().begin_send(&direction, &message);
         let Route::Arrives(passage) = route else { return };
         for delay in passage.again.into_iter().chain([passage.delay]) {
             let (network, direction) = (network.clone(), direction.clone());
@@ -289,11 +286,11 @@ impl Transport for LoopbackTransport {
         if self.chosen(to).is_err() {
             return Condition::Foreign;
         }
-        self.network.lock().condition(&self.direction(to), Instant::now())
+        self.network.state.lock().condition(&self.direction(to), Instant::now())
     }
 
     fn statistics(&self) -> Vec<PeerStatistics> {
-        self.network.lock().statistics(&self.address, Instant::now())
+        self.network.state.lock().statistics(&self.address, Instant::now())
     }
 }
 
@@ -307,7 +304,7 @@ async fn call(
     if deadline <= now {
         return Err(CallError::NotSent(NotSentReason::DeadlinePassed));
     }
-    let (route, broken) = network.lock().begin_call(&direction, &request, now);
+    let (route, broken) = network.state.lock().begin_call(&direction, &request, now);
     let mut open = OpenCall { network, direction, answer_bytes: None };
     let (sender, answer) = oneshot::channel();
     match route {
@@ -362,6 +359,6 @@ struct OpenCall {
 impl Drop for OpenCall {
     fn drop(&mut self) {
         let now = Instant::now();
-        self.network.lock().end_call(&self.direction, self.answer_bytes, now);
+        self.network.state.lock().end_call(&self.direction, self.answer_bytes, now);
     }
 }

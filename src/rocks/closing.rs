@@ -4,7 +4,6 @@ use super::RocksStore;
 use super::open::Database;
 use rocksdb::FlushOptions;
 use starling_storage::{CommitError, EngineError};
-use std::sync::TryLockError;
 
 /// Runs a blocking part of closing outside the runtime's own threads.
 pub(super) async fn blocking<T: Send + 'static>(
@@ -27,13 +26,8 @@ impl Drop for RocksStore {
     fn drop(&mut self) {
         self.inner.queue.close();
         self.inner.monitor.stop();
-        let mut threads = match self.inner.threads.try_lock() {
-            Ok(threads) => threads,
-            Err(TryLockError::Poisoned(threads)) => threads.into_inner(),
-            // A concurrent close holds the lock, and may wait for a disk that hangs. The process must still
-            // be able to end.
-            Err(TryLockError::WouldBlock) => return,
-        };
+        // A concurrent close holds the lock, and may wait for a disk that hangs. The process must still be able to end.
+        let Some(mut threads) = self.inner.threads.try_lock() else { return };
         if let Some((writers, tidying)) = threads.take() {
             writers.join();
             tidying.join();

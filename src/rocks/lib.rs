@@ -35,10 +35,11 @@ mod writer;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -257,7 +258,7 @@ impl Inner {
     /// Drains the queue, flushes the memtables so that the next start replays nothing, and detaches the database.
     /// Blocks. Returns the database, which running reads may still use.
     fn shut_down(&self) -> (Option<Arc<Database>>, Result<(), CommitError>) {
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut threads = self.threads.lock();
         self.queue.close();
         let Some((writers, tidying)) = threads.take() else { return (None, Ok(())) };
         self.monitor.stop();

@@ -10,12 +10,13 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -123,7 +124,7 @@ impl Monitor {
     }
 
     pub(super) fn stop(&self) {
-        self.lock().is_stopped = true;
+        self.state.lock().is_stopped = true;
         self.stopped.notify_all();
     }
 
@@ -140,7 +141,7 @@ impl Monitor {
     ) -> Result<(), EngineError> {
         let written = self.timed(database, write);
         if written.is_ok() {
-            self.lock().refusal = None;
+            self.state.lock().refusal = None;
         }
         written
     }
@@ -173,7 +174,7 @@ impl Monitor {
                 tracing::error!(needed_bytes, free_bytes = self.free_bytes(), "{NO_ROOM}");
             }
             let broken = Broken { cause: cause.clone(), damaged };
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let since = state.refusal.as_ref().map_or_else(Instant::now, |before| before.since);
             state.refusal = Some(Outage { since, broken, new_bytes });
             cause
@@ -187,7 +188,7 @@ impl Monitor {
         if begun.into_iter().any(|begun| begun > 0 && begun < limit) {
             return Health::Hanging;
         }
-        let state = self.lock();
+        let state = self.state.lock();
         match &state.refusal {
             Some(refusal) => Health::of_text(refusal.broken.cause.clone()),
             None => state.trial.clone(),
@@ -245,10 +246,9 @@ impl Monitor {
                 *before = broken;
                 is_news
             });
-            let state = self.lock();
-            let waited =
-                self.stopped.wait_timeout_while(state, LOOK_EVERY, |state| !state.is_stopped);
-            if waited.unwrap_or_else(PoisonError::into_inner).0.is_stopped {
+            let mut state = self.state.lock();
+            self.stopped.wait_while_for(&mut state, |state| !state.is_stopped, LOOK_EVERY);
+            if state.is_stopped {
                 return;
             }
         }
@@ -256,13 +256,13 @@ impl Monitor {
 
     /// Notes that something failed in the background: the store may refuse writes now.
     pub(super) fn suspect(&self) {
-        self.lock().is_suspect = true;
+        self.state.lock().is_suspect = true;
     }
 
     /// Queues a test write to find out whether RocksDB accepts writes. Does so only if RocksDB has had a failure, and
     /// the last disk probe succeeded.
     fn try_store(&self, queue: &Queue) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_suspect = std::mem::take(&mut state.is_suspect) || state.refusal.is_some();
         if !is_suspect || state.trial != Health::Sound {
             return;
@@ -278,7 +278,7 @@ impl Monitor {
     }
 
     fn note_trial(&self, trial: io::Result<()>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.trial, state.sound_trials) = match trial {
             Ok(()) => (Health::Sound, state.sound_trials + 1),
             Err(error) => {
@@ -289,7 +289,7 @@ impl Monitor {
     }
 
     fn must_be_opened_anew(&self) -> Option<Broken> {
-        let state = self.lock();
+        let state = self.state.lock();
         let Outage { since, broken, new_bytes } = state.refusal.as_ref()?;
         let has_waited = since.elapsed() >= PATIENCE;
         let is_sound = state.sound_trials >= SOUND_TRIES;
@@ -299,17 +299,13 @@ impl Monitor {
     }
 
     fn state_of_refusal(&self, is_meant: impl FnOnce(&Outage) -> bool) -> Option<Broken> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.refusal.as_ref().filter(|refusal| is_meant(refusal)).map(|r| r.broken.clone())
     }
 
     /// Milliseconds since the store was opened; never 0.
     fn now(&self) -> u64 {
         self.opened.elapsed().as_millis() as u64 + 1
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MonitorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

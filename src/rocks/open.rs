@@ -6,9 +6,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use rocksdb::DBRecoveryMode::{
     self, PointInTime, SkipAnyCorruptedRecord, TolerateCorruptedTailRecords,
 };
@@ -107,7 +108,7 @@ impl Database {
     /// Takes a snapshot, and returns its number.
     pub(super) fn take_snapshot(&self) -> u64 {
         self.with_dependent(|db, it| {
-            let mut snapshots = it.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut snapshots = it.snapshots.lock();
             let number = snapshots.last_key_value().map_or(0, |(last, _)| last + 1);
             snapshots.insert(number, Arc::new(db.snapshot()));
             number
@@ -115,20 +116,16 @@ impl Database {
     }
 
     pub(super) fn snapshot(&self, number: u64) -> Option<Arc<Snapshot<'_>>> {
-        self.with_dependent(|_, it| {
-            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
-        })
+        self.with_dependent(|_, it| it.snapshots.lock().get(&number).cloned())
     }
 
     pub(super) fn has_snapshots(&self) -> bool {
-        self.with_dependent(|_, it| {
-            !it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-        })
+        self.with_dependent(|_, it| !it.snapshots.lock().is_empty())
     }
 
     pub(super) fn release_snapshot(&self, number: u64) {
         self.with_dependent(|_, it| {
-            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+            it.snapshots.lock().remove(&number);
         });
     }
 

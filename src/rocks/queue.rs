@@ -1,8 +1,8 @@
 //! The bounded queue of commits for the writer thread.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use starling_storage::{Batch, CommitError, NotAppliedCause, Syncing};
@@ -57,7 +57,7 @@ impl Queue {
     /// Queues a batch behind all others. True if the writer sleeps: the caller has to wake it by
     /// [`Queue::ring`], since no other caller will.
     pub(super) fn push(&self, waiting: Waiting) -> Result<bool, NotAppliedCause> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return Err(NotAppliedCause::Closed);
         }
@@ -81,13 +81,13 @@ impl Queue {
     /// Moves queued batches into `commit`, up to the limits of a group commit. Blocks while the queue is empty. Returns
     /// `false` once the queue is closed and drained.
     pub(super) fn pop_commit(&self, commit: &mut Vec<Waiting>) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.waiting.is_empty() {
             if state.closed {
                 return false;
             }
             state.idle = true;
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
             state.idle = false;
         }
         let mut commit_bytes = 0;
@@ -106,30 +106,25 @@ impl Queue {
 
     /// Refuses new batches. Queued batches are still written.
     pub(super) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.changed.notify_all();
     }
 
     /// Closes the queue and drops its batches, because the writer is gone. Callers see their channels close.
     pub(super) fn abandon(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         state.waiting.clear();
         state.bytes = 0;
     }
 
     pub(super) fn fill(&self) -> Fill {
-        let state = self.lock();
+        let state = self.state.lock();
         Fill {
             batches: state.waiting.len() as u64,
             bytes: state.bytes as u64,
             refused: state.refused,
         }
-    }
-
-    /// Ignores poisoning: no code under this lock panics in the middle of an update.
-    fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

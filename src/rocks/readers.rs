@@ -5,11 +5,12 @@
 //! long.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use starling_storage::{ReadError, Space};
@@ -94,7 +95,7 @@ impl ReadersState {
 impl Readers {
     /// Queues a read. If one more thread is needed, returns a `Shift` for the caller to run on it.
     pub(super) fn push(self: &Arc<Self>, wanted: Wanted) -> Option<Shift> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting.push_back(wanted);
         state.calls().then(|| Shift::new(self))
     }
@@ -102,15 +103,10 @@ impl Readers {
     /// Call this when a read has waited for [`PATIENCE`]. If all threads are busy, returns a `Shift` for the caller to
     /// run on a new thread.
     pub(super) fn hurry(self: &Arc<Self>) -> Option<Shift> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let calls = !state.waiting.is_empty() && state.called == state.reading;
         state.called += usize::from(calls);
         calls.then(|| Shift::new(self))
-    }
-
-    /// Ignores poisoning: no code under this lock panics in the middle of an update.
-    fn lock(&self) -> MutexGuard<'_, ReadersState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,7 +125,7 @@ impl Shift {
 
     /// The next read, or `None`, which ends the shift.
     pub(super) fn next(&mut self) -> Option<Wanted> {
-        let mut state = self.readers.lock();
+        let mut state = self.readers.state.lock();
         // Skips reads whose callers have given up.
         let next = std::iter::from_fn(|| state.waiting.pop_front()).find(|w| !w.done.is_closed());
         match next {
@@ -143,7 +139,7 @@ impl Shift {
     /// Records that the read has ended, and how long it took. If one more thread is needed, returns a `Shift` for the
     /// caller to run on it.
     pub(super) fn ended(&mut self, took: Duration) -> Option<Self> {
-        let mut state = self.readers.lock();
+        let mut state = self.readers.state.lock();
         state.reading -= 1;
         self.is_reading = false;
         state.is_slow = took > SLOW;
@@ -156,7 +152,7 @@ impl Drop for Shift {
         if self.is_over {
             return;
         }
-        let mut state = self.readers.lock();
+        let mut state = self.readers.state.lock();
         state.called -= 1;
         state.reading -= usize::from(self.is_reading);
         if state.called == 0 {

@@ -1,7 +1,8 @@
 //! How long the disk took for its last syncs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// The durations of the last five fsyncs, the newest first. Their median ignores one or two outliers.
 #[derive(Debug, Default)]
@@ -9,19 +10,15 @@ pub(super) struct RecentSyncs(Mutex<[Duration; 5]>);
 
 impl RecentSyncs {
     pub(super) fn add(&self, took: Duration) {
-        let mut times = self.lock();
+        let mut times = self.0.lock();
         times.rotate_right(1);
         times[0] = took;
     }
 
     pub(super) fn median(&self) -> Duration {
-        let mut times = *self.lock();
+        let mut times = *self.0.lock();
         times.sort_unstable();
         times[times.len() / 2]
-    }
-
-    fn lock(&self) -> MutexGuard<'_, [Duration; 5]> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

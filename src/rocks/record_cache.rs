@@ -7,9 +7,8 @@
 //! lookups in its set miss, because only the database knows when the write becomes visible. The result of a database
 //! read is cached only if no write to the set has begun since the cache miss.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use starling_storage::{Batch, BatchEntry, Space};
@@ -99,7 +98,7 @@ impl RecordCache {
                 set.begun += 1;
             }
             None => self.sets.iter().for_each(|set| {
-                let mut set = lock(set);
+                let mut set = set.lock();
                 set.clear();
                 set.begun += 1;
             }),
@@ -119,10 +118,10 @@ impl RecordCache {
         {
             // Range deletions drop whole vnodes, often many at once. Clearing all sets is cheaper than searching for
             // their keys.
-            self.sets.iter().for_each(|set| lock(set).begin());
+            self.sets.iter().for_each(|set| set.lock().begin());
             let written = write();
             self.sets.iter().for_each(|set| {
-                let mut set = lock(set);
+                let mut set = set.lock();
                 set.clear();
                 set.end();
             });
@@ -151,13 +150,8 @@ impl RecordCache {
     }
 
     fn set(&self, hash: u64) -> MutexGuard<'_, Set> {
-        lock(&self.sets[(hash % self.sets.len() as u64) as usize])
+        self.sets[(hash % self.sets.len() as u64) as usize].lock()
     }
-}
-
-/// Ignores poisoning: no code under this lock panics in the middle of an update.
-fn lock(set: &Mutex<Set>) -> MutexGuard<'_, Set> {
-    set.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Set {
@@ -316,7 +310,7 @@ mod tests {
             assert_eq!(value_of(&cache, "d"), None);
         }
         assert_eq!(value_of(&cache, "b"), None);
-        assert!(cache.sets.iter().all(|set| lock(set).bytes == 0));
+        assert!(cache.sets.iter().all(|set| set.lock().bytes == 0));
     }
 
     #[test]

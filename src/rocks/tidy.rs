@@ -14,11 +14,12 @@ mod compactions;
 mod cramped;
 mod dropped;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use rocksdb::FlushOptions;
 use rocksdb::properties::{ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE};
 
@@ -54,13 +55,13 @@ struct Stop {
 impl Stop {
     /// Waits for this time; true if stopped.
     fn wait(&self, time: Duration) -> bool {
-        let is_stopped = self.is_stopped.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.changed.wait_timeout_while(is_stopped, time, |stopped| !*stopped);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
+        let mut is_stopped = self.is_stopped.lock();
+        self.changed.wait_while_for(&mut is_stopped, |stopped| !*stopped, time);
+        *is_stopped
     }
 
     fn is_stopped(&self) -> bool {
-        self.wait(Duration::ZERO)
+        *self.is_stopped.lock()
     }
 }
 
@@ -94,7 +95,7 @@ impl Tidying {
 
     /// Stops the thread, and permanently cancels the database's flushes and compactions.
     pub(super) fn join(self) {
-        *self.stop.is_stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.stop.is_stopped.lock() = true;
         self.stop.changed.notify_all();
         // The thread may be waiting for a compaction that takes minutes.
         self.database.db().cancel_all_background_work(false);

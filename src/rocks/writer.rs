@@ -2,11 +2,12 @@
 //! each caller. Batches that arrive meanwhile form the next commit; the thread never sleeps to gather more.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, WriteBatch, WriteOptions};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -242,7 +243,7 @@ struct DirtyState {
 
 impl Dirty {
     fn mark(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !state.dirty {
             state.dirty = true;
             self.changed.notify_all();
@@ -250,21 +251,15 @@ impl Dirty {
     }
 
     fn stop(&self) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).stopped = true;
+        self.state.lock().stopped = true;
         self.changed.notify_all();
     }
 
     /// Waits until an unsynced write is [`SYNC_INTERVAL`] old. Returns `false` if the store is closing.
     fn wait_until_due(&self) -> bool {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let state = self
-            .changed
-            .wait_while(state, |state| !state.dirty && !state.stopped)
-            .unwrap_or_else(PoisonError::into_inner);
-        let (mut state, _) = self
-            .changed
-            .wait_timeout_while(state, SYNC_INTERVAL, |state| !state.stopped)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| !state.dirty && !state.stopped);
+        self.changed.wait_while_for(&mut state, |state| !state.stopped, SYNC_INTERVAL);
         // Clear the flag before the fsync, so that writes during the fsync set it again.
         state.dirty = false;
         !state.stopped

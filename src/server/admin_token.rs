@@ -4,9 +4,10 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 
 use starling_node::{AdminFile, Randomness};
 use starling_protocol::bearer::{AdminToken, BearerToken};
@@ -51,19 +52,13 @@ impl AdminTokenFile {
     }
 }
 
-impl TokenFile {
-    fn present(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl AdminFile for AdminTokenFile {
     fn token(&self) -> AdminToken {
-        self.0.present().token
+        self.0.present.lock().token
     }
 
     fn is_new(&self) -> bool {
-        self.0.present().is_new
+        self.0.present.lock().is_new
     }
 
     fn renew(&self) -> BoxFuture<'_, io::Result<AdminToken>> {
@@ -71,7 +66,7 @@ impl AdminFile for AdminTokenFile {
         Box::pin(async move {
             let renewing = tokio::task::spawn_blocking(move || {
                 let token = make(&shared.dir, &shared.random)?;
-                *shared.present() = Present { token, is_new: true };
+                *shared.present.lock() = Present { token, is_new: true };
                 Ok(token)
             });
             renewing.await?

@@ -5,10 +5,11 @@
 //! scrapes show its result. A node that nobody scrapes counts nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -60,7 +61,7 @@ pub(super) fn register_census(
             match Census::of(&*store, &*clock).await {
                 Ok(census) => {
                     gauges.dated_tombstones(census.dated_tombstones);
-                    *published.lock().unwrap_or_else(PoisonError::into_inner) = census.samples()
+                    *published.lock() = census.samples()
                 }
                 Err(error) => tracing::debug!(%error, "the keys of the buckets were not counted"),
             }
@@ -69,7 +70,7 @@ pub(super) fn register_census(
     });
     metrics.register_samples(move || {
         scraped.notify_one();
-        samples.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        samples.lock().clone()
     });
 }
 

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::error::Error;
 use std::iter::successors;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt, stream};
 use http::StatusCode;
+use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Url};
 use serde_json::Value;
@@ -71,7 +71,7 @@ impl HttpSites {
     }
 
     async fn client(&self, address: &SiteAddress) -> Result<Client, SiteFailure> {
-        if let Some((_, client)) = self.clients().iter().find(|(ca, _)| *ca == address.ca) {
+        if let Some((_, client)) = self.clients.lock().iter().find(|(ca, _)| *ca == address.ca) {
             return Ok(client.clone());
         }
         let ca = address.ca.clone();
@@ -79,17 +79,13 @@ impl HttpSites {
         let client = built
             .unwrap_or_else(|error| Err(error.into()))
             .map_err(|error| SiteFailure::Failed(format!("{error:#}")))?;
-        let mut clients = self.clients();
+        let mut clients = self.clients.lock();
         clients.retain(|(ca, _)| *ca != address.ca);
         if clients.len() == MOST_CLIENTS {
             clients.pop_front();
         }
         clients.push_back((address.ca.clone(), client.clone()));
         Ok(client)
-    }
-
-    fn clients(&self) -> MutexGuard<'_, ClientsByCa> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 use super::families::{FAMILIES, Family, Simulated};
 use super::levels;
@@ -356,7 +355,7 @@ fn play_all(
                 while let Some(&(simulated, seed)) = seeds.get(next.fetch_add(1, Ordering::Relaxed))
                 {
                     let outcome = simulated.run(seed, options);
-                    let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut total = total.lock();
                     total.operations += outcome.operations;
                     total.virtual_ms += outcome.virtual_ms;
                     total.hashes.insert((simulated, seed), outcome.traced.hash);
@@ -373,7 +372,7 @@ fn play_all(
         }
     });
 
-    total.into_inner().unwrap_or_else(PoisonError::into_inner)
+    total.into_inner()
 }
 
 fn read_seeds(file: &Path) -> Result<Vec<u64>, String> {

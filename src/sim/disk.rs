@@ -3,11 +3,12 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
@@ -133,16 +134,16 @@ impl SimDisk {
     }
 
     pub fn set_faults(&self, faults: DiskFaults) {
-        self.shared.lock().faults = faults;
+        self.shared.state.lock().faults = faults;
     }
 
     pub fn faults(&self) -> DiskFaults {
-        self.shared.lock().faults.clone()
+        self.shared.state.lock().faults.clone()
     }
 
     /// Whether all writes fail until the next start.
     pub fn is_wedged(&self) -> bool {
-        self.shared.lock().is_wedged
+        self.shared.state.lock().is_wedged
     }
 
     /// The data that reads currently see.
@@ -153,7 +154,7 @@ impl SimDisk {
     /// Closes the store, and returns the data that the next start will find. A random prefix of the queued batches
     /// still reaches the disk.
     pub fn take_out(&self, ending: Ending) -> MemoryStore {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.is_out = true;
         let queue = std::mem::take(&mut state.queue);
         let written = state.random.random_range(0..=queue.len());
@@ -198,10 +199,6 @@ enum Fate {
 }
 
 impl SharedDisk {
-    fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes a batch visible. It also becomes durable, unless `syncing` defers that.
     fn apply(&self, batch: &Batch, syncing: Syncing) {
         let applied = self.memory.commit(batch.clone(), syncing).now_or_never();
@@ -212,7 +209,7 @@ impl SharedDisk {
     async fn write(self: Arc<Self>) {
         loop {
             let (commit, wait) = {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if state.queue.is_empty() || state.is_out {
                     state.is_writing = false;
                     return;
@@ -230,7 +227,7 @@ impl SharedDisk {
     /// together, like a single disk write.
     fn finish(&self, commit: usize) {
         let (fate, batches, is_lying) = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.is_out {
                 return;
             }
@@ -278,7 +275,7 @@ impl SharedDisk {
         loop {
             sleep(INTERVAL).await;
             let (is_out, lies) = {
-                let state = self.lock();
+                let state = self.state.lock();
                 (state.is_out || state.is_closed, state.faults.lies)
             };
             if is_out {
@@ -293,7 +290,7 @@ impl SharedDisk {
 
 impl Store for SimDisk {
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         if state.is_closed {
             return Err(ReadError::Closed);
         }
@@ -306,7 +303,7 @@ impl Store for SimDisk {
     fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
         Box::pin(async move {
             let (wait, fails) = {
-                let mut state = self.shared.lock();
+                let mut state = self.shared.state.lock();
                 if state.is_closed {
                     return Err(ReadError::Closed);
                 }
@@ -345,7 +342,7 @@ impl Store for SimDisk {
     ) -> BoxFuture<'static, Result<(), CommitError>> {
         let (done, outcome) = oneshot::channel();
         let must_begin = {
-            let mut state = self.shared.lock();
+            let mut state = self.shared.state.lock();
             if state.is_closed {
                 return Box::pin(std::future::ready(Err(CommitError::CLOSED)));
             }
@@ -392,7 +389,7 @@ impl Store for SimDisk {
     }
 
     fn free_bytes(&self) -> std::io::Result<u64> {
-        Ok(self.shared.lock().faults.free_bytes)
+        Ok(self.shared.state.lock().faults.free_bytes)
     }
 
     fn statistics(&self) -> StoreStatistics {
@@ -402,7 +399,7 @@ impl Store for SimDisk {
     fn close(&self) -> BoxFuture<'_, Result<(), CommitError>> {
         Box::pin(async move {
             let outcome = self.sync().await;
-            self.shared.lock().is_closed = true;
+            self.shared.state.lock().is_closed = true;
             outcome
         })
     }

@@ -6,12 +6,13 @@
 mod conditions;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -122,19 +123,19 @@ impl Editors {
 
     /// Counts the writes that the editors have sent.
     pub fn writes(&self) -> usize {
-        self.shared.stories().values().map(|story| story.writes.len()).sum()
+        self.shared.stories.lock().values().map(|story| story.writes.len()).sum()
     }
 
     /// Like [`Self::finish`], but the final reads must show the writes of all `sites`. Those sites must have converged.
     pub async fn finish_with(&self, sites: &[usize]) -> Vec<Violation> {
-        *self.shared.covered() = sites.to_vec();
+        *self.shared.covered.lock() = sites.to_vec();
         self.finish().await
     }
 
     /// Reads all keys through all nodes of a cluster that has converged, and checks all reads.
     pub async fn finish(&self) -> Vec<Violation> {
         let (world, keys) =
-            (&self.shared.world, Vec::from_iter(self.shared.stories().keys().copied()));
+            (&self.shared.world, Vec::from_iter(self.shared.stories.lock().keys().copied()));
         for key in keys {
             for machine in world.in_service() {
                 self.shared.read(machine.number, key, Level::Quorum).await;
@@ -144,19 +145,11 @@ impl Editors {
             let name = world.key_name(*key);
             p17::check(&name, story).or_else(|| p21::check(&name, story))
         };
-        self.shared.stories().iter().filter_map(check).collect()
+        self.shared.stories.lock().iter().filter_map(check).collect()
     }
 }
 
 impl Shared {
-    fn covered(&self) -> MutexGuard<'_, Vec<usize>> {
-        self.covered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn stories(&self) -> MutexGuard<'_, BTreeMap<usize, KeyStory>> {
-        self.stories.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn work(self: Arc<Self>, editor: u64) {
         let (world, mut is_set_up) = (&self.world, false);
         let mut random = StdRng::seed_from_u64(world.scenario.seed ^ 0xed17_0000 ^ editor);
@@ -214,10 +207,10 @@ impl Shared {
         let read = DocumentRead {
             begun,
             ended: Instant::now(),
-            covers: if level == Level::Quorum { self.covered().clone() } else { Vec::new() },
+            covers: if level == Level::Quorum { self.covered.lock().clone() } else { Vec::new() },
             json: json.clone(),
         };
-        self.stories().entry(key).or_default().reads.push(read);
+        self.stories.lock().entry(key).or_default().reads.push(read);
         Some((json?, got.context))
     }
 
@@ -267,7 +260,8 @@ impl Shared {
         let write = Write::new(mutation, terms(level, ms(0), 0));
         let write = Write { kind, intent, sender, lifespan, ..write };
         let Delivery { end, doubts, .. } = self.deliver(&write, &mut random).await;
-        self.stories().entry(key).or_default().writes[number].end = Some((end, Instant::now()));
+        self.stories.lock().entry(key).or_default().writes[number].end =
+            Some((end, Instant::now()));
         doubts == 0
     }
 
@@ -311,7 +305,7 @@ impl Shared {
     /// Registers a write and returns its number. Returns `None` once the key has had `MOST_RECEIPTS` writes. Beyond
     /// that, the key could forget an `Idempotency-Key`, and apply a retry twice.
     fn begin(&self, key: usize, is_delete: bool, expires: bool) -> Option<usize> {
-        let mut stories = self.stories();
+        let mut stories = self.stories.lock();
         let story = stories.entry(key).or_default();
         story.expires = expires;
         let number = Some(story.writes.len()).filter(|number| *number < MOST_RECEIPTS)?;

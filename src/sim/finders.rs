@@ -4,11 +4,12 @@
 //! Each key has one writer, which numbers its writes. For example, write 7 stores `{"w": 7, "t": [...]}`. The array `t`
 //! is indexed, and holds one or two terms.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -40,10 +41,6 @@ struct Shared {
     /// Indexed by key.
     writes: Mutex<Vec<Vec<IndexedWrite>>>,
     queries: Mutex<Vec<Query>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn terms(level: Level, number: u128) -> RequestOptions {
@@ -97,7 +94,7 @@ impl Finders {
 
     /// How many queries were read to their end.
     pub fn queries(&self) -> usize {
-        lock(&self.shared.queries).len()
+        self.shared.queries.lock().len()
     }
 
     /// Checks all queries, and the index rows. The cluster must have converged.
@@ -118,9 +115,9 @@ impl Finders {
                     .map(|row| Violation::new(p18::NAME, format!("{}: {row}", machine.name))),
             );
         }
-        let writes = lock(&shared.writes);
+        let writes = shared.writes.lock();
         violations
-            .extend(lock(&shared.queries).iter().find_map(|query| p18::check(query, &writes)));
+            .extend(shared.queries.lock().iter().find_map(|query| p18::check(query, &writes)));
         violations
     }
 }
@@ -139,7 +136,7 @@ impl Shared {
                 std::cmp::Ordering::Equal => self.declare(node, random.random_range(0..12)).await,
                 std::cmp::Ordering::Greater => {
                     let query = self.query(node, &mut random).await;
-                    lock(&self.queries).extend(query);
+                    self.queries.lock().extend(query);
                 }
             }
         }
@@ -166,7 +163,7 @@ impl Shared {
         let count =
             if key % 2 == 1 { random.random_range(0..3) } else { random.random_range(1..3) };
         let written: Vec<u8> = (0..count).map(|_| random.random_range(0..TERMS)).collect();
-        let number = lock(&self.writes)[key].len();
+        let number = self.writes.lock()[key].len();
         let body = json!({"w": number, "t": written}).to_string().into();
         let content = if count == 0 {
             Content::Tombstone
@@ -181,10 +178,10 @@ impl Shared {
             conditions: Vec::new(),
         };
         let write = Write::new(mutation, terms(level, random.random()));
-        lock(&self.writes)[key].push(IndexedWrite { terms: written, acknowledged: None });
+        self.writes.lock()[key].push(IndexedWrite { terms: written, acknowledged: None });
         let answer =
             through(&self.world, node, |node| async move { node.write(write).await.ok() }).await;
-        lock(&self.writes)[key][number].acknowledged =
+        self.writes.lock()[key][number].acknowledged =
             answer.filter(|_| level == Level::Quorum).map(|_| Instant::now());
     }
 

@@ -1,9 +1,10 @@
 //! Records the clients' requests and responses, and the versions that replicas mint. All checks build on this.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use starling_node::MintedWrite;
 use starling_protocol::causality::{Context, Dot, Version};
@@ -204,7 +205,7 @@ impl Recorded {
 impl History {
     /// Records that a request begins; returns its number.
     pub fn begin(&self, client: usize, key: usize, request: Request) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let begun = state.now();
         let outcome = ClientOutcome::Unknown;
         state.attempts.push(Attempt { client, key, begun, ended: None, request, outcome });
@@ -213,12 +214,12 @@ impl History {
 
     /// The number that the next request will have.
     pub fn next_number(&self) -> usize {
-        self.lock().attempts.len()
+        self.state.lock().attempts.len()
     }
 
     /// Records the outcome of a request.
     pub fn end(&self, number: usize, outcome: ClientOutcome) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let ended = state.now();
         let attempt = &mut state.attempts[number];
         attempt.ended = Some(ended);
@@ -228,12 +229,12 @@ impl History {
     /// Records that attempt `number` belongs to a batch. `first` is the batch's first attempt, from which the batch's
     /// request id is derived.
     pub fn add_to_batch(&self, first: usize, path: KeyPath, number: usize) {
-        self.lock().batches.insert((first, path), number);
+        self.state.lock().batches.insert((first, path), number);
     }
 
     /// Records a version that a replica minted.
     pub fn mint(&self, node: usize, write: &MintedWrite) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let MintedWrite { request_id, path, dot, seen } = write;
         let attempt = state.attempt(request_id, path);
         state.mints.push(Mint { node, attempt, dot: *dot, seen: seen.clone() });
@@ -241,17 +242,17 @@ impl History {
 
     /// Forgets a version that was refused before it was stored anywhere.
     pub fn discard(&self, dot: Dot) {
-        self.lock().mints.retain(|mint| mint.dot != dot);
+        self.state.lock().mints.retain(|mint| mint.dot != dot);
     }
 
     /// Whether the write that made the version `new` had seen the version `old`.
     pub fn has_replaced(&self, new: Dot, old: Dot) -> bool {
-        self.lock().mints.iter().any(|mint| mint.dot == new && mint.seen.contains(old))
+        self.state.lock().mints.iter().any(|mint| mint.dot == new && mint.seen.contains(old))
     }
 
     /// Stores the context of the record that a node returns for a read.
     pub fn show(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let attempt = state.attempt(request_id, path);
         state.seen.insert(attempt, seen.clone());
     }
@@ -261,23 +262,19 @@ impl History {
     /// # Panics
     /// If no node has responded to the read.
     pub fn take_seen(&self, number: usize) -> Context {
-        self.lock().seen.remove(&number).expect("nodes report every successful read")
+        self.state.lock().seen.remove(&number).expect("nodes report every successful read")
     }
 
     /// Returns a client's requests with their numbers, starting at request number `first`.
     pub fn attempts_of(&self, client: usize, first: usize) -> Vec<(usize, Attempt)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let later = (first..).zip(state.attempts[first..].iter().cloned());
         later.filter(|(_, attempt)| attempt.client == client).collect()
     }
 
     /// A snapshot of the history.
     pub fn recorded(&self) -> Recorded {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().clone()
     }
 }
 

@@ -1,10 +1,11 @@
 //! One simulated machine: a disk, a clock, and at most one node process.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::disk::{BatchWitness, DiskFaults, Ending, SimDisk};
@@ -221,7 +222,7 @@ impl Machine {
     pub fn copied(&self, address: PeerAddress) -> Option<Self> {
         let disk = self.running()?.disk.memory().crash();
         let copy = Self::new(self.number, address, (0, 0));
-        let mut state = copy.lock();
+        let mut state = copy.state.lock();
         // The number of startups is part of the random seed. Change it, so that the copy and the original draw
         // different numbers.
         (state.disk, state.starts) = (disk, 1 << 16);
@@ -231,50 +232,50 @@ impl Machine {
 
     /// The peer address.
     pub fn address(&self) -> PeerAddress {
-        self.lock().address.clone()
+        self.state.lock().address.clone()
     }
 
     /// Changes the address. The machine must be off.
     pub fn move_to(&self, address: PeerAddress) {
-        self.lock().address = address;
+        self.state.lock().address = address;
     }
 
     /// Copies the data that would survive a power cut.
     pub fn snapshot(&self) -> MemoryStore {
-        let state = self.lock();
+        let state = self.state.lock();
         state.running.as_ref().map_or(&state.disk, |running| running.disk.memory()).crash()
     }
 
     /// Detaches the process, which keeps running at the current address. The machine is left off and without a disk.
     pub fn abandon(&self) -> Option<Running> {
-        let running = self.lock().running.take()?;
+        let running = self.state.lock().running.take()?;
         running.is_abandoned.store(true, Ordering::Relaxed);
         Some(running)
     }
 
     pub fn running(&self) -> Option<Running> {
-        self.lock().running.clone()
+        self.state.lock().running.clone()
     }
 
     /// The reason, if the machine is permanently out of service.
     pub fn retired(&self) -> Option<String> {
-        self.lock().retired.clone()
+        self.state.lock().retired.clone()
     }
 
     /// Counts the lost-history alarms of all processes of this machine.
     pub fn losses(&self) -> u64 {
-        let state = self.lock();
+        let state = self.state.lock();
         let now = state.running.as_ref().map_or(0, |r| r.metrics.alarms(LOST_HISTORY));
         state.losses + now
     }
 
     /// Takes the machine out of service permanently.
     pub fn retire(&self, why: &str) {
-        self.lock().retired.get_or_insert_with(|| why.to_owned());
+        self.state.lock().retired.get_or_insert_with(|| why.to_owned());
     }
 
     pub fn set_disk_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state.faults);
         if let Some(running) = &state.running {
             running.disk.set_faults(state.faults.clone());
@@ -283,7 +284,7 @@ impl Machine {
 
     /// Empties the disk; the next start fetches all data from the peers.
     pub fn rebuild_at_next_start(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut identity = state.disk.entries(Space::Meta);
         identity.retain(|(key, _)| {
             let key = MetaKey::from_bytes(key);
@@ -305,18 +306,18 @@ impl Machine {
 
     /// Makes the store report a truncated log at the next start.
     pub fn cut_log_at_next_start(&self) {
-        self.lock().has_lost_data = true;
+        self.state.lock().has_lost_data = true;
     }
 
     /// Makes the store report at the next start that it has replaced a damaged file of this space.
     pub fn doubt_at_next_start(&self, space: Space) {
         let (first, last) = (Bytes::new(), Bytes::from_static(&[0xff; 16]));
-        self.lock().doubts.push(Doubtful { space, first, last });
+        self.state.lock().doubts.push(Doubtful { space, first, last });
     }
 
     /// Calls `work` with the disk. The machine must be off.
     pub fn with_disk_at_rest<T>(&self, work: impl FnOnce(&mut MemoryStore) -> T) -> T {
-        work(&mut self.lock().disk)
+        work(&mut self.state.lock().disk)
     }
 
     /// Creates the process, opens the data directory, and starts the node. Returns once the node serves or has failed.
@@ -348,7 +349,7 @@ impl Machine {
 
     /// Creates the process and the node's `Seams`. Returns `None` if the machine is already running or is retired.
     fn switch_on(&self, settings: &Settings, common: &Common) -> Option<(Running, Seams)> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.running.is_some() || state.retired.is_some() {
             return None;
         }
@@ -452,10 +453,10 @@ impl Machine {
 
     /// Kills the process. Returns false if none was running.
     pub fn end(&self, ending: Ending, common: &Common) -> bool {
-        let Some(running) = self.lock().running.take() else { return false };
+        let Some(running) = self.state.lock().running.take() else { return false };
         running.process.kill();
         common.network.detach(&self.address());
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.losses += running.metrics.alarms(LOST_HISTORY);
         state.disk = running.disk.take_out(ending);
         true
@@ -472,10 +473,6 @@ impl Machine {
             stopped = stopping => stopped.expect("a stop does not panic"),
         }
         self.end(Ending::ProcessDied, common)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MachineState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Observes the disk writes of all machines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::history::ValueId;
 use super::history::value_id;
@@ -74,7 +74,7 @@ struct ObserverState {
 impl Observer {
     /// Records a batch that was queued on a machine's disk.
     pub fn saw(&self, node: usize, batch: &Batch) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.batches += u64::from(!batch.is_empty());
         let deletes_row =
             |it: &BatchEntry| matches!(it, BatchEntry::Delete { space: Space::Index, .. });
@@ -115,22 +115,22 @@ impl Observer {
 
     /// Every version that ever reached a disk.
     pub fn versions(&self) -> SeenVersions {
-        self.lock().versions.clone()
+        self.state.lock().versions.clone()
     }
 
     /// Every persisted cluster state, each with one node that persisted it.
     pub fn states(&self) -> Vec<(Bytes, usize)> {
-        self.lock().states.iter().map(|(state, node)| (state.clone(), *node)).collect()
+        self.state.lock().states.iter().map(|(state, node)| (state.clone(), *node)).collect()
     }
 
     /// The latest state that was persisted anywhere.
     pub fn latest_state(&self) -> Option<ClusterState> {
-        self.lock().latest.clone()
+        self.state.lock().latest.clone()
     }
 
     /// Forgets the cluster states that a rollback of all disks to these snapshots undoes.
     pub fn roll_back(&self, snapshots: &[MemoryStore]) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         (state.states, state.latest) = <_>::default();
         for (node, disk) in snapshots.iter().enumerate() {
             let stored = disk
@@ -145,32 +145,32 @@ impl Observer {
 
     /// How many machines have persisted a cluster state.
     pub fn formed(&self) -> usize {
-        self.lock().formed.len()
+        self.state.lock().formed.len()
     }
 
     /// Counts the batches of all machines that a sweep of indexes may have written.
     pub fn sweep_batches(&self) -> u64 {
-        self.lock().sweep_batches
+        self.state.lock().sweep_batches
     }
 
     /// Counts the batches queued on a machine's disk, except empty ones and updates of change lists.
     pub fn batches_of(&self, node: usize) -> u64 {
-        self.lock().by_node.get(&node).copied().unwrap_or_default()
+        self.state.lock().by_node.get(&node).copied().unwrap_or_default()
     }
 
     /// The purged dots, by key.
     pub fn purged(&self) -> BTreeMap<KeyPath, Context> {
-        self.lock().purged.clone()
+        self.state.lock().purged.clone()
     }
 
     /// Values that reached a disk after they had been purged.
     pub fn risen(&self) -> Vec<String> {
-        self.lock().risen.clone()
+        self.state.lock().risen.clone()
     }
 
     /// Checks a node's claim that it has stored a hint for a replica that missed a write.
     pub fn untaken(&self, node: usize, target: &NodeId, path: &KeyPath, dot: Dot) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let arrival = state.arrivals.get(&(node, dot)).copied();
         let hint = state.hints.get(&(node, target.clone(), path.clone())).copied();
         if arrival > hint {
@@ -181,27 +181,23 @@ impl Observer {
 
     /// Hints that a node claimed to have stored, but had not.
     pub fn skipped_hints(&self) -> Vec<String> {
-        self.lock().skipped_hints.clone()
+        self.state.lock().skipped_hints.clone()
     }
 
     /// Records that two processes were allowed to run on the same data directory, or that a lone process was stopped as
     /// a duplicate.
     pub fn miscounted(&self, text: String) {
-        self.lock().miscounted_processes.push(text);
+        self.state.lock().miscounted_processes.push(text);
     }
 
     /// The reports from [`Self::miscounted`].
     pub fn miscounted_processes(&self) -> Vec<String> {
-        self.lock().miscounted_processes.clone()
+        self.state.lock().miscounted_processes.clone()
     }
 
     /// Reports of dots that were seen with two different values.
     pub fn contradictions(&self) -> Vec<String> {
-        self.lock().contradictions.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ObserverState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().contradictions.clone()
     }
 }
 

@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
@@ -199,7 +200,7 @@ impl SessionClient {
         });
         self.known.failures += 1;
         let outcome = writing.await;
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         match outcome {
             Some(Ok(wrote)) => {
                 self.known.learn(wrote.session, [(number, wrote.version)].into());
@@ -226,7 +227,7 @@ impl SessionClient {
         let versions = got.shown.versions().iter();
         let shown: BTreeMap<u64, Dot> =
             versions.filter_map(|it| Some((number_in(it.value()?), it.dot()))).collect();
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         let misses = |(required, version): (&u64, &Dot)| {
             !shown.iter().any(|(number, dot)| {
                 number >= required

@@ -1,8 +1,9 @@
 //! The ordered events of a run. They are always hashed, and optionally kept as readable text.
 
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -80,7 +81,7 @@ impl Trace {
 
     fn event(&self, least: Detail, who: &str, bytes: &[u8], text: impl FnOnce() -> String) {
         let now = self.begun.elapsed().as_micros() as u64;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.events += 1;
         state.hash.update(&now.to_le_bytes());
         state.hash.update(who.as_bytes());
@@ -98,7 +99,7 @@ impl Trace {
     pub fn log(&self, who: &str, line: &str) {
         if self.detail >= Detail::Timeline {
             let now = self.now_ms();
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             writeln!(state.text, "{:>3}.{:03}  {who:<8} | {line}", now / 1_000, now % 1_000)
                 .expect("in-memory write");
         }
@@ -106,12 +107,8 @@ impl Trace {
 
     /// Returns the trace so far, and clears the text buffer.
     pub fn finish(&self) -> Traced {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let text = std::mem::take(&mut state.text);
         Traced { hash: state.hash.digest(), events: state.events, text }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TraceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::range::PageBuilder;
 use super::{
@@ -66,18 +67,18 @@ impl MemoryStore {
 
     /// Makes the next commit fail.
     pub fn fail_next_commit(&self, fault: CommitFault) {
-        self.lock().next_fault = Some(fault);
+        self.state.lock().next_fault = Some(fault);
     }
 
     /// Makes every page with a key of the range unreadable, as a damaged block does. `None` makes all of
     /// them readable again.
     pub fn make_unreadable(&self, unreadable: Option<(Space, KeyRange)>) {
-        self.lock().unreadable = unreadable;
+        self.state.lock().unreadable = unreadable;
     }
 
     /// Sets the free space that the store reports, in bytes; `None` for unlimited. The store accepts writes regardless.
     pub fn leave_free(&self, bytes: Option<u64>) {
-        self.lock().free_bytes = bytes;
+        self.state.lock().free_bytes = bytes;
     }
 
     /// Returns a copy with only the synced commits, as a restart after a power cut would find it. This store is
@@ -88,7 +89,7 @@ impl MemoryStore {
 
     /// Like [`MemoryStore::crash`], but some unsynced batches survive, oldest first. `unsynced` is their number.
     pub fn crash_keeping(&self, unsynced: usize) -> Self {
-        let mut state = self.lock().clone();
+        let mut state = self.state.lock().clone();
         state.take_back_unsynced(unsynced);
         let survivor =
             MemoryState { maps: state.maps, sequence: state.sequence, ..MemoryState::default() };
@@ -97,32 +98,27 @@ impl MemoryStore {
 
     /// Replaces the contents of this open store with those of a copy, as when a virtual machine is restored.
     pub fn put_back(&self, copy: &Self) {
-        *self.lock() = copy.lock().clone();
+        *self.state.lock() = copy.state.lock().clone();
     }
 
     /// How many batches a power cut would lose.
     pub fn unsynced(&self) -> usize {
-        self.lock().unsynced.len()
+        self.state.lock().unsynced.len()
     }
 
     /// Overwrites a value as a failing disk would: without a batch or a sequence number.
     pub fn damage(&self, space: Space, key: Bytes, value: Bytes) {
-        Arc::make_mut(&mut self.lock().maps[space as usize]).insert(key, value);
+        Arc::make_mut(&mut self.state.lock().maps[space as usize]).insert(key, value);
     }
 
     /// All visible entries of a space, in key order.
     pub fn entries(&self, space: Space) -> Vec<(Bytes, Bytes)> {
-        let map = Arc::clone(&self.lock().maps[space as usize]);
+        let map = Arc::clone(&self.state.lock().maps[space as usize]);
         map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    /// Ignores poisoning: nothing panics under the lock in the middle of a batch.
-    fn lock(&self) -> MutexGuard<'_, MemoryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn commit_now(&self, batch: &Batch, syncing: Syncing) -> Result<(), CommitError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return Err(CommitError::CLOSED);
         }
@@ -142,7 +138,7 @@ impl MemoryStore {
     }
 
     fn close_now(&self) -> Result<(), CommitError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.closed {
             state.sync();
             state.closed = true;
@@ -282,12 +278,12 @@ impl Snapshot for Maps {
 
 impl Store for MemoryStore {
     fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.closed { Err(ReadError::Closed) } else { Ok(Arc::new(state.maps.clone())) }
     }
 
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return Err(ReadError::Closed);
         }
@@ -310,7 +306,7 @@ impl Store for MemoryStore {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        Box::pin(ready(self.lock().page(space, &ranges, order, limit)))
+        Box::pin(ready(self.state.lock().page(space, &ranges, order, limit)))
     }
 
     fn commit(
@@ -326,21 +322,21 @@ impl Store for MemoryStore {
     }
 
     fn last_sequence(&self) -> u64 {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.closed { 0 } else { state.sequence }
     }
 
     fn synced_sequence(&self) -> u64 {
-        let state = self.lock();
+        let state = self.state.lock();
         state.unsynced.first().map_or(state.sequence, |undo| undo.sequence)
     }
 
     fn free_bytes(&self) -> std::io::Result<u64> {
-        Ok(self.lock().free_bytes.unwrap_or(u64::MAX))
+        Ok(self.state.lock().free_bytes.unwrap_or(u64::MAX))
     }
 
     fn statistics(&self) -> StoreStatistics {
-        let state = self.lock();
+        let state = self.state.lock();
         let keys: usize = state.maps.iter().map(|map| map.len()).sum();
         StoreStatistics { estimated_keys: keys as u64, ..state.statistics }
     }

@@ -1,7 +1,8 @@
 //! Counts the requests that were rejected because a token or bucket exceeded one of its limits.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::Sample;
 use super::usage::OTHER_BUCKETS;
@@ -18,7 +19,7 @@ pub struct LimitedCounts(Mutex<BTreeMap<(Limit, [String; 2]), u64>>);
 impl LimitedCounts {
     /// Counts one rejected request. A limit belongs to either a token or a bucket, so the other name is empty.
     pub fn count(&self, limit: Limit, token: &str, bucket: &str) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let mut series = (limit, [token, bucket].map(String::from));
         if counts.len() >= MOST_SERIES && !counts.contains_key(&series) {
             series.1 =
@@ -29,7 +30,7 @@ impl LimitedCounts {
 
     /// The series of `starling_limited_total`.
     pub fn samples(&self) -> Vec<Sample> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         let samples = counts.iter().map(|((limit, [token, bucket]), count)| {
             Sample::counter(
                 "limited",

@@ -6,9 +6,10 @@
 //! each new value creates a permanent series.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::Counter;
@@ -242,7 +243,7 @@ impl Metrics {
     /// Sets a node's state according to the failure detector: `up`, `suspect` or `down`.
     pub fn member_state(&self, node: &NodeId, state: &'static str) {
         // Called several times a second for each node.
-        if self.named().insert(node.clone(), Some(state)) == Some(Some(state)) {
+        if self.shared.named.lock().insert(node.clone(), Some(state)) == Some(Some(state)) {
             return;
         }
         for each in MEMBER_STATES {
@@ -253,7 +254,7 @@ impl Metrics {
 
     /// Removes the gauges of nodes that are no longer members. Counters stay.
     pub fn forget_nodes(&self, is_member: impl Fn(&NodeId) -> bool) {
-        self.named().retain(|node, _| {
+        self.shared.named.lock().retain(|node, _| {
             let is_member = is_member(node);
             if !is_member {
                 self.shared.clock_drift_seconds.remove(&PeerLabel { peer: NodeName(node.clone()) });
@@ -267,14 +268,10 @@ impl Metrics {
     }
 
     fn name(&self, node: &NodeId) {
-        let mut named = self.named();
+        let mut named = self.shared.named.lock();
         if !named.contains_key(node) {
             named.insert(node.clone(), None);
         }
-    }
-
-    fn named(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<&'static str>>> {
-        self.shared.named.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many vnodes of this node may lack acknowledged data.
@@ -344,19 +341,14 @@ impl Metrics {
     /// Adds a source of statistics that are kept elsewhere; it is asked at each scrape.
     pub fn register_samples(&self, source: impl Fn() -> Vec<Sample> + Send + Sync + 'static) {
         let collector = Box::new(SamplesCollector::new(source));
-        self.registry().register_collector(collector);
+        self.shared.registry.lock().register_collector(collector);
     }
 
     /// Encodes all metrics in Prometheus' text format 0.0.4; see [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
-        encode_registry(&mut text, &self.registry()).expect("a String takes any text");
+        encode_registry(&mut text, &self.shared.registry.lock()).expect("a String takes any text");
         to_prometheus_text(&text)
-    }
-
-    fn registry(&self) -> MutexGuard<'_, Registry> {
-        // Ignore poisoning: a scrape only reads the registry, so a panic leaves it intact.
-        self.shared.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

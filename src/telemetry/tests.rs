@@ -1,6 +1,7 @@
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::exposition::to_prometheus_text;
@@ -137,7 +138,7 @@ struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("not poisoned").extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -161,7 +162,7 @@ async fn lines(format: LogFormat) -> Vec<String> {
     };
     Scope::new(Some(request_id), None).run(work).await;
     ::tracing::info!("stopping");
-    let text = String::from_utf8(log.0.lock().expect("not poisoned").clone()).expect("UTF-8");
+    let text = String::from_utf8(log.0.lock().clone()).expect("UTF-8");
     text.lines().map(str::to_owned).collect()
 }
 
@@ -217,7 +218,7 @@ fn filtered(format: LogFormat, filter: &str) -> Vec<String> {
     ::tracing::debug!(target: "starling_rocks::tidy", "compacted");
     ::tracing::debug!(target: "starling::slow", "slow");
     ::tracing::debug!(target: "foca", "probed");
-    let text = String::from_utf8(log.0.lock().expect("not poisoned").clone()).expect("UTF-8");
+    let text = String::from_utf8(log.0.lock().clone()).expect("UTF-8");
     text.lines().map(str::to_owned).collect()
 }
 

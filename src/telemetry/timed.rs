@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
@@ -34,14 +34,12 @@ impl<L: Clone + Eq + Hash> Timed<L> {
             count.inc();
             histogram.observe(seconds);
         };
-        // Ignore poisoning: a panic here leaves the map intact.
-        if let Some(series) = self.known.read().unwrap_or_else(PoisonError::into_inner).get(labels)
-        {
+        if let Some(series) = self.known.read().get(labels) {
             return add(series);
         }
         let series =
             (self.counts.get_or_create_owned(labels), self.seconds.get_or_create_owned(labels));
         add(&series);
-        self.known.write().unwrap_or_else(PoisonError::into_inner).insert(labels.clone(), series);
+        self.known.write().insert(labels.clone(), series);
     }
 }

@@ -1,8 +1,9 @@
 //! Records where one request spends its time: in calls to peers, and in local steps such as commits.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -51,7 +52,7 @@ impl Timeline {
         name: &'static str,
         peer: Option<&NodeId>,
     ) -> RunningStep {
-        let mut steps = self.lock();
+        let mut steps = self.0.lock();
         let index = steps.iter().position(|step| step.name == name && step.peer.as_ref() == peer);
         if let Some(index) = index {
             steps[index].update();
@@ -65,19 +66,15 @@ impl Timeline {
 
     /// The steps so far, in the order in which they began.
     pub fn steps(&self) -> Vec<StepTime> {
-        let mut steps = self.lock();
+        let mut steps = self.0.lock();
         steps.iter_mut().for_each(StepTime::update);
         steps.to_vec()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SmallVec<[StepTime; 6]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for RunningStep {
     fn drop(&mut self) {
-        let step = &mut self.timeline.lock()[self.index];
+        let step = &mut self.timeline.0.lock()[self.index];
         step.update();
         step.running -= 1;
     }

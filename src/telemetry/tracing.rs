@@ -1,8 +1,8 @@
 //! Logging to stderr, as text or as one JSON object per line.
 
 use std::io::{self, IsTerminal};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::Dispatch;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::ParseError;
@@ -53,7 +53,7 @@ pub struct FilterTexts {
 impl LogFilter {
     /// The filter in effect, and the configured filter.
     pub fn texts(&self) -> FilterTexts {
-        self.lock().clone()
+        self.texts.lock().clone()
     }
 
     /// Uses a filter until the next change. `None` returns to `log.filter`.
@@ -68,7 +68,7 @@ impl LogFilter {
         if let Some(part) = filter.and_then(|text| text.split(',').find(is_no_level)) {
             return Err(LogError::NoLevel(part.to_owned()));
         }
-        let mut texts = self.lock();
+        let mut texts = self.texts.lock();
         let filter = filter.unwrap_or(&texts.configured).to_owned();
         self.handle.reload(parse_filter(&filter)?)?;
         texts.present = filter;
@@ -80,14 +80,10 @@ impl LogFilter {
     /// # Errors
     /// [`LogError`]; the filter then stays as it was.
     pub fn configure(&self, filter: &str) -> Result<(), LogError> {
-        let mut texts = self.lock();
+        let mut texts = self.texts.lock();
         self.handle.reload(parse_filter(filter)?)?;
         *texts = FilterTexts { present: filter.to_owned(), configured: filter.to_owned() };
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, FilterTexts> {
-        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

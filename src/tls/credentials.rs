@@ -1,10 +1,11 @@
 //! A node's TLS configuration for both ports. It is reloaded when the files change.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoClientAuth, NoServerSessionStorage, ServerSessionMemoryCache};
@@ -177,7 +178,7 @@ impl Credentials {
     /// Like `look`, at the time `now`.
     pub(super) fn look_at(&self, now: UnixTime) {
         let contents = Contents::read(&self.files);
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if last.contents != contents {
             *last = Look { contents, outcome: None };
             return;

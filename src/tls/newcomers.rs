@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -53,10 +54,6 @@ impl Default for Newcomers {
 }
 
 impl Newcomers {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -64,7 +61,7 @@ impl Newcomers {
     /// Registers a new connection. The caller must then pass the connection's task to `Seat::is_served_by`.
     pub fn enter(self: &Arc<Self>) -> (Newcomer, Arc<Seat>) {
         let now = self.now();
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         waiting.count += 1;
         let seat = Arc::new(Seat {
             number: waiting.count,
@@ -80,7 +77,7 @@ impl Newcomers {
     /// Closes the newcomer that has been silent longest. Returns false if all were active recently.
     pub fn make_room(&self) -> bool {
         let now = self.now();
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         while let Some(entry) = waiting.by_silence.first_entry() {
             let (noted, number) = *entry.key();
             if now.saturating_sub(noted) < SILENT_MS {
@@ -117,7 +114,7 @@ impl Newcomer {
 
 impl Drop for Newcomer {
     fn drop(&mut self) {
-        let mut waiting = self.newcomers.lock();
+        let mut waiting = self.newcomers.waiting.lock();
         let noted = self.seat.noted.load(Ordering::Relaxed);
         waiting.by_silence.remove(&(noted, self.seat.number));
     }

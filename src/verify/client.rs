@@ -4,7 +4,6 @@ mod conditions;
 mod sessions;
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -402,7 +401,7 @@ impl<'a> Client<'a> {
             node += self.random.random_range(1..self.clients());
         }
         if is_exact && write.operation.outcome == Outcome::Unknown {
-            self.run.open_writes.lock().unwrap_or_else(PoisonError::into_inner).push(write);
+            self.run.open_writes.lock().push(write);
         } else {
             self.run.record(write.operation);
         }

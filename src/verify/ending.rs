@@ -1,7 +1,6 @@
 //! The end of a run: retries writes with an unknown outcome, compares the replicas, and reads all keys once more.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -40,7 +39,7 @@ pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: I
 
 /// Retries writes to exact buckets until their outcome is known. The judge needs the revision of every applied write.
 async fn settle_writes(run: &Run, deadline: Instant) {
-    let open = std::mem::take(&mut *run.open_writes.lock().unwrap_or_else(PoisonError::into_inner));
+    let open = std::mem::take(&mut *run.open_writes.lock());
     let settled = stream::iter(open).for_each_concurrent(AT_ONCE, async |mut write| {
         if Instant::now() < deadline
             && write.note(&run.insist(&write.request, deadline).await, true)

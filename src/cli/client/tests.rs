@@ -1,8 +1,9 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{Request, StatusCode};
 use axum::response::IntoResponse;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -17,7 +18,7 @@ async fn node(status: StatusCode, body: &'static str) -> (String, Asked) {
     let noted = Arc::clone(&asked);
     let app = Router::new().fallback(move |request: Request<axum::body::Body>| async move {
         let line = format!("{} {}", request.method(), request.uri().path());
-        noted.lock().expect("no panic").push(line);
+        noted.lock().push(line);
         // Real nodes set this header on errors.
         (status, [("starling-error", "unavailable")], body).into_response()
     });
@@ -66,8 +67,8 @@ async fn the_client_fails_over_to_the_next_node() {
             serde_json::json!([1])
         );
     }
-    assert_eq!(*asked.lock().expect("no panic"), ["GET /v1/buckets"; 3]);
-    assert!(not_asked.lock().expect("no panic").is_empty());
+    assert_eq!(*asked.lock(), ["GET /v1/buckets"; 3]);
+    assert!(not_asked.lock().is_empty());
 }
 
 #[tokio::test]
@@ -76,10 +77,10 @@ async fn a_lost_response_causes_a_retry_except_for_a_post() {
     let nodes = format!("{},{alive}", cut().await);
     let said = failure(&nodes, "POST").await;
     assert!(said.ends_with("; the request may have been applied"), "{said}");
-    assert!(asked.lock().expect("no panic").is_empty());
+    assert!(asked.lock().is_empty());
     let client = Client::new(&nodes).expect("a client");
     send(client.request("PUT", "/v1/kv/b/k")).await.expect("an answer");
-    assert_eq!(*asked.lock().expect("no panic"), ["PUT /v1/kv/b/k"]);
+    assert_eq!(*asked.lock(), ["PUT /v1/kv/b/k"]);
 }
 
 #[tokio::test]
@@ -102,7 +103,7 @@ async fn an_error_response_is_not_a_connection_failure() {
     let client = Client::new(&busy).expect("a client");
     let error = client.get_json("/v1/cluster").await.expect_err("it is busy");
     assert_eq!(error.to_string(), "no (c)");
-    assert_eq!(asked.lock().expect("no panic").len(), 1);
+    assert_eq!(asked.lock().len(), 1);
 }
 
 #[tokio::test]

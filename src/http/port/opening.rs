@@ -42,6 +42,7 @@ pub struct Opening {
     /// The source of request ids.
     pub random: Randomness,
     /// Why the data can't be opened just now.
+    // The standard lock, because this field is released.
     pub trouble: Mutex<Option<String>>,
 }
 

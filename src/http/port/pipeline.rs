@@ -112,7 +112,8 @@ impl App {
             outcome,
             started.elapsed().as_secs_f64(),
         );
-        if let Some(metered) = call.metered.get_mut().ok().filter(|it| it.is_limited()) {
+        let metered = call.metered.get_mut();
+        if metered.is_limited() {
             Box::pin(std::mem::take(metered).finish(&mut answer, call.timeout)).await;
         }
         if !body.skip().await || self.is_closing.load(Ordering::Relaxed) {

@@ -7,7 +7,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::Request;
@@ -56,8 +56,7 @@ impl App {
 
     fn refusal(&self, kind: usize, limit: usize) -> Arc<CannedAnswer> {
         let made_for = (self.service.wall_ms() / 1_000, self.service.epoch(), limit);
-        // A panic under this lock leaves the cached response intact.
-        let mut known = self.refusals.0[kind].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.refusals.0[kind].lock();
         match &*known {
             Some(refusal) if refusal.made_for == made_for => Arc::clone(refusal),
             _ => {

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::iter::once;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use http::StatusCode;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use memchr::memmem;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -110,7 +111,7 @@ impl Exchanges {
     /// Records that a request's headers are complete. `body_bytes` is the length of its body, if known. Returns the
     /// result of scanning the request line for a `#`. Pipelined requests are not scanned.
     pub fn begin(&self, body_bytes: Option<u64>) -> RequestLine {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.phase = Phase::Busy;
         state.newcomer = None;
         state.framing.has_body(body_bytes);
@@ -126,7 +127,7 @@ impl Exchanges {
         pause: Duration,
         meter: Option<TransferMeter>,
     ) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.pause, state.meter) = (pause, meter);
         state.announced.push_back(body);
         state.phase = Phase::Answering;
@@ -139,7 +140,7 @@ impl Exchanges {
 
     /// The phase and its deadline, if it has one. `room` is the memory budget of responses.
     pub fn phase(&self, room: &Room) -> (Phase, Option<Instant>) {
-        let state = self.lock();
+        let state = self.state.lock();
         let until = match state.phase {
             Phase::Busy => None,
             Phase::Answering => {
@@ -154,17 +155,17 @@ impl Exchanges {
 
     /// The status of hyper's own response, if one was swallowed.
     pub fn refused(&self) -> Option<StatusCode> {
-        self.lock().refused
+        self.state.lock().refused
     }
 
     /// Whether the connection is idle and the next bytes begin a request.
     fn awaits_request(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.phase == Phase::Idle && state.framing.awaits_request()
     }
 
     fn received(&self, came: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.framing.came(came);
         if let Some(newcomer) = &state.newcomer {
             newcomer.is_heard();
@@ -180,13 +181,13 @@ impl Exchanges {
 
     /// Restarts the idle timeout after a request that was refused before hyper saw it.
     fn stay_idle(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.newcomer = None;
         state.until = Instant::now() + self.limits.idle_timeout;
     }
 
     fn sent(&self, bytes: usize, is_message_done: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // If the phase already belongs to the next, pipelined request, leave it unchanged.
         if state.phase != Phase::Answering {
             return;
@@ -200,10 +201,6 @@ impl Exchanges {
             state.phase = Phase::Idle;
             state.until = Instant::now() + self.limits.idle_timeout;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, WireState> {
-        self.state.lock().expect("nothing panics while it holds the lock")
     }
 }
 
@@ -256,7 +253,7 @@ impl<S: Stream> Wire<S> {
         if bytes.starts_with(CONTINUE) {
             return Some(Outgoing::new(CONTINUE.len() as u64, Extent::Bytes(0)));
         }
-        let mut state = self.exchanges.lock();
+        let mut state = self.exchanges.state.lock();
         if let Some(body) = state.announced.pop_front() {
             return Some(match HEAD_END.find(bytes) {
                 Some(at) => Outgoing::new(at as u64 + 4, body),

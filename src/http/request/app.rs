@@ -1,12 +1,13 @@
 //! The state that all requests share, and the state of one request.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
 use http::request::Parts;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::access::Strangers;

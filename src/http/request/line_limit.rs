@@ -1,8 +1,8 @@
 //! Limits how many log lines clients can cause, so that they can't fill the disk.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// This many lines are written in a period.
@@ -23,7 +23,7 @@ struct LineCount {
 impl LineLimit {
     /// Returns how many lines were suppressed before this one, or `None` to suppress this one too.
     pub(crate) fn admit(&self) -> Option<u64> {
-        let mut count = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.0.lock();
         if count.begun.is_none_or(|begun| begun.elapsed() >= PERIOD) {
             (count.begun, count.written) = (Some(Instant::now()), 0);
         }

@@ -5,8 +5,8 @@
 //! also ends early, and responds with the current state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Tracks a connection's long poll, so that a disconnect can cancel it.
@@ -20,13 +20,13 @@ pub struct Presence {
 impl Presence {
     /// `stop` is cancelled if the client disconnects.
     pub fn begin_wait(&self, stop: CancellationToken) {
-        *self.wait() = Some(stop);
+        *self.wait.lock() = Some(stop);
         self.is_waiting.store(true, Ordering::Relaxed);
     }
 
     pub fn end_wait(&self) {
         self.is_waiting.store(false, Ordering::Relaxed);
-        *self.wait() = None;
+        *self.wait.lock() = None;
     }
 
     pub fn is_waiting(&self) -> bool {
@@ -36,10 +36,6 @@ impl Presence {
     /// The connection has ended.
     pub fn note_gone(&self) {
         self.is_waiting.store(false, Ordering::Relaxed);
-        self.wait().take().inspect(CancellationToken::cancel);
-    }
-
-    fn wait(&self) -> MutexGuard<'_, Option<CancellationToken>> {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wait.lock().take().inspect(CancellationToken::cancel);
     }
 }

@@ -1,9 +1,9 @@
 //! Limits how often empty queries cause probes. Polls and lookups of unused values are empty all the time.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Probes that find no mistake are repeated this often, after the first `BURST`.
@@ -35,7 +35,7 @@ impl ProbeBudget {
         let mut hasher = DefaultHasher::new();
         kind.hash(&mut hasher);
         let (slot, now) = (hasher.finish() as usize % SLOTS, Instant::now());
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock();
         let paid_off = slots[slot].max(now) + EVERY;
         (paid_off <= now + EVERY * BURST).then(|| {
             slots[slot] = paid_off;
@@ -47,7 +47,7 @@ impl ProbeBudget {
 impl ProbeTurn<'_> {
     /// Returns most of the charge, because the probes have found a mistake.
     pub(crate) fn refund(self) {
-        let mut slots = self.budget.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.budget.0.lock();
         slots[self.slot] -= EVERY - EVERY_WITH_HINT;
     }
 }

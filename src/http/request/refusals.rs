@@ -1,8 +1,9 @@
 //! Rejections that are encoded once a second, and copied for each request that is shed.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use http::Method;
+use parking_lot::Mutex;
 
 use starling_types::{Epoch, RequestId};
 

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use constant_time_eq::constant_time_eq;
 use http::HeaderValue;
+use parking_lot::Mutex;
 
 use super::access::bearer;
 use super::presence::Presence;
@@ -54,7 +55,7 @@ impl Shown {
 
     /// Parses the token in an `Authorization` header, without checking that it is valid.
     pub(crate) fn token(&self, header: &HeaderValue) -> Option<Arc<BearerToken>> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         // Compare in constant time: behind a proxy, the cached token may belong to another client.
         let known = last.as_ref().filter(|last| constant_time_eq(&last.header, header.as_bytes()));
         if let Some(known) = known {

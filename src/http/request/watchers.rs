@@ -2,8 +2,9 @@
 //! in flight.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +37,7 @@ struct CountedFollower {
 
 impl CountedFollower {
     fn new(counts: &FollowerCounts, bucket: String) -> Self {
-        let mut locked = counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locked = counts.lock();
         *locked.entry(bucket.clone()).or_default() += 1;
         Self { counts: Arc::clone(counts), bucket }
     }
@@ -44,7 +45,7 @@ impl CountedFollower {
 
 impl Drop for CountedFollower {
     fn drop(&mut self) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         if let Some(count) = counts.get_mut(&self.bucket).filter(|count| **count > 1) {
             *count -= 1;
         } else {
@@ -78,7 +79,7 @@ impl Watchers {
 
     /// The number of requests waiting on each bucket's change feed. Long polls of a single key are not included.
     pub fn followers(&self) -> BTreeMap<String, u64> {
-        self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.followers.lock().clone()
     }
 
     /// Ends all current and future waits, so that they don't delay the shutdown.

@@ -5,11 +5,12 @@
 //! or a link fails.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::cluster::{Epochs, ProposeError, Register, is_first_voter};
@@ -166,7 +167,7 @@ impl BucketDrops {
 
     /// The nodes that have not confirmed the running drop.
     pub fn waiting_for(&self, layout: &Layout) -> Vec<NodeId> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         let has_confirmed = |id: &NodeId| heard.0 == number_of(layout) && heard.1.contains(id);
         layout.peers.iter().map(|peer| peer.id.clone()).filter(|id| !has_confirmed(id)).collect()
     }
@@ -251,7 +252,7 @@ impl BucketDrops {
     ) -> Stand {
         let answers = self.ask_all(layout).await;
         let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) =
+        *self.heard.lock() =
             (number_of(layout), revisions().map(|(node, _)| node.clone()).collect());
         let has = |bug| self.parts.runtime.instruments.has(bug);
         let (count, all) = (revisions().count(), answers.len());

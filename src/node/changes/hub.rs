@@ -3,11 +3,12 @@
 //! A reader never joins a round that began before its request. Such a round could return older data than the reader has
 //! already seen through another node.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -123,7 +124,7 @@ impl Hub {
         layout: &'a Layout,
         deadline: Instant,
     ) -> Asking<'a> {
-        let mut known = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.partitions.lock();
         known.take_if(|(stamp, _)| *stamp != layout.stamp);
         let (_, partitions) = known.get_or_insert_with(|| {
             let holders =
@@ -139,7 +140,7 @@ impl Hub {
         loop {
             if timeout(LINGER, self.waiting.wait_for(|waiting| !waiting.is_empty())).await.is_err()
             {
-                let mut hubs = changes.hubs();
+                let mut hubs = changes.hubs.lock();
                 // Only the map of hubs and this task still refer to the hub, so no reader is left.
                 if Arc::strong_count(self) == 2 {
                     hubs.remove(&self.bucket);
@@ -214,7 +215,7 @@ impl Hub {
         };
         let mut outcome: RoundOutcome = round.await;
         if changes.runtime.instruments.has(PlantedBug::EarlierReadReused) {
-            let mut earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut earlier = self.earlier.lock();
             match earlier.take().filter(|(after, _)| *after == plan.after) {
                 Some((_, reused)) => outcome = reused,
                 None => *earlier = Some((plan.after, outcome.clone())),

@@ -23,7 +23,9 @@ mod round;
 mod witnesses;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use self::hub::Hub;
 use self::key::KeyWait;
@@ -84,16 +86,12 @@ impl Changes {
 
     /// The hub of a bucket. It ends some time after the last reader has dropped it.
     fn hub(self: &Arc<Self>, bucket: &Bucket) -> Arc<Hub> {
-        let mut hubs = self.hubs();
+        let mut hubs = self.hubs.lock();
         Arc::clone(hubs.entry(bucket.clone()).or_insert_with(|| Hub::start(self, bucket.clone())))
     }
 
     fn new_request_id(&self) -> RequestId {
         RequestId::from_random(self.runtime.random.u128())
-    }
-
-    fn hubs(&self) -> MutexGuard<'_, BTreeMap<Bucket, Arc<Hub>>> {
-        self.hubs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

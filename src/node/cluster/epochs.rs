@@ -25,8 +25,9 @@
 //! held, so no epoch can begin between the check and the commit.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -107,7 +108,7 @@ impl Epochs {
 
     /// Takes the newest state that this node has received while it has no layout.
     pub fn take_offered(&self) -> Option<ClusterState> {
-        self.offered.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.offered.lock().take()
     }
 
     /// Whether a forced recovery makes the current state unusable: not all survivors have stored it yet, or a later
@@ -120,7 +121,7 @@ impl Epochs {
     }
 
     fn offer(&self, state: ClusterState) {
-        let mut offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offered = self.offered.lock();
         let version = |state: &ClusterState| (state.recovery, state.epoch);
         if offered.as_ref().is_none_or(|known| version(known) < version(&state)) {
             *offered = Some(state);

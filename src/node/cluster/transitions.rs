@@ -7,10 +7,11 @@
 //! (`register.rs`) picks one proposal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::Register;
@@ -77,22 +78,22 @@ impl Transitions {
 
     /// Each node's last reported progress; `None` if it did not answer.
     pub fn progress(&self) -> BTreeMap<NodeId, Option<Progress>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.progress.lock().clone()
     }
 
     fn set_progress(&self, progress: BTreeMap<NodeId, Option<Progress>>) {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+        *self.progress.lock() = progress;
     }
 
     /// The nodes that want to join.
     pub fn candidates(&self) -> Vec<Candidate> {
-        let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut candidates = self.candidates.lock();
         candidates.retain(|_, (_, at)| at.elapsed() < CANDIDATE_AGE);
         candidates.values().map(|(candidate, _)| candidate.clone()).collect()
     }
 
     fn heard_of(&self, candidate: Candidate) {
-        let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut candidates = self.candidates.lock();
         candidates.insert(candidate.joiner.id.clone(), (candidate, Instant::now()));
     }
 }

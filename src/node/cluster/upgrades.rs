@@ -10,11 +10,12 @@
 //! before it reports ready.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Register;
@@ -194,7 +195,7 @@ impl Upgrades {
         if self.is_done(layout) {
             return None;
         }
-        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let reported = self.reported.lock().clone();
         let level = self.next_level(&reported);
         let obstacle =
             if reported.is_empty() { None } else { self.obstacle(layout, level, &reported) };
@@ -332,7 +333,7 @@ impl Upgrades {
 
     async fn ask_all(self: &Arc<Self>, layout: &Arc<Layout>) -> BTreeMap<NodeId, ReportedSupport> {
         let reported = self.ask_each(layout, UpgradeAsk::Tell).await;
-        *self.reported.lock().unwrap_or_else(PoisonError::into_inner) = reported.clone();
+        *self.reported.lock() = reported.clone();
         reported
     }
 

@@ -5,9 +5,9 @@
 //! So this is a second line of defence, and its memory is bounded.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use starling_types::OperationId;
@@ -33,7 +33,7 @@ impl Forwarded {
     /// Whether an operation arrives for the first time, as far as is remembered.
     pub fn is_first(&self, operation: OperationId) -> bool {
         let now = Instant::now();
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         recent.forget(now);
         let is_first = recent.known.insert(operation);
         if is_first {
@@ -68,6 +68,6 @@ mod tests {
         tokio::time::advance(REMEMBERED_FOR).await;
         assert!(forwarded.is_first(operation));
         (2..MOST as u128 * 2).for_each(|i| assert!(forwarded.is_first(OperationId::new(i))));
-        assert_eq!(forwarded.recent.lock().expect("not poisoned").known.len(), MOST);
+        assert_eq!(forwarded.recent.lock().known.len(), MOST);
     }
 }

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use starling_storage::{Batch, BatchEntry, Space};
@@ -105,7 +105,7 @@ impl Written {
 impl DeletedRuns {
     /// Call this before a batch is queued.
     pub fn begin(&self, written: &Written) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         for key in &written.keys {
             state.forget_run_with(key);
             *state.under_way.entry(key.clone()).or_default() += 1;
@@ -120,7 +120,7 @@ impl DeletedRuns {
 
     /// Call this once a batch is visible, or has definitely failed.
     pub fn end(&self, written: Written) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         for key in written.keys {
             if let Some(batches) = state.under_way.get_mut(&key) {
                 *batches -= 1;
@@ -143,12 +143,12 @@ impl DeletedRuns {
 
     /// Call this before reading records that may be cached.
     pub fn moment(&self) -> Moment {
-        Moment(self.lock().count)
+        Moment(self.0.lock().count)
     }
 
     /// Caches a run whose records were read after `since`, unless a write may have changed them.
     pub fn remember(&self, run: Run, since: Moment) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.is_unchanged(&run, since) {
             return;
         }
@@ -165,7 +165,7 @@ impl DeletedRuns {
 
     /// The cached run with which a scan of `range` in `order` begins, if the run lies wholly within the range.
     pub fn first_in(&self, range: &KeyRange, order: Order, now_ms: u64) -> Option<Run> {
-        let state = self.lock();
+        let state = self.0.lock();
         let run = match order {
             Order::Ascending => state.first_behind(&range.start),
             Order::Descending => state.runs.get(range.end.as_ref()?),
@@ -176,11 +176,6 @@ impl DeletedRuns {
             is_begun && range.start <= run.first && has_all
         };
         run.filter(is_whole).filter(|run| run.from_ms <= now_ms).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RememberedRuns> {
-        // Poisoning is harmless: no code panics in the middle of an update.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -233,7 +228,7 @@ mod tests {
             let run = Run { lower, upper, first, last, sum: 1, from_ms: 0 };
             runs.remember(run, runs.moment());
         }
-        let state = runs.lock();
+        let state = runs.0.lock();
         assert!(state.bytes <= MOST_BYTES && state.runs.len() > 500, "{}", state.runs.len());
         assert_eq!(state.bytes, state.runs.values().map(Run::bytes).sum::<usize>());
         assert!(state.runs.contains_key(&key(9_999)));

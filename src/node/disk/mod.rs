@@ -9,9 +9,11 @@ mod renewal;
 pub mod skipping;
 mod starts;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::runtime::runner::{Recurring, Report, Stand};
 use crate::runtime::{Phase, Runtime};
@@ -75,7 +77,7 @@ impl Disk {
 
     /// The reason to reject writes, if any.
     pub fn refusal(&self) -> Option<Refusal> {
-        match &*self.lock() {
+        match &*self.condition.lock() {
             Condition::Fine => None,
             Condition::Full | Condition::Exhausted => Some(Refusal::DiskFull),
             Condition::Failing(_) => Some(Refusal::NotServing),
@@ -84,7 +86,7 @@ impl Disk {
 
     /// Describes the disk's failure, if any. A full disk is not a failure.
     pub fn failure(&self) -> Option<String> {
-        match &*self.lock() {
+        match &*self.condition.lock() {
             Condition::Failing(why) => Some(why.clone()),
             _ => None,
         }
@@ -141,7 +143,7 @@ impl Disk {
     /// Checks the disk: regularly, and after a failed write.
     pub fn look(&self) {
         let now = self.condition_now();
-        let before = std::mem::replace(&mut *self.lock(), now.clone());
+        let before = std::mem::replace(&mut *self.condition.lock(), now.clone());
         if now == before {
             return;
         }
@@ -183,10 +185,6 @@ impl Disk {
         let floor = self.runtime.settings.storage.min_free_bytes;
         least_free_bytes(floor, self.store.compaction_bytes())
     }
-
-    fn lock(&self) -> MutexGuard<'_, Condition> {
-        self.condition.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 struct Watch(Arc<Disk>);
@@ -201,7 +199,7 @@ impl Recurring for Watch {
 
     async fn round(&mut self, _report: &Report) -> Stand {
         self.0.look();
-        match &*self.0.lock() {
+        match &*self.0.condition.lock() {
             Condition::Fine => Stand::Done,
             Condition::Full | Condition::Exhausted => Stand::Waiting("room on the disk".into()),
             Condition::Failing(why) => Stand::Failed(why.clone()),
@@ -229,7 +227,7 @@ impl Disk {
 
     /// Fails unless this node accepts deletions now. A full disk accepts them while the reserve lasts.
     pub fn refuse_deletions(&self) -> Result<(), Refusal> {
-        let has_reserve = *self.lock() == Condition::Full;
+        let has_reserve = *self.condition.lock() == Condition::Full;
         if has_reserve { self.refuse_while_failing() } else { self.refuse_writes() }
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::running::RunningMember;
 use super::seats::Seat;
-use super::{Exact, lock, peer_with};
+use super::{Exact, peer_with};
 use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
 use starling_protocol::exact::{MemberId, StateHead};
 use starling_storage::schema::CopyKeys;
@@ -75,7 +75,7 @@ impl Exact {
         cursor: Option<CopyCursor>,
     ) -> Option<ExactAnswer> {
         if cursor.is_none() {
-            let mut sources = lock(&member.sources);
+            let mut sources = member.sources.lock();
             // Hold the view's lock, so that the stored state is not swapped for a new copy during the snapshot. The
             // snapshot contains at least the entries that the view reports as applied.
             let view = member.view.borrow();
@@ -86,7 +86,7 @@ impl Exact {
             sources.0.insert(to, CopySource { snapshot, index, progressed: Instant::now() });
         }
         let (number, keys, snapshot) = {
-            let mut sources = lock(&member.sources);
+            let mut sources = member.sources.lock();
             let source = sources.0.get_mut(&to)?;
             source.progressed = Instant::now();
             source.snapshot.clone()?

@@ -1,13 +1,14 @@
 //! A member's disk I/O, and the detection of a hanging disk (correctness, section 12, rule 9).
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{Exact, lock};
+use super::Exact;
 use starling_storage::{Batch, BoxFuture, Syncing};
 
 /// A disk counts as hanging if one small read or write takes this long.
@@ -30,7 +31,7 @@ pub(super) struct DiskProgress(Arc<Mutex<Instant>>);
 
 impl DiskProgress {
     pub fn note(&self) {
-        *lock(&self.0) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 }
 
@@ -54,7 +55,7 @@ impl<T> DiskWork<T> {
     /// Whether it has made no progress for too long.
     pub fn is_stuck(&mut self, exact: &Exact) -> bool {
         self.queued_bytes = self.queued_bytes.max(exact.writing_bytes.load(Ordering::Relaxed));
-        lock(&self.progress.0).elapsed() >= STUCK_AFTER + time_for(self.queued_bytes)
+        self.progress.0.lock().elapsed() >= STUCK_AFTER + time_for(self.queued_bytes)
     }
 
     /// Resolves when the work is done; never if there is none.

@@ -20,7 +20,7 @@ use super::disk_work::{DiskWork, commit};
 use super::running::{MemberEnd, MemberEvent, Proposer, Reader, RunningMember};
 use super::seats::Seat;
 use super::stored::log_batch;
-use super::{Exact, lock, needed_copies, peer_with, wanted_members};
+use super::{Exact, needed_copies, peer_with, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{ExactAnswer, ExactAsk, Refusal};
@@ -86,7 +86,7 @@ pub(super) struct MemberDriver {
 impl Drop for MemberDriver {
     fn drop(&mut self) {
         let end = Some(self.end.unwrap_or(MemberEnd::Stopped));
-        *lock(&self.running.sources) = CopySources::default();
+        *self.running.sources.lock() = CopySources::default();
         self.running.view.change(|view| {
             (view.copy, view.leader, view.end) = (None, None, end);
             true
@@ -532,7 +532,7 @@ impl MemberDriver {
             LogLimit { entries: u64::MAX, bytes: head.bytes.max(LOG_FOR_COPIES_BYTES) };
         self.member.applied(head);
         let instruments = &self.exact.runtime.instruments;
-        let mut needed = lock(&self.running.sources).needed_after(|id| self.member.matched(id));
+        let mut needed = self.running.sources.lock().needed_after(|id| self.member.matched(id));
         if instruments.has(PlantedBug::LogPurgedByLength) {
             needed = u64::MAX;
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::Exact;
 use super::running::{MemberEvent, MemberView, RunningMember};
 use super::stored::PAGE_BYTES;
-use super::{Exact, lock};
 use crate::layout::Layout;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, Stand};
@@ -73,7 +73,7 @@ impl Exact {
             layout.state.features.exact_buckets().filter_map(|(it, _)| self.member(layout, it));
         let report = |member: Arc<RunningMember>| BuildReport {
             bucket: member.bucket.clone(),
-            indexes: lock(&member.builds).clone(),
+            indexes: member.builds.lock().clone(),
         };
         members.map(report).filter(|report| !report.indexes.is_empty()).collect()
     }
@@ -89,7 +89,7 @@ impl Exact {
                 }
                 None => GroupIndexes::default(),
             };
-            *lock(&member.builds) =
+            *member.builds.lock() =
                 indexes.all.iter().map(|(it, build)| (it.id, build.state(head.keys))).collect();
             let is_outdated = indexes.are_replaced_by(&layout.stamp, declared);
             let running = indexes.all.into_iter().find_map(|(index, build)| match build {

@@ -30,8 +30,10 @@ mod tidying;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use self::routing::GroupRoute;
 use self::running::RunningMember;
@@ -107,7 +109,7 @@ impl Exact {
     /// This node's member of the group that a bucket has in a layout, if one runs.
     fn member(&self, layout: &Layout, bucket: &Bucket) -> Option<Arc<RunningMember>> {
         let group = layout.state.features.exact(bucket)?;
-        let member = lock(&self.members).get(&group.id).cloned()?;
+        let member = self.members.lock().get(&group.id).cloned()?;
         let is_running = member.view.borrow().end.is_none();
         (member.generation == group.generation && is_running).then_some(member)
     }
@@ -143,8 +145,4 @@ fn disk_of(peer: &Arc<Peer>) -> DiskTag {
 /// The node with this data directory, unless it was declared dead.
 pub fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
     layout.peers.iter().find(|peer| disk_of(peer) == disk)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::disk_work::time_for;
-use super::{Exact, disk_of, holders, lock, peer_with};
+use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
 use crate::operation::RequestOptions;
 use crate::peers::calls::PeerFailure;
@@ -53,7 +53,7 @@ pub(super) struct OpenRequest<'a> {
 
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
-        if let Some(route) = lock(&self.exact.routes).get_mut(&self.group) {
+        if let Some(route) = self.exact.routes.lock().get_mut(&self.group) {
             route.open.remove(&self.number.number);
         }
     }
@@ -118,7 +118,7 @@ impl Exact {
             open: BTreeSet::new(),
             leader: None,
         };
-        work(lock(&self.routes).entry(group).or_insert_with(new))
+        work(self.routes.lock().entry(group).or_insert_with(new))
     }
 
     /// Numbers a transaction.

@@ -2,17 +2,18 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::Exact;
 use super::copying::CopySources;
 use super::driver::MemberDriver;
 use super::seats::Seat;
 use super::stored::ExactStoreError;
-use super::{Exact, lock};
 use crate::runtime::watched::Watched;
 use starling_peer::messages::ExactAnswer;
 use starling_protocol::exact::{
@@ -103,7 +104,7 @@ struct FirstCopy<'a> {
 
 impl Drop for FirstCopy<'_> {
     fn drop(&mut self) {
-        let copies = lock(&self.member.under_way).remove(&self.name);
+        let copies = self.member.under_way.lock().remove(&self.name);
         copies.into_iter().flatten().for_each(|copy| drop(copy.send(self.answer.clone())));
     }
 }
@@ -172,7 +173,7 @@ impl RunningMember {
     /// Proposes a transaction, unless a duplicate is running: a slow leader must not append every retry.
     pub async fn transact(&self, transaction: Transaction) -> ExactAnswer {
         let name = (transaction.request.session, transaction.request.number);
-        let joined = match lock(&self.under_way).entry(name) {
+        let joined = match self.under_way.lock().entry(name) {
             Entry::Occupied(mut copies) => {
                 let (copy, response) = oneshot::channel();
                 copies.get_mut().push(copy);

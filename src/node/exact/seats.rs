@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::running::{MemberEnd, RunningMember};
 use super::stored::{ExactStoreError, StateCopy, decode, encode, state_batch};
-use super::{Exact, lock, wanted_members};
+use super::{Exact, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::exact::{
@@ -70,7 +70,7 @@ impl Exact {
         doubts: &[Doubtful],
     ) -> Result<(), ExactStoreError> {
         let is_behind = is_behind && !self.runtime.instruments.has(PlantedBug::MemberIdKept);
-        let seated = lock(&self.seated).clone();
+        let seated = self.seated.lock().clone();
         for group in seated {
             let (first, last) =
                 (CopyKeys::of_group(group).start, CopyKeys { group, copy: u32::MAX }.head());
@@ -97,7 +97,7 @@ impl Exact {
     ) -> Result<(), ExactStoreError> {
         let Some(group) = layout.state.features.exact(bucket) else { return Ok(()) };
         let has_part = || {
-            lock(&self.seated).contains(&group.id)
+            self.seated.lock().contains(&group.id)
                 || wanted_members(layout, bucket).contains(self.own_disk())
         };
         if self.member(layout, bucket).is_some() || !has_part() {
@@ -119,7 +119,7 @@ impl Exact {
                 self.retire(group.id, seat, group.generation, end == MemberEnd::Damaged).await?
             }
         };
-        lock(&self.members).remove(&group.id);
+        self.members.lock().remove(&group.id);
         if group.founding.is_none() {
             return Ok(());
         }
@@ -132,13 +132,13 @@ impl Exact {
             }
         };
         let member = RunningMember::start(self, bucket, group.id, seat, log);
-        lock(&self.members).insert(group.id, member);
+        self.members.lock().insert(group.id, member);
         Ok(())
     }
 
     /// Stops this node's member of a group, waits until its writes are on disk, and returns why it ended.
     async fn stop_member(&self, group: GroupId) -> Result<MemberEnd, ExactStoreError> {
-        let member = lock(&self.members).get(&group).cloned();
+        let member = self.members.lock().get(&group).cloned();
         let end = match member {
             Some(member) => member.stop().await,
             None => MemberEnd::Stopped,
@@ -194,7 +194,7 @@ impl Exact {
         let mut batch = Batch::new();
         seat.replace_all(group, &mut batch);
         CopyKeys { group, copy: seat.copy }.delete(&mut batch);
-        lock(&self.seated).insert(group);
+        self.seated.lock().insert(group);
         self.disk.commit(batch, Syncing::Always).await?;
         if remnant.is_some() {
             tracing::warn!(%group, is_damaged, "this node joins the group of an exact bucket again, as a new member");
@@ -273,8 +273,8 @@ impl Exact {
         CopyKeys::delete_all(group, None, &mut batch);
         batch.delete(Space::Meta, MetaKey::Seat(group));
         self.disk.commit(batch, Syncing::Always).await?;
-        lock(&self.members).remove(&group);
-        lock(&self.seated).remove(&group);
+        self.members.lock().remove(&group);
+        self.seated.lock().remove(&group);
         tracing::info!(%group, "this node has deleted its copy of an exact bucket");
         Ok(())
     }

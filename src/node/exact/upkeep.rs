@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::indexing::IndexRounds;
 use super::running::{MemberEvent, RunningMember};
-use super::{Exact, disk_of, lock, peer_with, wanted_members};
+use super::{Exact, disk_of, peer_with, wanted_members};
 use crate::layout::{Layout, Peer};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
@@ -53,8 +53,8 @@ impl Recurring for SeatRounds {
         }
         let groups: BTreeSet<GroupId> =
             state.features.exact_buckets().map(|(_, it)| it.id).collect();
-        lock(&exact.routes).retain(|group, _| groups.contains(group));
-        let ended = &*lock(&exact.seated) - &groups;
+        exact.routes.lock().retain(|group, _| groups.contains(group));
+        let ended = &*exact.seated.lock() - &groups;
         for group in ended {
             if let Err(error) = exact.leave(&layout, group).await {
                 stand = Stand::Failed(error.to_string());
@@ -62,8 +62,8 @@ impl Recurring for SeatRounds {
         }
         let ring = (state.recovery, state.layout_version, state.transition_id());
         let is_new_ring = self.ring.replace(ring) != Some(ring);
-        for member in lock(&exact.members).values() {
-            lock(&member.sources).forget_idle();
+        for member in exact.members.lock().values() {
+            member.sources.lock().forget_idle();
             member.tell(if is_new_ring { MemberEvent::Wake } else { MemberEvent::Look });
         }
         stand
@@ -138,7 +138,7 @@ impl Exact {
         {
             member.tell(MemberEvent::Differs);
         }
-        let mut lost = lock(&self.lost);
+        let mut lost = self.lost.lock();
         match survey.health() {
             GroupHealth::LostWithWrites | GroupHealth::Disputed => {
                 lost.insert(survey.group.id, survey.offers())
@@ -157,7 +157,7 @@ impl Exact {
     /// The reports of this node's running members.
     pub fn member_reports(&self, layout: &Layout) -> Vec<MemberReport> {
         let report = |member: Arc<RunningMember>| {
-            let offers = lock(&self.lost).get(&member.group).cloned().unwrap_or_default();
+            let offers = self.lost.lock().get(&member.group).cloned().unwrap_or_default();
             let view = member.view.borrow();
             MemberReport {
                 bucket: member.bucket.clone(),
@@ -184,7 +184,7 @@ impl Exact {
         }
         if !wanted.contains(disk) {
             let group = layout.state.features.exact(bucket)?.id;
-            return lock(&self.seated).contains(&group).then_some(ExactTrouble::Leaving);
+            return self.seated.lock().contains(&group).then_some(ExactTrouble::Leaving);
         }
         let Some(member) = member else { return Some(ExactTrouble::NoLeader) };
         let view = member.view.borrow();
@@ -198,7 +198,7 @@ impl Exact {
         match leader.filter(|_| members.has_majority(is_up)) {
             // No voter is left to copy the state from. The group is refounded once the transition is finished.
             None if wanted.live_voters().next().is_none() => None,
-            None if lock(&self.lost).contains_key(&member.group) => Some(ExactTrouble::Lost),
+            None if self.lost.lock().contains_key(&member.group) => Some(ExactTrouble::Lost),
             None => Some(ExactTrouble::NoLeader),
             Some(_) if !is_in || view.is_copying => Some(ExactTrouble::Joining),
             Some(_) if !wanted.are_voters(members) => Some(ExactTrouble::Changing),
@@ -245,7 +245,7 @@ impl Exact {
     /// Counts this node's groups for the metrics.
     fn count_groups(&self, troubles: &[(Bucket, ExactTrouble)]) {
         let metrics = &self.runtime.metrics;
-        metrics.exact_groups("settled", lock(&self.seated).len().saturating_sub(troubles.len()));
+        metrics.exact_groups("settled", self.seated.lock().len().saturating_sub(troubles.len()));
         for (state, trouble) in [
             ("lost", ExactTrouble::Lost),
             ("no-leader", ExactTrouble::NoLeader),

@@ -18,10 +18,11 @@ mod rounds;
 mod too_many_behind;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::duplicate::Claim;
@@ -200,7 +201,8 @@ impl Greetings {
 
     async fn hear(&self, from: &Peer, opinion: Option<Opinion>) {
         let Some(opinion) = opinion else { return };
-        let is_established = self.has_begun.load(Ordering::Relaxed) && !self.greeted().is_empty();
+        let is_established =
+            self.has_begun.load(Ordering::Relaxed) && !self.greeted.lock().is_empty();
         self.past.hear(&from.id, opinion, is_established).await;
     }
 
@@ -266,7 +268,7 @@ impl Greetings {
         let is_accepted = greeted.opinion.is_none_or(|it| it.mark.start == this && !it.is_lacking);
         if greeted.is_kept && is_accepted {
             let has_key = expected.is_some_and(|expected| expected.incarnation == peer.incarnation);
-            let mut all = self.greeted();
+            let mut all = self.greeted.lock();
             let keyed = all.entry(node.clone()).or_default();
             *keyed = has_key.then(|| answer.hello.start()).or(*keyed);
         }
@@ -346,12 +348,12 @@ impl Greetings {
     /// address proofs.
     pub(super) fn is_acquainted(&self, peer: &Peer) -> bool {
         let start = self.peers.starts.note_of(peer).map(|note| note.mark.start);
-        start.is_some() && self.greeted().get(&peer.id) == Some(&start)
+        start.is_some() && self.greeted.lock().get(&peer.id) == Some(&start)
     }
 
     /// Whether a node has stored this start.
     pub(super) fn has_greeted(&self, node: &NodeId) -> bool {
-        self.greeted().contains_key(node)
+        self.greeted.lock().contains_key(node)
     }
 
     /// Whether a majority of the voters has registered this start. Until then, this directory may be an undetected old
@@ -364,9 +366,5 @@ impl Greetings {
         let knowing =
             layout.state.voters().filter(|voter| voter.id == *mine || self.has_greeted(&voter.id));
         knowing.count() > layout.state.voters().count() / 2
-    }
-
-    fn greeted(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<PastBoot>>> {
-        self.greeted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,9 @@
 //! Reacts when a peer reports that this node's data directory is outdated, or that another process has replaced this
 //! one (correctness, section 11, rules 2, 3 and 9).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
@@ -50,7 +52,7 @@ impl OwnPast {
 
     /// How far the directory has recovered, if it is behind.
     pub fn behind(&self) -> Option<Behind> {
-        self.lineage.lock().unwrap_or_else(PoisonError::into_inner).behind
+        self.lineage.lock().behind
     }
 
     /// The report that this start sends to its peers.
@@ -73,7 +75,7 @@ impl OwnPast {
     /// Updates the directory's boot history (`Lineage`): on disk first, fsynced, then in memory.
     pub async fn change(&self, change: impl FnOnce(&mut Lineage)) -> Result<(), CommitError> {
         let _storing = self.storing.lock().await;
-        let before = self.lineage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let before = self.lineage.lock().clone();
         let mut lineage = before.clone();
         change(&mut lineage);
         if lineage != before {
@@ -81,7 +83,7 @@ impl OwnPast {
             // older releases could still open such a snapshot.
             self.disk.directory().promise_level(STARTS_SINCE).await?;
             self.disk.directory().keep_lineage(&lineage).await?;
-            *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) = lineage;
+            *self.lineage.lock() = lineage;
         }
         Ok(())
     }

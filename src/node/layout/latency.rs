@@ -3,9 +3,9 @@
 //! Hedging after the p95 at a bounded cost: Dean and Barroso, *The Tail at Scale* (2013).
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The number of responses that the p95 covers.
@@ -43,18 +43,18 @@ impl Default for Latency {
 impl Latency {
     /// Records a response to a call of any kind.
     pub fn note_response(&self, at: Instant) {
-        *self.responded.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+        *self.responded.lock() = Some(at);
     }
 
     /// Whether the peer's last response is at most this old.
     pub fn has_responded_within(&self, age: Duration) -> bool {
-        let responded = *self.responded.lock().unwrap_or_else(PoisonError::into_inner);
+        let responded = *self.responded.lock();
         responded.is_some_and(|at| at.elapsed() <= age)
     }
 
     /// Records a latency sample.
     pub fn record(&self, took: Duration) {
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.window.lock();
         let at = window.count % WINDOW;
         window.samples_us[at] = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         window.count += 1;

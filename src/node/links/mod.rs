@@ -4,10 +4,11 @@ mod notes;
 mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use self::notes::PullNotes;
@@ -222,7 +223,8 @@ impl Links {
     ) -> Result<ReplicationResponse, SiteFailure> {
         let urls = &site.address.urls;
         let first = *self
-            .first_urls()
+            .first_urls
+            .lock()
             .entry(site.cluster)
             .or_insert_with(|| self.runtime.random.u64() as usize % urls.len().max(1));
         let (mut refusal, mut failures) = (None, BTreeMap::new());
@@ -234,7 +236,7 @@ impl Links {
                 .unwrap_or_else(|_| Err(SiteFailure::Failed("the link is too slow".into())))
             {
                 Ok(response) => {
-                    self.first_urls().insert(site.cluster, index);
+                    self.first_urls.lock().insert(site.cluster, index);
                     return Ok(response);
                 }
                 // Try the next URL even after a refusal: the responder may have an outdated cluster state, or belong to
@@ -265,7 +267,7 @@ impl Links {
                 self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() }).await;
             // A node that is cut off from its cluster confirms nothing, and can't tell that it is the cause.
             if response.as_ref().is_ok_and(|response| !response.held.contains(&true)) {
-                self.first_urls().entry(site.cluster).and_modify(|index| *index += 1);
+                self.first_urls.lock().entry(site.cluster).and_modify(|index| *index += 1);
             }
             response
         });
@@ -280,9 +282,5 @@ impl Links {
         };
         let all: Vec<Vec<bool>> = join_all(asked).await.into_iter().map(held).collect();
         (0..keys.len()).map(|at| all.iter().all(|held| held.get(at) == Some(&true))).collect()
-    }
-
-    fn first_urls(&self) -> MutexGuard<'_, BTreeMap<ClusterId, usize>> {
-        self.first_urls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

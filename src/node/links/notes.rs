@@ -4,9 +4,9 @@
 //! from when the request was sent, so a slow response never understates the lag.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -57,16 +57,21 @@ impl PullNotes {
 
     /// A pull's progress note, with its durations advanced to now.
     pub fn get(&self, id: &PullId) -> PullNote {
-        self.lock().pulls.get(id).map(|dated| self.present_pull(dated)).unwrap_or_default()
+        self.known.lock().pulls.get(id).map(|dated| self.present_pull(dated)).unwrap_or_default()
     }
 
     /// The note of a pull's link, with its durations advanced to now.
     pub fn link(&self, id: &PullId) -> LinkNote {
-        self.lock().links.get(&id.link()).map(|dated| self.present_link(dated)).unwrap_or_default()
+        self.known
+            .lock()
+            .links
+            .get(&id.link())
+            .map(|dated| self.present_link(dated))
+            .unwrap_or_default()
     }
 
     pub fn all(&self) -> AllNotes {
-        let KnownNotes { pulls, links } = &*self.lock();
+        let KnownNotes { pulls, links } = &*self.known.lock();
         AllNotes {
             pulls: pulls.iter().map(|(id, it)| (id.clone(), self.present_pull(it))).collect(),
             links: links.iter().map(|(id, it)| (id.clone(), self.present_link(it))).collect(),
@@ -76,7 +81,7 @@ impl PullNotes {
     /// Stores a progress note unless a newer one is known. `at` is the monotonic time at which its durations were
     /// measured.
     pub fn offer(&self, id: PullId, note: PullNote, at: Duration) {
-        let pulls = &mut self.lock().pulls;
+        let pulls = &mut self.known.lock().pulls;
         if pulls.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
             pulls.insert(id, Dated { note, at });
         }
@@ -86,13 +91,13 @@ impl PullNotes {
     pub fn change_link(&self, id: &PullId, change: impl FnOnce(&mut LinkNote)) {
         let mut note = LinkNote { age_ms: 0, ..self.link(id) };
         change(&mut note);
-        self.lock().links.insert(id.link(), Dated { note, at: self.now() });
+        self.known.lock().links.insert(id.link(), Dated { note, at: self.now() });
     }
 
     /// Forgets all pulls except these.
     pub fn retain(&self, needed: &BTreeSet<PullId>) {
         let (known, links) =
-            (&mut *self.lock(), BTreeSet::from_iter(needed.iter().map(PullId::link)));
+            (&mut *self.known.lock(), BTreeSet::from_iter(needed.iter().map(PullId::link)));
         known.pulls.retain(|id, _| needed.contains(id));
         known.links.retain(|id, _| links.contains(id));
     }
@@ -145,7 +150,7 @@ impl PullNotes {
     /// Takes the newer of these notes. Their durations were measured `age_ms` before `at`.
     fn offer_all(&self, AllNotes { pulls, links }: AllNotes, age_ms: u64, at: Duration) {
         pulls.into_iter().for_each(|(id, note)| self.offer(id, note.aged(age_ms), at));
-        let known = &mut self.lock().links;
+        let known = &mut self.known.lock().links;
         for (id, note) in links {
             let offered = Dated { note: note.aged(age_ms), at };
             let age_of =
@@ -170,10 +175,6 @@ impl PullNotes {
 
     fn now(&self) -> Duration {
         self.parts.runtime.clock.steady()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, KnownNotes> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,9 @@
 //! Its witnesses say how far this site's disks had got.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
@@ -54,18 +56,20 @@ impl Rollback {
         if !self.is_halted(layout) {
             tracing::error!(%bucket, "this site was restored from older copies of its disks; see `starling site status`");
         }
-        let mut noticed = self.lock();
+        let mut noticed = self.noticed.lock();
         *noticed = (*noticed).max(Some(NoticedRollback { era, seen }));
     }
 
     /// The rollback that this node has noticed in the present era.
     pub fn noticed(&self, layout: &Layout) -> Option<NoticedRollback> {
-        self.lock().filter(|noticed| noticed.era >= layout.state.features.site_history().era)
+        self.noticed
+            .lock()
+            .filter(|noticed| noticed.era >= layout.state.features.site_history().era)
     }
 
     /// Forgets a noticed rollback, once no bucket is shared.
     pub fn forget(&self) {
-        *self.lock() = None;
+        *self.noticed.lock() = None;
     }
 
     /// Whether all sharing is stopped until an operator lets this site rejoin.
@@ -91,9 +95,5 @@ impl Rollback {
             count(true) > 0 && count(false) <= usize::from(set.n() - majority(set.n()))
         };
         known.values().any(|lacks| *lacks) && layout.state.partitions.iter().any(is_lost)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<NoticedRollback>> {
-        self.noticed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
 //! The alarms that this node has raised lately.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use starling_telemetry::Metrics;
@@ -50,12 +50,12 @@ impl Alarms {
 
     /// The kinds that were raised lately.
     pub fn lately(&self, metrics: &Metrics) -> Vec<String> {
-        still_reported(&mut self.told.lock().unwrap_or_else(PoisonError::into_inner), metrics)
+        still_reported(&mut self.told.lock(), metrics)
     }
 
     /// Returns the kinds that were raised lately. They are no longer reported, until they are raised again.
     pub fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         let kinds = still_reported(&mut told, metrics);
         told.values_mut().for_each(|(_, until)| *until = Instant::now());
         kinds

@@ -1,7 +1,9 @@
 //! Counts the live copies of each partition, and finds the nodes that quorums depend on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::verdict::CopiesLeft;
 use crate::layout::{Layout, ReplicaSet};
@@ -43,7 +45,7 @@ impl Counted {
     pub fn of(&self, layout: &Layout, lacking: Lacking) -> Arc<Copies> {
         let up = layout.peers.iter().map(|peer| layout.is_up(peer)).collect();
         let cause = (layout.stamp, up, lacking);
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some((_, copies)) = last.as_ref().filter(|(before, _)| *before == cause) {
             return Arc::clone(copies);
         }

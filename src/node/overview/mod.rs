@@ -14,10 +14,11 @@ mod verdict;
 mod views;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::alarms::Alarms;
@@ -140,7 +141,7 @@ impl Overview {
         }
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
-        let mut said = self.said();
+        let mut said = self.said.lock();
         // Discard old "starting" statuses, because such a node may have died since.
         said.retain(|id, said| said.still_counts(id, layout));
         said.extend(answers.into_iter().flatten());
@@ -168,7 +169,7 @@ impl Overview {
 
     /// The nodes that run and do not serve yet.
     fn starting(&self) -> Vec<(NodeId, StartStage)> {
-        let said = self.said();
+        let said = self.said.lock();
         said.iter()
             .filter_map(|(id, said)| Some((id.clone(), said.status.starting.clone()?)))
             .collect()
@@ -176,7 +177,7 @@ impl Overview {
 
     /// The latest status that each node reported while serving, including this node's.
     fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
-        let mut all = self.said().clone();
+        let mut all = self.said.lock().clone();
         all.retain(|id, said| said.still_counts(id, layout));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
@@ -190,13 +191,5 @@ impl Overview {
             all.insert(me.id.clone(), said);
         }
         all
-    }
-
-    fn said(&self) -> MutexGuard<'_, BTreeMap<NodeId, ReportedStatus>> {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn own(&self) -> MutexGuard<'_, Option<(Instant, Status)>> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

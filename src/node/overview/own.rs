@@ -26,10 +26,10 @@ impl Overview {
     /// This node's status. Computed at most once a second.
     pub fn own_status(&self) -> Result<Status, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        let cached = self.own().clone().filter(|(at, _)| at.elapsed() < MEMORY);
+        let cached = self.own.lock().clone().filter(|(at, _)| at.elapsed() < MEMORY);
         let (_, status) = cached.unwrap_or_else(|| {
             let fresh = (Instant::now(), self.look_at_this(&layout));
-            *self.own() = Some(fresh.clone());
+            *self.own.lock() = Some(fresh.clone());
             fresh
         });
         Ok(Status { now_ms: Some(self.runtime.clock.wall_ms()), ..status })
@@ -50,7 +50,7 @@ impl Overview {
     /// Stops reporting the alarms that were raised so far, and returns their kinds.
     pub fn acknowledge_alarms(&self) -> Vec<String> {
         let kinds = self.alarms.acknowledge(&self.runtime.metrics);
-        *self.own() = None;
+        *self.own.lock() = None;
         kinds
     }
 

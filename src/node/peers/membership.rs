@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::future::pending;
 use std::num::{NonZeroU8, NonZeroUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use foca::{
     Config, Foca, Identity, Incarnation, Member, NoCustomBroadcast, Notification, PostcardCodec,
     State, Timer,
 };
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -113,16 +114,12 @@ impl Membership {
 
     /// A node's announcement, if one has arrived.
     pub fn told(&self, node: &NodeId) -> Option<Announcement> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).get(node).cloned()
+        self.told.lock().get(node).cloned()
     }
 
     /// When a peer's state last changed; `None` if not since this node started.
     pub fn since(&self, peer: &Peer) -> Option<Changed> {
-        self.changes().get(&(peer.id.clone(), peer.incarnation)).copied()
-    }
-
-    fn changes(&self) -> MutexGuard<'_, BTreeMap<(NodeId, DataIncarnation), Changed>> {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changed.lock().get(&(peer.id.clone(), peer.incarnation)).copied()
     }
 }
 
@@ -179,7 +176,7 @@ struct Swim {
 impl Peers {
     /// Begins to watch the peers.
     pub fn begin_membership(self: &Arc<Self>) {
-        let outlet = self.membership.outlet.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let outlet = self.membership.outlet.lock().take();
         let layout = self.layout.get().expect("membership begins in a layout");
         let me = Swimmer {
             node: self.runtime.settings.id.clone(),
@@ -394,7 +391,7 @@ impl Swim {
 
     /// When a node that SWIM has not heard of appeared in the layout.
     fn unheard_since(&self, node: &NodeId) -> Instant {
-        let mut unheard = self.unheard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unheard = self.unheard.lock();
         *unheard.entry(node.clone()).or_insert_with(Instant::now)
     }
 
@@ -405,7 +402,7 @@ impl Swim {
             .iter_membership_state()
             .map(|member| (member.id().addr(), (member.state(), member.id())))
             .collect();
-        let mut told = self.peers.membership.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.peers.membership.told.lock();
         for peer in self.current().others() {
             let member = members.get(&(peer.id.clone(), peer.incarnation));
             let state = match member {
@@ -448,7 +445,7 @@ impl Swim {
         let is_listed = |(id, incarnation): &(NodeId, DataIncarnation)| {
             layout.peer(id).is_some_and(|peer| peer.incarnation == *incarnation)
         };
-        let mut changes = peers.membership.changes();
+        let mut changes = peers.membership.changed.lock();
         changes.retain(|peer, _| is_listed(peer));
         changes.insert((peer.id.clone(), peer.incarnation), changed);
     }

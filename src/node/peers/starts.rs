@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -115,7 +116,7 @@ impl Starts {
     /// Applies a new layout: adopts its feature level, and updates the addresses of peers that have moved.
     pub fn follow(&self, layout: &Layout) {
         self.is_enforced.store(layout.state.features.level() >= STARTS_SINCE, Ordering::Relaxed);
-        let known = self.lock();
+        let known = self.known.lock();
         for peer in layout.others() {
             if let Some(address) =
                 known.get(&peer.incarnation).and_then(|it| it.note.address.clone())
@@ -127,7 +128,7 @@ impl Starts {
 
     /// This node's current boot and its disk position.
     pub fn own_mark(&self) -> Mark {
-        let untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
+        let untold = self.untold.lock();
         let synced = self.store.synced_sequence();
         let position = if untold.contains(&synced) { *untold.start() } else { synced };
         Mark { start: self.runtime.opened.boot.this, position }
@@ -149,7 +150,7 @@ impl Starts {
 
     /// Keeps the next write to the store from advancing this node's reported disk position.
     pub fn hide_next_change(&self) {
-        let mut untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut untold = self.untold.lock();
         let synced = self.store.synced_sequence();
         let first = if untold.contains(&synced) { *untold.start() } else { synced };
         *untold = first..=synced + 1;
@@ -159,7 +160,7 @@ impl Starts {
     /// schedules a greeting, which tells the peer why it was refused.
     pub fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
         let Some(mark) = mark.filter(|_| self.is_enforced()) else { return true };
-        let mut all = self.lock();
+        let mut all = self.known.lock();
         let Some(known) = all.get_mut(&from) else { return true };
         let note = &mut known.note;
         if mark.start == note.mark.start && !note.is_lacking && mark.position >= known.settled {
@@ -193,7 +194,7 @@ impl Starts {
     /// happen under one lock, so that no message of an earlier start can be admitted after the check.
     pub fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> Registration {
         let start = hello.start();
-        let mut all = self.lock();
+        let mut all = self.known.lock();
         let is_first = !all.contains_key(&peer.incarnation);
         let first = || KnownStart::new(PeerNote::new(peer.id.clone(), peer.incarnation, start));
         let known = all.entry(peer.incarnation).or_insert_with(first);
@@ -249,7 +250,7 @@ impl Starts {
     /// The data to persist about each peer. Forgets peers that are no longer in the layout.
     pub fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
         let listed = || layout.state.nodes.iter().chain(layout.state.joining());
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         known.retain(|incarnation, _| listed().any(|node| node.incarnation == *incarnation));
         known.values().map(|known| known.note.clone()).collect()
     }
@@ -260,7 +261,7 @@ impl Starts {
         // Allow extra time: on a slow network, a message with a large value arrives after later messages on other
         // lanes.
         let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
-        for known in self.lock().values_mut() {
+        for known in self.known.lock().values_mut() {
             known.lately.push_back((now, known.note.mark.position));
             while let Some(&(_, position)) = known.lately.front().filter(|(at, _)| now - *at >= age)
             {
@@ -292,10 +293,6 @@ impl Starts {
     }
 
     fn with<T>(&self, peer: DataIncarnation, work: impl FnOnce(&mut KnownStart) -> T) -> Option<T> {
-        self.lock().get_mut(&peer).map(work)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<DataIncarnation, KnownStart>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().get_mut(&peer).map(work)
     }
 }

@@ -2,9 +2,10 @@
 //! equal (correctness, section 5). The age of the oldest proof is the *repair debt*.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::layout::{CurrentLayout, Layout, Peer};
@@ -67,12 +68,12 @@ impl Proofs {
 
     /// Sets the node that this one compares with from now on.
     pub fn set_comparing(&self, node: Option<NodeId>) {
-        *self.comparing.lock().unwrap_or_else(PoisonError::into_inner) = node;
+        *self.comparing.lock() = node;
     }
 
     /// Whether a comparison with `node` is running.
     pub fn is_comparing_with(&self, node: &NodeId) -> bool {
-        let comparing = self.comparing.lock().unwrap_or_else(PoisonError::into_inner);
+        let comparing = self.comparing.lock();
         comparing.as_ref() == Some(node)
     }
 
@@ -104,7 +105,7 @@ impl Proofs {
     /// newly shared ones count as proven now.
     pub fn follow(&self) {
         let Some(after) = self.current.get() else { return };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let Some(before) = seen.replace(Arc::clone(&after)) else { return };
         if before.stamp == after.stamp {
             return;
@@ -169,7 +170,7 @@ impl Proofs {
 
     /// Locks the pairs, and applies all pending requests for comparisons.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Pair>> {
-        let mut pairs = self.pairs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pairs = self.pairs.lock();
         for (node, at) in self.runtime.due.take_comparisons() {
             match node {
                 Some(node) => {

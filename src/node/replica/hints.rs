@@ -14,10 +14,11 @@
 //! not remove the hint for a newer one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
@@ -127,7 +128,7 @@ impl Hints {
                 None => break,
             }
         }
-        *self.lock() = counted;
+        *self.kept.lock() = counted;
         Ok(())
     }
 
@@ -138,48 +139,44 @@ impl Hints {
 
     /// Notes that a hinted record is about to be sent to others under a purge number.
     pub fn note_told(&self, vnode: VnodeId, number: PurgeNumber) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         let last = told.entry(vnode).or_default();
         *last = number.max(*last);
     }
 
     /// The highest purge number that [`Self::note_told`] has noted for a vnode.
     pub fn told_under(&self, vnode: VnodeId) -> PurgeNumber {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told.lock();
         told.get(&vnode).copied().unwrap_or_default()
     }
 
     /// Whether there are hints for a node, according to the in-memory counts.
     pub fn has_for(&self, node: &NodeId) -> bool {
-        self.lock().get(&Some(node.clone())).is_some_and(|kept| kept.count > 0)
+        self.kept.lock().get(&Some(node.clone())).is_some_and(|kept| kept.count > 0)
     }
 
     /// Bytes of all hints.
     pub fn bytes(&self) -> u64 {
-        self.lock().values().map(|kept| kept.bytes).sum()
+        self.kept.lock().values().map(|kept| kept.bytes).sum()
     }
 
     /// The targets that have hints, according to the in-memory counts.
     pub fn targets(&self) -> Vec<Target> {
-        self.lock().iter().filter(|(_, kept)| kept.count > 0).map(|(t, _)| t.clone()).collect()
+        self.kept.lock().iter().filter(|(_, kept)| kept.count > 0).map(|(t, _)| t.clone()).collect()
     }
 
     pub fn add(&self, target: &Target, bytes: u64, since_ms: u64) {
-        add(&mut self.lock(), target, bytes, since_ms);
+        add(&mut self.kept.lock(), target, bytes, since_ms);
     }
 
     pub fn remove(&self, target: &Target, bytes: u64) {
-        let mut all = self.lock();
+        let mut all = self.kept.lock();
         let Some(kept) = all.get_mut(target) else { return };
         kept.count = kept.count.saturating_sub(1);
         kept.bytes = kept.bytes.saturating_sub(bytes);
         if kept.count == 0 {
             all.remove(target);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Target, HintFigures>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -357,6 +354,6 @@ impl Hints {
             bytes: kept.bytes,
             oldest_seconds: time.age_ms(kept.oldest_ms) / 1_000,
         };
-        self.lock().iter().map(view).collect()
+        self.kept.lock().iter().map(view).collect()
     }
 }

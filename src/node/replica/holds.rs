@@ -2,9 +2,9 @@
 //! deletes data that has moved to another node (correctness, section 8).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ impl Holds {
     }
 
     fn present(&self) -> MutexGuard<'_, BTreeMap<BackupId, Hold>> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         held.retain(|_, hold| Instant::now() < hold.until);
         held
     }

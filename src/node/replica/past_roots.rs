@@ -8,8 +8,8 @@
 //! wrong data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::layout::Layout;
@@ -44,7 +44,7 @@ impl PastRoots {
             }
         };
         let findings = vnodes.findings();
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         if kept.findings != findings {
             *kept = EpochRoots { findings, roots: BTreeMap::new() };
         }
@@ -61,13 +61,9 @@ impl PastRoots {
     /// Whether `root` is one of the vnode's recorded roots. Always false during a transition: a node that receives a
     /// vnode needs all of its current data.
     pub fn had(&self, layout: &Layout, vnodes: &Vnodes, vnode: VnodeId, root: u64) -> bool {
-        let kept = self.lock();
+        let kept = self.0.lock();
         layout.state.transition.is_none()
             && kept.findings == vnodes.findings()
             && kept.roots.get(&vnode).is_some_and(|roots| roots.contains(&root))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, EpochRoots> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,9 +3,9 @@
 //! one, the key stays in quarantine, and reads of it fail, until an operator accepts the loss.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::directory::{Directory, DirectoryError};
@@ -56,16 +56,16 @@ impl Quarantine {
 
     /// Adds a key whose record was found damaged.
     pub(super) fn add(&self, place: &Place) {
-        self.lock().insert(place.key().clone());
+        self.keys.lock().insert(place.key().clone());
     }
 
     pub fn has(&self, place: &Place) -> bool {
-        let keys = self.lock();
+        let keys = self.keys.lock();
         !keys.is_empty() && keys.contains(place.key())
     }
 
     pub fn count(&self) -> usize {
-        self.lock().len()
+        self.keys.lock().len()
     }
 
     pub fn has_any_of(&self, vnode: VnodeId) -> bool {
@@ -74,7 +74,7 @@ impl Quarantine {
 
     /// The first key in a range of `Space::Records`.
     pub fn first_in(&self, range: &KeyRange, order: Order) -> Option<Bytes> {
-        let keys = self.lock();
+        let keys = self.keys.lock();
         if range.is_empty() {
             return None;
         }
@@ -88,11 +88,11 @@ impl Quarantine {
     /// Removes the keys of a vnode that was dropped.
     pub fn forget(&self, vnode: VnodeId) {
         let range = vnode_range(vnode);
-        self.lock().retain(|key| !range.contains(key));
+        self.keys.lock().retain(|key| !range.contains(key));
     }
 
     pub fn forget_key(&self, place: &Place) {
-        self.lock().remove(place.key());
+        self.keys.lock().remove(place.key());
     }
 
     /// All quarantined keys, with their vnodes.
@@ -101,10 +101,6 @@ impl Quarantine {
             let (vnode, path) = parse_record_key(key).ok()?;
             Some(Place::new(vnode, path))
         };
-        self.lock().iter().filter_map(places).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<Bytes>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock().iter().filter_map(places).collect()
     }
 }

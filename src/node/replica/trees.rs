@@ -6,11 +6,12 @@
 //! *in doubt*, and is rebuilt before it is compared again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::disk::directory::{Directory, DirectoryError};
@@ -83,12 +84,12 @@ impl Trees {
 
     /// Works on one tree.
     pub fn with<T>(&self, vnode: VnodeId, shape: Shape, work: impl FnOnce(&mut Tree) -> T) -> T {
-        work(self.lock().entry(vnode).or_insert_with(|| Tree::empty(shape)))
+        work(self.trees.lock().entry(vnode).or_insert_with(|| Tree::empty(shape)))
     }
 
     /// The roots of some vnodes.
     pub fn roots(&self, vnodes: &[VnodeId]) -> Vec<u64> {
-        let trees = self.lock();
+        let trees = self.trees.lock();
         vnodes.iter().map(|vnode| trees.get(vnode).map_or(0, Tree::root)).collect()
     }
 
@@ -101,30 +102,28 @@ impl Trees {
 
     /// The numbers of deleted records on this node.
     pub fn deleted(&self) -> DeletedCounts {
-        self.deleted_by_vnode().values().fold(DeletedCounts::default(), |sum, counts| {
-            DeletedCounts {
-                tombstones: sum.tombstones + counts.tombstones,
-                husks: sum.husks + counts.husks,
-            }
+        self.deleted.lock().values().fold(DeletedCounts::default(), |sum, counts| DeletedCounts {
+            tombstones: sum.tombstones + counts.tombstones,
+            husks: sum.husks + counts.husks,
         })
     }
 
     /// Marks a vnode's tree as possibly wrong, so that it is rebuilt.
     pub fn doubt(&self, vnode: VnodeId) {
-        self.doubts().insert(vnode);
+        self.in_doubt.lock().insert(vnode);
     }
 
     /// Forgets the tree of a vnode that was dropped.
     pub fn forget(&self, vnode: VnodeId) {
-        let is_being_read = !self.are_loaded() || self.being_remade().contains(&vnode);
-        self.lock().remove(&vnode);
+        let is_being_read = !self.are_loaded() || self.being_remade.lock().contains(&vnode);
+        self.trees.lock().remove(&vnode);
         if is_being_read {
             // The read under way may bring back digests from before the drop.
             self.doubt(vnode);
         } else {
-            self.doubts().remove(&vnode);
+            self.in_doubt.lock().remove(&vnode);
         }
-        self.deleted_by_vnode().remove(&vnode);
+        self.deleted.lock().remove(&vnode);
     }
 
     /// Whether the digests on disk have been loaded.
@@ -134,28 +133,28 @@ impl Trees {
 
     /// All vnodes that hold anything, once the trees are loaded; possibly others too.
     pub fn known(&self) -> BTreeSet<VnodeId> {
-        let mut known: BTreeSet<VnodeId> = self.lock().keys().copied().collect();
+        let mut known: BTreeSet<VnodeId> = self.trees.lock().keys().copied().collect();
         // Husks and damaged digests are in no tree.
-        known.extend(self.deleted_by_vnode().keys());
-        known.extend(self.doubts().iter());
+        known.extend(self.deleted.lock().keys());
+        known.extend(self.in_doubt.lock().iter());
         known
     }
 
     /// Whether a vnode's tree may be wrong.
     pub fn is_in_doubt(&self, vnode: VnodeId) -> bool {
         // Hold both locks: a rebuild moves the vnode from one set to the other.
-        let doubts = self.doubts();
-        doubts.contains(&vnode) || self.being_remade().contains(&vnode)
+        let doubts = self.in_doubt.lock();
+        doubts.contains(&vnode) || self.being_remade.lock().contains(&vnode)
     }
 
     /// The vnodes whose trees have to be rebuilt.
     pub fn in_doubt(&self) -> Vec<VnodeId> {
-        self.doubts().iter().copied().collect()
+        self.in_doubt.lock().iter().copied().collect()
     }
 
     fn count(&self, vnode: VnodeId, tree_entry: TreeEntry, by: i64) {
         let Some((kind, _)) = tree_entry.deleted() else { return };
-        let mut deleted = self.deleted_by_vnode();
+        let mut deleted = self.deleted.lock();
         let counts = deleted.entry(vnode).or_default();
         match kind {
             DeletedKind::Tombstones => counts.tombstones += by,
@@ -163,22 +162,6 @@ impl Trees {
             // A dated entry does not show whether the key still has a live value. The census counts these keys instead.
             DeletedKind::Dated => {}
         }
-    }
-
-    fn deleted_by_vnode(&self) -> MutexGuard<'_, HashMap<VnodeId, DeletedCounts>> {
-        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<VnodeId, Tree>> {
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn doubts(&self) -> MutexGuard<'_, BTreeSet<VnodeId>> {
-        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn being_remade(&self) -> MutexGuard<'_, BTreeSet<VnodeId>> {
-        self.being_remade.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Builds the trees from the digests on disk. A damaged entry puts its tree in doubt.
@@ -201,7 +184,7 @@ impl Trees {
                 None => break,
             }
         }
-        self.deleted_by_vnode().clear();
+        self.deleted.lock().clear();
         self.count_deleted(store, undated()).await?;
         self.are_loaded.store(true, Ordering::SeqCst);
         Ok(())
@@ -214,7 +197,7 @@ impl Trees {
         vnode: VnodeId,
         store: &dyn Store,
     ) -> Result<(), ReadError> {
-        self.deleted_by_vnode().remove(&vnode);
+        self.deleted.lock().remove(&vnode);
         self.count_deleted(store, vnode_range(vnode)).await
     }
 
@@ -244,15 +227,15 @@ impl Replica {
     /// Rebuilds a vnode's tree from the digests on disk, one group of leaves after another. Records may
     /// change meanwhile.
     pub async fn remake_tree(self: &Arc<Self>, vnode: VnodeId) -> Result<(), ReadError> {
-        self.trees.being_remade().insert(vnode);
+        self.trees.being_remade.lock().insert(vnode);
         // Clear the rebuild request before reading. A request that arrives during the rebuild may concern data already
         // read, so it must stay pending.
-        self.trees.doubts().remove(&vnode);
+        self.trees.in_doubt.lock().remove(&vnode);
         let remade = self.remake_all_leaves(vnode).await;
         if remade.is_err() {
             self.trees.doubt(vnode);
         }
-        self.trees.being_remade().remove(&vnode);
+        self.trees.being_remade.lock().remove(&vnode);
         remade
     }
 

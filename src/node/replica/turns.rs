@@ -5,10 +5,11 @@
 //! reaches that replica. If the writer is lost, its turn expires after one second, and siblings are possible.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::{HashMap, HashMapExt};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
@@ -64,7 +65,7 @@ impl Turns {
     }
 
     fn take_if_free(&self, path: &KeyPath, writer: Writer) -> bool {
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         let is_free = !keys.turns.contains_key(path);
         if is_free {
             keys.begin(path, writer);
@@ -79,7 +80,7 @@ impl Turns {
 
     async fn wait_for_turn(&self, path: &KeyPath, writer: Writer, deadline: Instant) -> bool {
         let mut granted = {
-            let mut keys = lock(&self.keys);
+            let mut keys = self.keys.lock();
             let Some(turn) = keys.turns.get_mut(path) else {
                 keys.begin(path, writer);
                 return true;
@@ -89,14 +90,14 @@ impl Turns {
             granted
         };
         loop {
-            let until = lock(&self.keys).turns.get(path).map_or(deadline, |turn| turn.until);
+            let until = self.keys.lock().turns.get(path).map_or(deadline, |turn| turn.until);
             tokio::select! {
                 biased;
                 granted = &mut granted => return granted.is_ok(),
                 () = sleep_until(until.min(deadline)) => {}
             }
             let now = Instant::now();
-            lock(&self.keys).end_if(path, |turn| turn.until <= now);
+            self.keys.lock().end_if(path, |turn| turn.until <= now);
             if now >= deadline {
                 // The turn may have come at this very moment.
                 return granted.try_recv().is_ok();
@@ -126,7 +127,8 @@ impl Turns {
     /// Ends the turn of another node's write, if it has one.
     pub fn end(&self, path: &KeyPath, writer: Option<&RequestId>) {
         if let Some(writer) = writer {
-            lock(&self.keys)
+            self.keys
+                .lock()
                 .end_if(path, |turn| matches!(&turn.writer, Writer::Remote(id) if id == writer));
         }
     }
@@ -166,12 +168,8 @@ impl Keys {
 
 impl Drop for OwnTurn {
     fn drop(&mut self) {
-        lock(&self.keys).end_if(&self.path, |turn| turn.writer == self.writer);
+        self.keys.lock().end_if(&self.path, |turn| turn.writer == self.writer);
     }
-}
-
-fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
-    keys.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -208,7 +206,7 @@ mod tests {
         turns.end(&key, Some(&writer(2)));
         assert_eq!((&mut third).now_or_never(), Some(true));
         turns.end(&key, Some(&writer(3)));
-        assert!(lock(&turns.keys).turns.is_empty());
+        assert!(turns.keys.lock().turns.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -243,6 +241,6 @@ mod tests {
             }
             tokio::time::advance(2 * LONGEST).await;
         }
-        assert!(lock(&turns.keys).turns.len() <= 2 * MANY);
+        assert!(turns.keys.lock().turns.len() <= 2 * MANY);
     }
 }

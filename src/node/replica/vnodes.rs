@@ -9,10 +9,11 @@
 //! unclean stop begins a new era, which retires all actors at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
@@ -405,6 +406,6 @@ impl Vnodes {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut HashMap<VnodeId, Meta>) -> T) -> T {
-        work(&mut self.metas.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.metas.lock())
     }
 }

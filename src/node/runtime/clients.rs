@@ -7,9 +7,9 @@
 //! | the same two measures, at the peers with which this node exchanges data | harm to other nodes' clients |
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Clients suffer if their p99 exceeds the usual p99 by this factor, and by at least [`UNNOTICED`].
@@ -113,19 +113,19 @@ impl Clients {
 
     /// Whether clients are being served: by this node, or by a peer with which it exchanges data.
     pub(super) fn are_served(&self) -> bool {
-        self.in_flight.load(Relaxed) > 0 || self.lock().peer_served.is_some_and(is_recent)
+        self.in_flight.load(Relaxed) > 0 || self.strain.lock().peer_served.is_some_and(is_recent)
     }
 
     /// Records how long new foreground work has waited. A single long wait counts little.
     pub(super) fn note_wait(&self, wait: Duration) {
-        let (mut strain, wait) = (self.lock(), wait.min(2 * CROWDED));
+        let (mut strain, wait) = (self.strain.lock(), wait.min(2 * CROWDED));
         strain.wait = Some((strain.wait.unwrap_or(wait) * (WAITS - 1) + wait) / WAITS);
     }
 
     /// The strain to report to a peer that does background work. `None` if no client was served lately.
     pub fn tell(&self) -> Option<f64> {
         let (own, begun) = (self.own_strain(), self.begun());
-        let told = &mut self.lock().told;
+        let told = &mut self.strain.lock().told;
         if told.0 != begun {
             *told = (begun, Some(Instant::now()));
         }
@@ -134,7 +134,7 @@ impl Clients {
 
     /// Records the strain that a peer has reported.
     pub fn hear(&self, theirs: f64) {
-        let mut strain = self.lock();
+        let mut strain = self.strain.lock();
         strain.peer_served = Some(Instant::now());
         if theirs >= strain.heard() {
             strain.heard = Some((theirs.min(1.0), Instant::now()));
@@ -144,7 +144,7 @@ impl Clients {
     /// The local strain, ignoring peers. Call this only for background work, because each call is taken as a sign that
     /// such work is running: see [`FORGOTTEN_AFTER`].
     fn own_strain(&self) -> f64 {
-        let mut strain = self.lock();
+        let mut strain = self.strain.lock();
         strain.judge(&self.latencies);
         let beyond = strain.wait.unwrap_or(CROWDED).saturating_sub(FREE);
         strain.of_latency.max(beyond.div_duration_f64(CROWDED - FREE).min(1.0))
@@ -153,11 +153,7 @@ impl Clients {
     /// The higher of the local strain and the strain that peers report.
     pub(super) fn strain(&self) -> f64 {
         let own = self.own_strain();
-        own.max(self.lock().heard())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Strain> {
-        self.strain.lock().unwrap_or_else(PoisonError::into_inner)
+        own.max(self.strain.lock().heard())
     }
 }
 

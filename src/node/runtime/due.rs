@@ -1,8 +1,8 @@
 //! Signals that trigger background work ahead of its schedule. The sender need not know the part that does the work.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ impl Due {
 
     /// Triggers a comparison of all vnodes shared with a node, or with every node.
     pub fn compare(&self, node: Option<&NodeId>) {
-        let mut comparisons = self.comparisons.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut comparisons = self.comparisons.lock();
         comparisons.insert(node.cloned(), Instant::now());
         drop(comparisons);
         self.comparing.notify_one();
@@ -55,7 +55,7 @@ impl Due {
 
     /// The comparisons that were asked for since the last call.
     pub fn take_comparisons(&self) -> BTreeMap<Option<NodeId>, Instant> {
-        std::mem::take(&mut *self.comparisons.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.comparisons.lock())
     }
 }
 

@@ -8,8 +8,9 @@
 //! A restart reads the wall clock again, so stored dates may lie in the future. Code that finds such a date replaces it
 //! with the current time. So an item may wait longer than necessary, but never forever or too briefly.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::runtime::Runtime;
 use crate::runtime::seams::Clock;
@@ -62,7 +63,7 @@ impl<'a> LocalTime<'a> {
 
     /// Returns the current time, and the earliest time from which items age.
     fn read(self) -> (u64, u64) {
-        let mut last = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.reading.lock();
         let (wall_ms, steady) = (self.clock.wall_ms(), self.clock.steady());
         let Some(reading) = *last else {
             *last = Some(ClockReading { wall_ms, steady, counts_from_ms: 0 });

@@ -15,9 +15,10 @@ pub mod tally;
 mod tasks;
 pub mod watched;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::memory::Memory;
@@ -183,14 +184,14 @@ impl Runtime {
 
     /// Creates the stamp for a new version. `after_s` is the date of the key's last change ([`Hlc::tick_after`]).
     pub fn next_stamp(&self, after_s: Option<u64>) -> HlcStamp {
-        let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hlc = self.hlc.lock();
         hlc.tick_after(self.clock.wall_ms(), after_s)
     }
 
     /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the wall time and the
     /// latest stamp seen.
     pub fn shared_ms(&self) -> u64 {
-        let hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
+        let hlc = self.hlc.lock();
         hlc.now_ms(self.clock.wall_ms())
     }
 
@@ -208,7 +209,7 @@ impl Runtime {
     }
 
     fn adopt(&self, stamp: HlcStamp) -> Option<Drift> {
-        let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hlc = self.hlc.lock();
         hlc.observe(stamp, self.clock.wall_ms()).err()
     }
 
@@ -223,7 +224,7 @@ impl Runtime {
 
     /// Whether a clock drift warning is due. If so, restarts the interval.
     fn is_drift_to_be_told(&self) -> bool {
-        let mut told = self.drift_told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.drift_told.lock();
         let is_due = told.is_none_or(|told| told.elapsed() >= TELL_OF_DRIFT_EVERY);
         if is_due {
             *told = Some(Instant::now());

@@ -1,10 +1,10 @@
 //! Remembers recent quorum reads, called *proofs*. If a later read returns everything that a proof returned, that read
 //! is no staler than the proof's age (correctness, section 17).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 
 /// Beyond this number, the least recently used proof is forgotten.
 const MOST_PROOFS: usize = 65_536;
@@ -32,7 +32,7 @@ impl<T: Clone> RecentReads<T> {
     /// Returns a proof's result and age in ms, unless it is older than `bound_ms`. The age is at least 1, because 0
     /// stands for a quorum read.
     pub fn within(&self, hash: u128, bound_ms: u32, now: Duration) -> Option<(T, u32)> {
-        let mut proofs = self.lock();
+        let mut proofs = self.0.lock();
         let proof = proofs.get(&hash)?;
         let age_ms =
             u32::try_from(now.saturating_sub(proof.begun).as_nanos().div_ceil(1_000_000)).ok()?;
@@ -41,7 +41,7 @@ impl<T: Clone> RecentReads<T> {
 
     /// Stores a proof, unless a newer one is stored.
     pub fn remember(&self, hash: u128, proof: ReadProof<T>) {
-        let mut proofs = self.lock();
+        let mut proofs = self.0.lock();
         if proofs.get(&hash).is_none_or(|known| known.begun <= proof.begun) {
             proofs.put(hash, proof);
         }
@@ -51,11 +51,7 @@ impl<T: Clone> RecentReads<T> {
     }
 
     pub fn forget(&self, hash: u128) {
-        self.lock().pop(&hash);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LruCache<u128, ReadProof<T>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().pop(&hash);
     }
 }
 
@@ -81,6 +77,6 @@ mod tests {
             assert!(reads.within(0, 1, Duration::ZERO).is_some());
         }
         assert_eq!(reads.within(1, 1, Duration::ZERO), None);
-        assert_eq!(reads.lock().len(), MOST_PROOFS);
+        assert_eq!(reads.0.lock().len(), MOST_PROOFS);
     }
 }

@@ -5,10 +5,11 @@
 //! operators what runs, since when, how far it is, and what it waits for.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::runtime::Runtime;
@@ -68,21 +69,21 @@ impl Report {
 
     /// Reports what the present round is doing.
     pub fn at(&self, text: impl Into<String>) {
-        self.lock().at = Some(text.into());
+        self.0.lock().at = Some(text.into());
     }
 
     fn begin(&self) {
-        let mut told = self.lock();
+        let mut told = self.0.lock();
         (told.stand, told.since, told.at) = (None, Instant::now(), None);
     }
 
     fn end(&self, stand: Stand) {
-        let mut told = self.lock();
+        let mut told = self.0.lock();
         (told.stand, told.since, told.at) = (Some(stand), Instant::now(), None);
     }
 
     fn view(&self) -> TaskView {
-        let told = self.lock();
+        let told = self.0.lock();
         let (state, detail) = match &told.stand {
             None => (TaskState::Running, told.at.clone()),
             Some(Stand::Done) => (TaskState::Idle, None),
@@ -91,10 +92,6 @@ impl Report {
         };
         let since_seconds = told.since.elapsed().as_secs_f64();
         TaskView { name: told.name, state, since_seconds, detail }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Status> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -105,13 +102,13 @@ pub struct Reports(Mutex<Vec<Report>>);
 impl Reports {
     fn add(&self, name: &'static str) -> Report {
         let report = Report::new(name);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(report.clone());
+        self.0.lock().push(report.clone());
         report
     }
 
     /// The status of each task for operators, in the order in which the tasks were started.
     pub fn view(&self) -> Vec<TaskView> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(Report::view).collect()
+        self.0.lock().iter().map(Report::view).collect()
     }
 }
 

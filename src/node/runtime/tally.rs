@@ -1,10 +1,10 @@
 //! Statistics of clients' key requests: totals since the start, and latencies of the last minute.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use starling_api::codes::Code;
@@ -166,7 +166,7 @@ impl Tally {
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock();
         recent.turn();
         recent
     }

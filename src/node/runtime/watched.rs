@@ -15,6 +15,7 @@ pub struct Watched<T> {
 
 #[derive(Debug)]
 struct WatchedValue<T> {
+    /// The standard lock, because its guard is part of a released signature.
     value: RwLock<T>,
     changed: Notify,
 }

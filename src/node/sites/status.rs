@@ -1,9 +1,9 @@
 //! Shows the pulls in `GET /v1/sites` and in metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::Sharing;
 use crate::layout::Layout;
@@ -26,7 +26,7 @@ pub(super) struct FetchCounts(Mutex<BTreeMap<(ClusterId, Bucket), FetchCount>>);
 
 impl FetchCounts {
     pub fn add<'a>(&self, id: &PullId, records: impl Iterator<Item = &'a Bytes>) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let count = counts.entry((id.cluster, id.bucket.clone())).or_default();
         for record in records {
             count.records += 1;
@@ -35,7 +35,7 @@ impl FetchCounts {
     }
 
     fn of(&self, id: &PullId) -> FetchCount {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         counts.get(&(id.cluster, id.bucket.clone())).copied().unwrap_or_default()
     }
 }

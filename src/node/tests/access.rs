@@ -1,8 +1,10 @@
 //! The validity and revocation of access tokens in whole clusters.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::world::{World, address, id};
 use crate::AdminFile;
@@ -28,15 +30,15 @@ fn own(node: usize, time: u8) -> BearerToken {
 
 impl AdminFile for File {
     fn token(&self) -> AdminToken {
-        own(self.node, self.present.lock().expect("no panic").0).as_admin()
+        own(self.node, self.present.lock().0).as_admin()
     }
 
     fn is_new(&self) -> bool {
-        self.present.lock().expect("no panic").1
+        self.present.lock().1
     }
 
     fn renew(&self) -> BoxFuture<'_, io::Result<AdminToken>> {
-        let mut present = self.present.lock().expect("no panic");
+        let mut present = self.present.lock();
         *present = (present.0 + 1, true);
         Box::pin(std::future::ready(Ok(own(self.node, present.0).as_admin())))
     }

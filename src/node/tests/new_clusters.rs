@@ -1,7 +1,9 @@
 //! Copied data directories that begin a new cluster.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::world::{World, address, id, keys, path, reading, values_of};
 use crate::operation::{ChangeRequest, JoinRequest, Service};
@@ -92,7 +94,7 @@ async fn one_folder_with_its_old_settings_sends_nothing_to_the_running_cluster()
     let seen = Arc::clone(&called);
     world.network.set_witness(Arc::new(move |from, to, _, _| {
         if *from == address(8) && to != from {
-            seen.lock().expect("not poisoned").push(to.clone());
+            seen.lock().push(to.clone());
         }
     }));
     let mut world = world.configure(|settings| settings.initial_nodes[0].peer = address(8));
@@ -104,7 +106,7 @@ async fn one_folder_with_its_old_settings_sends_nothing_to_the_running_cluster()
     world.settle().await;
     let read = second.node.get(reading(&path("b", "k"), Level::Quorum));
     assert_eq!(values_of(&read.await.expect("it serves")), ["v"]);
-    assert_eq!(*called.lock().expect("not poisoned"), []);
+    assert_eq!(*called.lock(), []);
 }
 
 #[tokio::test(start_paused = true)]

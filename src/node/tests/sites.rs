@@ -4,9 +4,10 @@
 mod troubles;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
@@ -27,15 +28,15 @@ struct Internet(Mutex<BTreeMap<String, Arc<Node>>>);
 
 impl Internet {
     fn node(&self, url: &str) -> Result<Arc<Node>, SiteFailure> {
-        self.0.lock().unwrap().get(url).cloned().ok_or(SiteFailure::Failed("no connection".into()))
+        self.0.lock().get(url).cloned().ok_or(SiteFailure::Failed("no connection".into()))
     }
 
     fn connect(&self, url: &str, world: &World) {
-        self.0.lock().unwrap().insert(url.into(), Arc::clone(node(world)));
+        self.0.lock().insert(url.into(), Arc::clone(node(world)));
     }
 
     async fn cut(&self, url: &str) {
-        self.0.lock().unwrap().remove(url);
+        self.0.lock().remove(url);
         sleep(Duration::from_secs(2)).await;
     }
 }
@@ -79,7 +80,7 @@ fn key() -> KeyPath {
 }
 
 async fn site(internet: &Arc<Internet>, url: &str, world: World) -> World {
-    let number = internet.0.lock().unwrap().len() as u64;
+    let number = internet.0.lock().len() as u64;
     let world = world.into_site(number, Arc::clone(internet) as _).started().await;
     internet.connect(url, &world);
     world
@@ -279,7 +280,7 @@ async fn restart_with_clock(world: &mut World, ahead_ms: i64) {
 async fn a_pull_leaves_a_node_that_is_cut_off_from_its_cluster() {
     let (internet, fra, nyc) = two_sites(3).await;
     share(&fra, &nyc).await;
-    internet.0.lock().unwrap().insert("fra-2".into(), Arc::clone(&fra.member(2).node));
+    internet.0.lock().insert("fra-2".into(), Arc::clone(&fra.member(2).node));
     let both = SiteChange { urls: vec!["fra".into(), "fra-2".into()], ..<_>::default() };
     order(&nyc, "fra", SiteOrder::Put(both)).await.unwrap();
     fra.network.isolate(&address(1));

@@ -1,11 +1,12 @@
 //! A cluster in one process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::clocks::TestClock;
@@ -307,7 +308,7 @@ impl World {
 
     /// The clocks of a machine, whether its node runs or not.
     pub(super) fn clock(&self, i: usize) -> Arc<TestClock> {
-        let mut clocks = self.clocks.lock().expect("not poisoned");
+        let mut clocks = self.clocks.lock();
         Arc::clone(clocks.entry(i).or_insert_with(|| Arc::new(TestClock::new(self.begun))))
     }
 

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -104,51 +104,51 @@ impl Incoming {
 
     /// The transition in which this node began to receive a vnode.
     pub fn begun_by(&self, vnode: VnodeId) -> Option<TransitionId> {
-        self.lock().get(&vnode).map(|taken| taken.by)
+        self.vnodes.lock().get(&vnode).map(|taken| taken.by)
     }
 
     /// The progress of all vnodes.
     pub fn all(&self) -> impl Iterator<Item = (VnodeId, TakenIn)> + use<> {
-        self.lock().clone().into_iter()
+        self.vnodes.lock().clone().into_iter()
     }
 
     /// Forgets the progress made in other transitions.
     pub fn keep(&self, by: Option<TransitionId>) {
-        let mut vnodes = self.lock();
+        let mut vnodes = self.vnodes.lock();
         let before = vnodes.len();
         vnodes.retain(|_, taken| Some(taken.by) == by);
-        self.untouched().retain(|vnode| vnodes.contains_key(vnode));
+        self.untouched.lock().retain(|vnode| vnodes.contains_key(vnode));
         if vnodes.len() < before || by.is_none() {
-            self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            self.failures.lock().clear();
             self.bytes.store(0, Ordering::Relaxed);
-            *self.marks.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.marks.lock() = None;
         }
     }
 
     /// Registers a vnode that will be received and is still empty here.
     pub fn begin_empty(&self, vnode: VnodeId, taken: TakenIn) {
         self.set(vnode, taken);
-        self.untouched().insert(vnode);
+        self.untouched.lock().insert(vnode);
     }
 
     /// Notes that a vnode is being fetched. Returns whether nothing of it was fetched before.
     pub fn touch(&self, vnode: VnodeId) -> bool {
-        self.untouched().remove(&vnode)
+        self.untouched.lock().remove(&vnode)
     }
 
     /// Sets the progress of a vnode.
     pub fn set(&self, vnode: VnodeId, taken: TakenIn) {
-        self.lock().insert(vnode, taken);
+        self.vnodes.lock().insert(vnode, taken);
     }
 
     pub fn get(&self, vnode: VnodeId, by: TransitionId) -> TakenIn {
-        let known = self.lock().get(&vnode).filter(|taken| taken.by == by).cloned();
+        let known = self.vnodes.lock().get(&vnode).filter(|taken| taken.by == by).cloned();
         known.unwrap_or_else(|| TakenIn::new(by))
     }
 
     /// Notes why a vnode could not be received; `None` if it was.
     pub fn failed(&self, vnode: VnodeId, why: Option<String>) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         match why {
             Some(why) => drop(failures.insert(vnode, why)),
             None => drop(failures.remove(&vnode)),
@@ -157,19 +157,19 @@ impl Incoming {
 
     /// Why vnodes could not be received, each reason once.
     pub fn failures(&self) -> BTreeSet<String> {
-        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = self.failures.lock();
         failures.values().cloned().collect()
     }
 
     pub fn moved(&self, bytes: u64) {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.marks.lock();
         marks.get_or_insert([(Instant::now(), before); 2]);
     }
 
     /// The recent transfer rate, in bytes per second. The driver of a transition calls this every second.
     pub fn rate(&self) -> u64 {
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.marks.lock();
         let (Some([first, second]), bytes) = (&mut *marks, self.bytes()) else { return 0 };
         if second.0.elapsed() >= RATE_OF {
             *first = std::mem::replace(second, (Instant::now(), bytes));
@@ -181,14 +181,6 @@ impl Incoming {
     /// The bytes received in the current transition.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
-    }
-
-    fn untouched(&self) -> MutexGuard<'_, BTreeSet<VnodeId>> {
-        self.untouched.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<VnodeId, TakenIn>> {
-        self.vnodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,7 @@
 //! surviving data, and counts towards R again. Writes arrive as usual meanwhile. Records are merged, never overwritten.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -261,14 +261,14 @@ impl Mending {
             };
             left.push(Unmended { place, is_lost });
         }
-        *self.unmended.lock().unwrap_or_else(PoisonError::into_inner) = left;
+        *self.unmended.lock() = left;
         self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
         self.replica.quarantine.count()
     }
 
     /// The damaged records that could not be replaced at the last try.
     pub fn unmended(&self) -> Vec<Unmended> {
-        let mut left = self.unmended.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut left = self.unmended.lock().clone();
         // Skip keys that have left quarantine since, by a new write or an accepted loss.
         left.retain(|unmended| self.replica.quarantine.has(&unmended.place));
         left

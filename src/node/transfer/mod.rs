@@ -13,7 +13,9 @@ mod reconcile;
 pub mod roles;
 mod source;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
@@ -126,10 +128,10 @@ impl Transfer {
 impl Handover {
     /// Records that this node has dropped all data of which it is a former holder in the state `at`.
     fn note_released(&self, at: StateStamp) {
-        *self.released.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+        *self.released.lock() = Some(at);
     }
 
     fn is_noted(&self, at: &StateStamp) -> bool {
-        *self.released.lock().unwrap_or_else(PoisonError::into_inner) == Some(*at)
+        *self.released.lock() == Some(*at)
     }
 }

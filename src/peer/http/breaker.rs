@@ -2,9 +2,9 @@
 //! with exponential backoff. The backoff is jittered, so that the nodes do not all reconnect to a restarted peer at the
 //! same moment.
 
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
@@ -52,12 +52,8 @@ impl Breaker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BreakerState> {
-        self.state.lock().expect("nothing panics while it holds the state")
-    }
-
     pub(super) fn is_open(&self) -> bool {
-        self.lock().open_until.is_some()
+        self.state.lock().open_until.is_some()
     }
 
     /// Waits until an attempt to connect may be made. Each attempt is to be followed by
@@ -79,7 +75,7 @@ impl Breaker {
     }
 
     fn turn(&self) -> NextAttempt {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.open_until {
             None => NextAttempt::Now,
             Some(_) if state.probing => NextAttempt::AfterProbe,
@@ -93,7 +89,7 @@ impl Breaker {
 
     /// Closes the breaker: a connection was made.
     pub(super) fn succeeded(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.open_until = None;
         state.probing = false;
         drop(state);
@@ -102,7 +98,7 @@ impl Breaker {
 
     /// Ends the backoff early. Called when the peer is known to be up again.
     pub(super) fn retry_now(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(until) = &mut state.open_until {
             *until = (*until).min(Instant::now());
             state.failures = 0;
@@ -114,12 +110,12 @@ impl Breaker {
     /// Resets the backoff after a long-lived connection. A new connection alone does not reset the backoff. Otherwise a
     /// peer that accepts and hangs up would be redialled without a pause.
     pub(super) fn held(&self) {
-        self.lock().failures = 0;
+        self.state.lock().failures = 0;
     }
 
     /// Opens the breaker: an attempt failed, or its connection ended early.
     pub(super) fn failed(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let doubled = self.first.saturating_mul(1 << state.failures.min(20));
         state.failures += 1;
         let pause = doubled.min(self.max).mul_f64(state.jitter.random_range(0.5..1.0));

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
+use parking_lot::{Mutex, RwLock};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::runtime::Handle;
@@ -68,7 +69,7 @@ impl HttpTransport {
     /// Closes all connections. Calls in flight fail with [`CallError::Broken`]. Calls that are still queued, and all
     /// later calls, fail with [`CallError::NotSent`].
     pub fn shutdown(&self) {
-        let peers = self.peers.write().unwrap_or_else(PoisonError::into_inner).take();
+        let peers = self.peers.write().take();
         for peer in peers.iter().flat_map(HashMap::values) {
             peer.close();
         }
@@ -79,7 +80,7 @@ impl HttpTransport {
     }
 
     fn of_known<T>(&self, address: &PeerAddress, read: impl FnOnce(&Arc<Peer>) -> T) -> Option<T> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         peers.as_ref()?.get(address).map(read)
     }
 
@@ -89,7 +90,7 @@ impl HttpTransport {
     }
 
     fn add(&self, address: &PeerAddress) -> Option<Arc<Peer>> {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write();
         let peers = peers.as_mut()?;
         // Peers are rarely added, so this is a cheap moment to evict idle ones.
         let now = Instant::now();
@@ -99,7 +100,7 @@ impl HttpTransport {
     }
 
     fn new_peer(&self, address: &PeerAddress) -> Arc<Peer> {
-        let mut jitter = self.jitter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jitter = self.jitter.lock();
         let jitter = StdRng::from_rng(&mut *jitter);
         let (place, options) = (self.names.place(address), Arc::clone(&self.options));
         Peer::new(address.clone(), place, options, self.runtime.clone(), jitter)
@@ -165,7 +166,7 @@ impl Transport for HttpTransport {
     }
 
     fn statistics(&self) -> Vec<PeerStatistics> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         let peers = peers.iter().flat_map(HashMap::values);
         let mut statistics: Vec<_> = peers.map(|peer| peer.statistics()).collect();
         statistics.sort_by(|a, b| a.address.cmp(&b.address));

@@ -1,10 +1,11 @@
 //! The dialling side of one connection: matches responses to pending calls.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -57,10 +58,6 @@ impl Connection {
         &self.line
     }
 
-    fn lock(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().expect("nothing panics while it holds the calls")
-    }
-
     /// Sends a request and waits for its response until the deadline. See [`Transport::call`].
     ///
     /// [`Transport::call`]: crate::Transport::call
@@ -92,7 +89,7 @@ impl Connection {
         let (sender, receiver) = oneshot::channel();
         // Hold the lock while pushing: the call must be in `waiting` before its response arrives or the connection
         // ends.
-        let mut calls = self.lock();
+        let mut calls = self.calls.lock();
         let number = self.line.outbox.push(frame)?;
         if !calls.expects_a_frame() {
             calls.waiting_since = Instant::now();
@@ -112,12 +109,12 @@ impl Connection {
     }
 
     pub(super) fn has_calls(&self) -> bool {
-        !self.lock().waiting.is_empty()
+        !self.calls.lock().waiting.is_empty()
     }
 
     /// How long the peer has been silent while requests were outstanding, including abandoned ones.
     pub(super) fn quiet_for(&self, now: Instant) -> Duration {
-        let calls = self.lock();
+        let calls = self.calls.lock();
         if !calls.expects_a_frame() {
             return Duration::ZERO;
         }
@@ -167,7 +164,7 @@ impl Connection {
         match frame.kind {
             FrameKind::Answer => {
                 let call = {
-                    let mut calls = self.lock();
+                    let mut calls = self.calls.lock();
                     calls.has_given_up = false;
                     calls.waiting.remove(&frame.correlation)
                 };
@@ -178,7 +175,7 @@ impl Connection {
                 Ok(true)
             }
             FrameKind::Pong => {
-                self.lock().has_given_up = false;
+                self.calls.lock().has_given_up = false;
                 Ok(true)
             }
             FrameKind::Request | FrameKind::OneWay | FrameKind::Ping => {
@@ -190,7 +187,7 @@ impl Connection {
     /// Ends the connection and fails all pending calls. Calls that were still queued are reported as not sent.
     pub(super) fn end(&self, reason: BreakReason) {
         let (reason, taken) = self.line.outbox.end(reason);
-        let waiting = std::mem::take(&mut self.lock().waiting);
+        let waiting = std::mem::take(&mut self.calls.lock().waiting);
         for (number, call) in waiting {
             let error = if number > taken {
                 CallError::NotSent(NotSentReason::ConnectionEnded)
@@ -221,7 +218,7 @@ impl OpenCall<'_> {
     /// Unregisters the call. Returns true if the request was provably not written.
     fn abandon(&mut self) -> bool {
         let Some(number) = self.number.take() else { return false };
-        let mut calls = self.connection.lock();
+        let mut calls = self.connection.calls.lock();
         let was_waiting = calls.waiting.remove(&number).is_some();
         let is_withdrawn = self.connection.line.outbox.withdraw(number);
         calls.has_given_up |= was_waiting && !is_withdrawn;

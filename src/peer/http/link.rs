@@ -4,10 +4,11 @@
 //! An active link has one task (`run`). The task dials when the breaker allows, monitors the connection, and exits
 //! after the idle timeout.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
@@ -116,7 +117,7 @@ impl Link {
         self.start(peer);
         // No buffered message is left behind: `raise` holds this lock while it sends the buffer and sets the state to
         // `Up`.
-        let mut early = self.early.lock().expect("nothing panics while it holds the messages");
+        let mut early = self.early.lock();
         match &*self.state.borrow() {
             LinkState::Up(connection) => connection.send(message),
             LinkState::Connecting if early.len() < EARLY_MESSAGES => {
@@ -130,12 +131,12 @@ impl Link {
     }
 
     fn touch(&self, now: Instant) {
-        *self.last_used.lock().expect("nothing panics while it holds the time") = now;
+        *self.last_used.lock() = now;
     }
 
     /// For how long the link was not used.
     pub(super) fn unused_for(&self, now: Instant) -> Duration {
-        let last = *self.last_used.lock().expect("nothing panics while it holds the time");
+        let last = *self.last_used.lock();
         now.saturating_duration_since(last)
     }
 
@@ -231,7 +232,7 @@ impl Link {
 
     /// Makes calls fail at once until the breaker closes.
     fn fall(&self, peer: &Peer) {
-        let mut early = self.early.lock().expect("nothing panics while it holds the messages");
+        let mut early = self.early.lock();
         self.set(LinkState::Waiting);
         self.has_fallen_silent.store(false, Ordering::SeqCst);
         early.drain(..).for_each(|_| peer.counters().add_dropped());
@@ -266,7 +267,7 @@ impl Link {
 
     /// Queues the buffered messages on a new connection, then makes it available to callers.
     fn raise(&self, peer: &Peer, connection: &Arc<Connection>) {
-        let mut early = self.early.lock().expect("nothing panics while it holds the messages");
+        let mut early = self.early.lock();
         for message in early.drain(..) {
             if !connection.send(message) {
                 peer.counters().add_dropped();

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -280,7 +281,7 @@ impl Service {
         let service = service_fn(|mut request: Request<Incoming>| {
             let (response, upgrades) = upgrade::answer(&request, self.options.versions);
             if upgrades {
-                let mut asked = asked.lock().expect("nothing panics while it holds the upgrade");
+                let mut asked = asked.lock();
                 *asked = Some(hyper::upgrade::on(&mut request));
             } else {
                 self.wrong(&response.status());
@@ -292,7 +293,7 @@ impl Service {
             self.wrong(&error);
             return None;
         }
-        let asked = asked.into_inner().expect("nothing panics while it holds the upgrade");
+        let asked = asked.into_inner();
         asked?.await.ok()
     }
 

@@ -9,10 +9,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -96,7 +97,7 @@ impl Names {
             return Place::Fixed(socket);
         }
         let (host, port) = address.host_and_port();
-        let mut known = self.0.known.lock().expect("nothing panics while it holds the names");
+        let mut known = self.0.known.lock();
         let name = known.get(host).and_then(Weak::upgrade).unwrap_or_else(|| {
             known.retain(|_, name| name.strong_count() > 0);
             let name = Arc::new(Name { host: host.into(), state: watch::Sender::default() });
@@ -114,10 +115,6 @@ impl fmt::Debug for Names {
 }
 
 impl SharedName {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("nothing panics while it holds the queue")
-    }
-
     /// Starts a look-up of a name, or joins the one in progress.
     fn seek(self: &Arc<Self>, name: &Arc<Name>, port: u16) -> Lookup {
         let (mut is_new, mut ended) = (false, 0);
@@ -127,7 +124,7 @@ impl SharedName {
             false
         });
         if is_new {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             queue.waiting.push_back(Arc::clone(name));
             let starts = queue.threads < MAX_THREADS;
             queue.threads += usize::from(starts);
@@ -143,7 +140,7 @@ impl SharedName {
         let shared = Arc::clone(self);
         let thread = std::thread::Builder::new().name("names".into());
         let Err(error) = thread.spawn(move || shared.work()) else { return };
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.threads -= 1;
         // Any remaining threads will work through the queue.
         let left =
@@ -157,7 +154,7 @@ impl SharedName {
     /// Looks up names until the queue is empty.
     fn work(&self) {
         loop {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             let Some(name) = queue.waiting.pop_front() else {
                 queue.threads -= 1;
                 return;

@@ -1,9 +1,9 @@
 //! Rate-limits log lines that an outsider can trigger at will.
 
 use std::fmt;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ impl Notice {
     pub(super) fn warn(&self, what: &str, detail: &dyn fmt::Display) {
         tracing::debug!(%detail, "{what}");
         let now = Instant::now();
-        let mut last = self.last.lock().expect("nothing panics while it holds the times");
+        let mut last = self.last.lock();
         if last.0.is_some_and(|at| now - at < PAUSE) {
             last.1 += 1;
             return;

@@ -6,11 +6,11 @@
 //! [`CallError::NotSent`]: crate::CallError::NotSent
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
 use std::task::Context;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::http::frame::{Frame, FrameKind};
 use crate::http::options::HttpOptions;
@@ -51,10 +51,6 @@ impl Outbox {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("nothing panics while it holds the queue")
-    }
-
     /// Queues a frame, subject to the limits, and returns its number. For a request, this number overwrites the
     /// correlation number.
     ///
@@ -64,7 +60,7 @@ impl Outbox {
         if frame.payload.len() > self.max_frame_bytes {
             return Err(NotSentReason::TooLarge);
         }
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let bytes = queue.bytes + frame.wire_bytes();
         let full = queue.frames.len() >= self.max_frames || bytes > self.max_bytes;
         if full && !queue.frames.is_empty() {
@@ -79,7 +75,7 @@ impl Outbox {
         if frame.payload.len() > self.max_frame_bytes {
             return Err(NotSentReason::TooLarge);
         }
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.push(frame).map(|number| self.wake(queue, number))
     }
 
@@ -95,7 +91,7 @@ impl Outbox {
 
     /// Takes a frame back. True if it was still queued, and so will never be written.
     pub(super) fn withdraw(&self, number: u64) -> bool {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let Some(place) = number.checked_sub(queue.taken + 1) else { return false };
         let Ok(place) = usize::try_from(place) else { return false };
         let Some(frame) = queue.frames.get_mut(place).and_then(Option::take) else { return false };
@@ -114,7 +110,7 @@ impl Outbox {
     /// # Errors
     /// The connection has ended.
     pub(super) fn take(&self, batch: &mut Vec<Frame>) -> Result<bool, BreakReason> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         if let Some(reason) = queue.ended {
             return Err(reason);
         }
@@ -135,7 +131,7 @@ impl Outbox {
     /// Ends the connection, discards the queue and wakes the writer. Idempotent. Returns the reason from the first call
     /// and the number of the last frame taken. Frames with higher numbers were provably not written.
     pub(super) fn end(&self, reason: BreakReason) -> (BreakReason, u64) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let reason = *queue.ended.get_or_insert(reason);
         queue.frames = VecDeque::new();
         queue.bytes = 0;
@@ -151,12 +147,12 @@ impl Outbox {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.lock().ended.is_some()
+        self.queue.lock().ended.is_some()
     }
 
     /// Bytes that wait to be taken.
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.lock().bytes
+        self.queue.lock().bytes
     }
 }
 

@@ -1,9 +1,10 @@
 //! The local state for one peer: a link per lane, a circuit breaker and counters.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -89,7 +90,7 @@ impl Peer {
     pub(super) fn spoke(&self, version: u8) {
         self.version.store(version, Ordering::Relaxed);
         if version != NO_COMMON_VERSION {
-            *self.mistrust.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.mistrust.lock() = None;
         }
     }
 
@@ -104,7 +105,7 @@ impl Peer {
         }
         if error.is_for_certificates() {
             let reason = Some(error.to_string());
-            let mut known = self.mistrust.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.mistrust.lock();
             if *known != reason {
                 tracing::warn!(to = %self.address, %error, "cannot connect to a peer: a certificate was rejected");
                 *known = reason;

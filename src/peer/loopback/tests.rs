@@ -1,9 +1,10 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -189,12 +190,12 @@ fn one_seed_gives_one_run() {
                 tokio::spawn(async move {
                     let result = call.await;
                     let outcome = (number, result, began.elapsed());
-                    outcomes.lock().expect("no panic").push(outcome);
+                    outcomes.lock().push(outcome);
                 })
             });
             futures_util::future::join_all(calls).await;
         });
-        Arc::into_inner(outcomes).expect("all ended").into_inner().expect("no panic")
+        Arc::into_inner(outcomes).expect("all ended").into_inner()
     };
     let first = run();
     assert!(first.iter().any(|(_, result, _)| result.is_ok()));

@@ -12,7 +12,7 @@ fn refusing(new_bytes: u64, damaged: Option<u64>) -> (TempDir, Monitor) {
     let cause = EngineError::new(&"no room");
     let since = Instant::now() - PATIENCE;
     let broken = Broken { cause, damaged };
-    let mut state = monitor.lock();
+    let mut state = monitor.state.lock();
     state.refusal = Some(Outage { since, broken, new_bytes });
     state.sound_trials = SOUND_TRIES;
     drop(state);
@@ -38,7 +38,7 @@ fn a_store_is_not_reopened_without_space_for_its_unflushed_data() {
 fn a_damaged_file_is_replaced_once_there_is_space_to_salvage_it() {
     for (new_bytes, helps) in [(1 << 10, true), (u64::MAX / 2, false)] {
         let (_dir, monitor) = refusing(new_bytes, Some(7));
-        monitor.lock().sound_trials = 0;
+        monitor.state.lock().sound_trials = 0;
         assert_eq!(monitor.must_be_opened_anew().is_some(), helps, "{new_bytes}");
     }
 }

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -81,23 +82,19 @@ impl NodeCheckpoints {
         self.folder.join(id.to_string())
     }
 
-    fn kept(&self) -> MutexGuard<'_, BTreeMap<BackupId, KeptCheckpoint>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn discard(&self, id: BackupId) {
-        self.kept().remove(&id);
+        self.kept.lock().remove(&id);
         remove(self.folder_of(id)).await;
     }
 
     async fn make_new(self: Arc<Self>, id: BackupId) -> Result<(), CheckpointError> {
         let _alone = self.making.lock().await;
-        if self.kept().contains_key(&id) {
+        if self.kept.lock().contains_key(&id) {
             return Ok(());
         }
         self.node.hold(id).ok_or(CheckpointError::NoHold)?;
         let (count, oldest) = {
-            let kept = self.kept();
+            let kept = self.kept.lock();
             (kept.len(), kept.iter().min_by_key(|(_, kept)| kept.used).map(|(id, _)| *id))
         };
         if let Some(oldest) = oldest.filter(|_| count >= MOST_CHECKPOINTS) {
@@ -110,11 +107,11 @@ impl NodeCheckpoints {
                 return Err(error);
             }
         };
-        self.kept().insert(id, kept);
+        self.kept.lock().insert(id, kept);
         let this = Arc::clone(&self);
         self.background.spawn_blocking(move || {
             let manifest = this.manifest_of(id).map_err(|error| format!("{error:#}"));
-            if let Some(kept) = this.kept().get_mut(&id) {
+            if let Some(kept) = this.kept.lock().get_mut(&id) {
                 kept.manifest = Some(manifest);
             }
         });
@@ -145,7 +142,7 @@ impl NodeCheckpoints {
 
     /// Hashes the files of a checkpoint, and checks the blocks of its new data files. Blocks.
     fn manifest_of(&self, id: BackupId) -> anyhow::Result<Manifest> {
-        let mut hashed = self.hashed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashed = self.hashed.lock();
         let mut files = Vec::new();
         for entry in fs::read_dir(self.folder_of(id))? {
             let entry = entry?;
@@ -173,7 +170,7 @@ impl NodeCheckpoints {
         id: BackupId,
         look: impl FnOnce(&KeptCheckpoint) -> Result<T, CheckpointError>,
     ) -> Result<T, CheckpointError> {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         let kept = kept.get_mut(&id).ok_or(CheckpointError::NoCheckpoint)?;
         kept.used = Instant::now();
         look(kept)
@@ -252,7 +249,7 @@ async fn delete_unused(checkpoints: Weak<NodeCheckpoints>) {
         sleep(LONGEST_UNUSED / 15).await;
         let Some(checkpoints) = checkpoints.upgrade() else { return };
         let unused: Vec<BackupId> = {
-            let kept = checkpoints.kept();
+            let kept = checkpoints.kept.lock();
             let unused = kept.iter().filter(|(_, kept)| kept.used.elapsed() >= LONGEST_UNUSED);
             unused.map(|(id, _)| *id).collect()
         };

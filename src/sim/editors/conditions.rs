@@ -76,7 +76,7 @@ impl Shared {
 
     async fn add_edit(&self, key: usize, level: Level, seed: u64) -> Vec<HeldToken> {
         let number = {
-            let mut stories = self.stories();
+            let mut stories = self.stories.lock();
             let edits = &mut stories.entry(key).or_default().conditions.edits;
             if edits.len() == MOST_EDITS {
                 return Vec::new();
@@ -88,7 +88,8 @@ impl Shared {
         let write = self.named(key, (WriteKind::Edit, content), level, seed);
         let (end, tokens) = self.collect_tokens(&write, &mut StdRng::seed_from_u64(seed)).await;
         if matches!(end, WriteEnd::Acknowledged { is_quorum: true, .. }) {
-            self.stories().entry(key).or_default().conditions.edits[number] = Some(Instant::now());
+            self.stories.lock().entry(key).or_default().conditions.edits[number] =
+                Some(Instant::now());
         }
         tokens
     }
@@ -107,7 +108,7 @@ impl Shared {
             Token::Context(context) => write.mutation.seen = Seen::Token(*context),
         }
         {
-            let mut stories = self.stories();
+            let mut stories = self.stories.lock();
             let removals = &mut stories.entry(key).or_default().conditions.removals;
             if removals.len() == MOST_REMOVALS {
                 return Vec::new();
@@ -116,7 +117,7 @@ impl Shared {
         }
         let (end, tokens) = self.collect_tokens(&write, random).await;
         if end == WriteEnd::NotApplied {
-            self.stories().entry(key).or_default().conditions.removals.remove(&seed);
+            self.stories.lock().entry(key).or_default().conditions.removals.remove(&seed);
         }
         tokens
     }

@@ -5,10 +5,11 @@
 //! `Idempotency-Key` is retried until its outcome is known.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -138,7 +139,7 @@ impl ExactClients {
 
     /// All requests that have ended.
     pub fn calls(&self) -> Vec<ExactCall> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.calls.lock().clone()
     }
 
     fn count(&self) -> u64 {
@@ -156,7 +157,7 @@ impl ExactClients {
         let call = ExactCall { begun, ended: self.count(), steps, response };
         trace.fine("client", &call.ended.to_be_bytes(), || format!("{call:?}"));
         let is_answered = call.is_answered();
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+        self.calls.lock().push(call);
         is_answered
     }
 
@@ -181,7 +182,7 @@ impl ExactClients {
     }
 
     fn plan(&self, random: &mut StdRng) -> Vec<PlannedOperation> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         let count = if random.random_bool(0.6) { 1 } else { random.random_range(2..=4) };
         let operation = |_| {
             let key = KEYS[random.random_range(0..KEYS.len())];
@@ -207,14 +208,9 @@ impl ExactClients {
         if let Some(etag) = etag.filter(|_| value.is_some()) {
             self.known
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .insert(key.into(), KnownValue { revision, etag, context: context.into() });
         }
-        self.revisions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(revision)
-            .or_insert_with(|| (key.into(), Instant::now()));
+        self.revisions.lock().entry(revision).or_insert_with(|| (key.into(), Instant::now()));
         SeenKey { revision, value }
     }
 

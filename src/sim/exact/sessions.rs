@@ -1,7 +1,7 @@
 //! P19 in an exact bucket: a session's guarantees hold across keys, and no read exceeds its `max_staleness`.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -40,7 +40,7 @@ pub(super) async fn read(
         let Some(shown) = got.exact.map(|read| read.revision).filter(|it| *it > 0) else {
             continue;
         };
-        let revisions = clients.revisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let revisions = clients.revisions.lock();
         let mut later = revisions.range(shown + 1..).filter(|(_, (of, _))| of == key);
         if let Some((missed, _)) =
             later.find(|(it, (_, at))| Some(**it) <= demand || Some(*at) < horizon)

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
@@ -149,18 +150,18 @@ impl SiteNetwork {
     pub fn attach(&self, site: usize, world: &Arc<World>) {
         for machine in 0..world.machines.len() {
             let host = SiteHost { site, world: Arc::downgrade(world), machine };
-            self.lock().hosts.insert(format!("{}/{}", name_of(site), node_id(machine)), host);
+            self.state.lock().hosts.insert(format!("{}/{}", name_of(site), node_id(machine)), host);
         }
     }
 
     pub fn urls_of(&self, site: usize) -> Vec<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         state.hosts.iter().filter(|(_, it)| it.site == site).map(|(url, _)| url.clone()).collect()
     }
 
     /// Sets the usual delay of a message. `loss` is the probability of a lost message, and also of a late one.
     pub fn set_weather(&self, delay_ms: RangeInclusive<u64>, loss: f64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.delay_ms, state.loss) = (delay_ms, loss);
     }
 
@@ -169,13 +170,13 @@ impl SiteNetwork {
         self.trace.note("gate", &format!("{} calls {}: {blockage:?}", name_of(from), name_of(to)));
         let (caught, opened) = (AtomicUsize::new(0), CancellationToken::new());
         let gate = Arc::new(GateState { pair: (from, to), blockage, caught, opened });
-        self.lock().gates.push(Arc::clone(&gate));
+        self.state.lock().gates.push(Arc::clone(&gate));
         Gate(gate)
     }
 
     /// Counts the requests for records so far.
     pub fn fetches(&self) -> usize {
-        self.lock().fetches
+        self.state.lock().fetches
     }
 
     /// Resolves when the message arrives. Never resolves if the message is lost.
@@ -193,17 +194,13 @@ impl SiteNetwork {
     }
 
     fn draw_delay(&self) -> Option<Duration> {
-        let SiteNetworkState { random, delay_ms, loss, .. } = &mut *self.lock();
+        let SiteNetworkState { random, delay_ms, loss, .. } = &mut *self.state.lock();
         let range = if random.random_bool(*loss) { LATE_MS } else { delay_ms.clone() };
         (!random.random_bool(*loss)).then(|| Duration::from_millis(random.random_range(range)))
     }
 
     fn gate_for(&self, pair: SitePair, leg: Leg) -> Option<Arc<GateState>> {
-        self.lock().gates.iter().find(|gate| gate.catches(pair, leg)).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SiteNetworkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().gates.iter().find(|gate| gate.catches(pair, leg)).cloned()
     }
 }
 
@@ -224,8 +221,8 @@ impl SiteUplink {
         question: Question,
         work: impl FnOnce(Arc<Node>) -> F,
     ) -> Result<T, SiteFailure> {
-        let host = self.network.lock().hosts[url].clone();
-        self.network.lock().fetches += usize::from(question == Question::Records);
+        let host = self.network.state.lock().hosts[url].clone();
+        self.network.state.lock().fetches += usize::from(question == Question::Records);
         self.network.carry((self.site, host.site), Leg::Request(question)).await?;
         let world = host.world.upgrade().ok_or_else(refused)?;
         let response = through(&world, host.machine, work).await;
@@ -241,7 +238,8 @@ impl SiteUplink {
 
 impl SiteTransport for SiteUplink {
     fn check(&self, address: &SiteAddress) -> Result<(), String> {
-        let unknown = address.urls.iter().find(|url| !self.network.lock().hosts.contains_key(*url));
+        let unknown =
+            address.urls.iter().find(|url| !self.network.state.lock().hosts.contains_key(*url));
         unknown.map_or(Ok(()), |url| Err(format!("no machine has the URL {url}")))
     }
 

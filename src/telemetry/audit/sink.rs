@@ -4,9 +4,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 /// How many bytes of lines may wait for the disk. Further lines are lost.
@@ -50,7 +51,7 @@ impl AuditSink {
     }
 
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.waiting.len() + line.len() > MOST_WAITING_BYTES {
             state.lost_lines += 1;
             return;
@@ -62,7 +63,7 @@ impl AuditSink {
     }
 
     pub(super) fn reopen(&self) {
-        self.0.lock().must_reopen = true;
+        self.0.state.lock().must_reopen = true;
         self.0.changed.notify_one();
     }
 
@@ -75,7 +76,7 @@ impl AuditSink {
 
     /// The number of lines for each outcome.
     pub(super) fn counts(&self) -> [(&'static str, u64); 2] {
-        let state = self.0.lock();
+        let state = self.0.state.lock();
         [("written", state.written_lines), ("lost", state.lost_lines)]
     }
 }
@@ -87,25 +88,21 @@ impl Drop for AuditSink {
 }
 
 impl AuditQueue {
-    fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn close(&self) {
-        self.lock().is_closed = true;
+        self.state.lock().is_closed = true;
         self.changed.notify_one();
     }
 
     fn write_to(&self, mut output: AuditOutput) {
         let mut lines = Vec::new();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             while state.waiting.is_empty() && !state.must_reopen {
                 if state.is_closed {
                     return self.ended.notify_one();
                 }
                 state.is_idle = true;
-                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.changed.wait(&mut state);
             }
             std::mem::swap(&mut lines, &mut state.waiting);
             let must_reopen = std::mem::take(&mut state.must_reopen);
@@ -116,10 +113,9 @@ impl AuditQueue {
             let is_written = output.write(&lines);
             let count = memchr::memchr_iter(b'\n', &lines).count() as u64;
             lines.clear();
-            state = self.lock();
+            state = self.state.lock();
             *(if is_written { &mut state.written_lines } else { &mut state.lost_lines }) += count;
-            let gathered = self.changed.wait_timeout_while(state, GATHER, |state| !state.is_closed);
-            state = gathered.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_while_for(&mut state, |state| !state.is_closed, GATHER);
         }
     }
 }

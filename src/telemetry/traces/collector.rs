@@ -2,13 +2,14 @@
 
 use std::error::Error;
 use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ impl Answers {
 
     /// Whether to log a message: it has to differ from the last logged one, and `BETWEEN_MESSAGES` must have passed.
     fn is_news(&self, message: &str) -> bool {
-        let mut last = self.message.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.message.lock();
         let is_known = last
             .as_ref()
             .is_some_and(|(last, since)| last == message || since.elapsed() < BETWEEN_MESSAGES);

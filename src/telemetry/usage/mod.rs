@@ -8,10 +8,10 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasher;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use self::busiest::Busiest;
@@ -218,7 +218,7 @@ impl Usage {
     /// Locks the tables, and returns the time since the start. The time is read under the lock, so that periods stay in
     /// order.
     fn tables(&self) -> (MutexGuard<'_, UsageTables>, Duration) {
-        let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
+        let tables = self.tables.lock();
         (tables, self.begun.elapsed())
     }
 }

@@ -1,9 +1,10 @@
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{Request, StatusCode};
 use axum::response::IntoResponse;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::net::TcpListener;
@@ -27,7 +28,7 @@ async fn node(answer: Respond) -> (Client, Asked) {
         let path = request.uri().path().to_owned();
         let body = axum::body::to_bytes(request.into_body(), usize::MAX).await.expect("a body");
         let body = String::from_utf8_lossy(&body).into_owned();
-        let mut noted = noted.lock().expect("no panic");
+        let mut noted = noted.lock();
         let (status, answer) = answer(noted.len(), &format!("{path}\n{body}"));
         noted.push((path, body));
         (status, answer.to_string()).into_response()
@@ -123,7 +124,7 @@ async fn a_failed_write_is_retried_unchanged_before_its_siblings() {
     .await;
     let siblings = r#"{"key":"a","versions":[{"value":"YQ=="},{"text":"b"},{}]}"#;
     write(client, &[siblings]).await.expect("written");
-    let asked = asked.lock().expect("no panic");
+    let asked = asked.lock();
     let sent: Vec<Value> = asked.iter().flat_map(|(_, body)| operations(body)).collect();
     assert_eq!(sent.len(), 4);
     assert_eq!(sent[0], sent[1]);
@@ -151,7 +152,7 @@ async fn nodes_without_batches_get_one_request_per_key() {
     write(client, &[r#"{"key":"a","text":"1"}"#, r#"{"key":"b","value":"Mg=="}"#])
         .await
         .expect("written");
-    let mut asked = asked.lock().expect("no panic").split_off(1);
+    let mut asked = asked.lock().split_off(1);
     asked.sort();
     assert_eq!(asked, [("/v1/kv/b/a".into(), "1".into()), ("/v1/kv/b/b".into(), "2".into())]);
 }

@@ -6,10 +6,11 @@ mod transfer;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 pub use self::account::RequestCost;
@@ -75,7 +76,7 @@ pub struct TenantPlace {
 
 impl Drop for TenantPlace {
     fn drop(&mut self) {
-        if let Some(account) = lock(&self.accounts).0.get_mut(&self.tenant) {
+        if let Some(account) = self.accounts.lock().0.get_mut(&self.tenant) {
             account.open_requests -= 1;
         }
     }
@@ -116,7 +117,7 @@ impl Metered {
 impl Call<'_> {
     /// The meter for the request's body; `None` if no limit concerns the request.
     pub(crate) fn upload_meter(&self) -> Option<TransferMeter> {
-        self.may_be_limited.then(|| TransferMeter::new(&lock(&self.metered), self.timeout))?
+        self.may_be_limited.then(|| TransferMeter::new(&self.metered.lock(), self.timeout))?
     }
 }
 
@@ -174,7 +175,7 @@ impl Limiter {
         if tenants.is_empty() {
             return Ok(());
         }
-        let (mut metered, mut accounts) = (lock(&call.metered), lock(&self.accounts));
+        let (mut metered, mut accounts) = (call.metered.lock(), self.accounts.lock());
         let is_new = |metered: &Metered, tenant: &Tenant| {
             metered.places.iter().all(|it| it.tenant != *tenant)
         };
@@ -191,7 +192,7 @@ impl Limiter {
                 drop(accounts);
                 metered
                     .held_until
-                    .get_or_insert_with(|| lock(&self.hold_back).next_release(Instant::now()));
+                    .get_or_insert_with(|| self.hold_back.lock().next_release(Instant::now()));
                 return Err(self.refusal(tenant, *limits, limit).with_retry_after(wait));
             }
         }
@@ -257,13 +258,13 @@ impl Limiter {
     /// Charges a cost that was not known when the request was admitted.
     pub fn charge(&self, caller: Option<&Caller>, bucket: &Bucket, cost: RequestCost) {
         for (tenant, limits) in self.tenants(caller, Some(bucket)) {
-            lock(&self.accounts).of(&tenant, limits).charge(cost);
+            self.accounts.lock().of(&tenant, limits).charge(cost);
         }
     }
 
     /// The time until a stream may read its next page; `None` if it may now.
     pub fn delay(&self, caller: Option<&Caller>, bucket: &Bucket) -> Option<Duration> {
-        let debt = |(tenant, limits)| Some(lock(&self.accounts).of(&tenant, limits).debt()?.1);
+        let debt = |(tenant, limits)| Some(self.accounts.lock().of(&tenant, limits).debt()?.1);
         self.tenants(caller, Some(bucket)).into_iter().filter_map(debt).max()
     }
 
@@ -291,8 +292,4 @@ impl Limiter {
         );
         Failure::new(code, detail)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

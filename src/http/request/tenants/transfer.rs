@@ -1,11 +1,12 @@
 //! An upload or a download under limits: it is charged for its bytes, and it gives up its place if it is slow.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Metered, RequestCost, Tenant, TenantAccounts, lock};
+use super::{Metered, RequestCost, Tenant, TenantAccounts};
 use crate::request::allowance::next_look;
 
 /// The minimum time for a transfer. A shorter `timeout` is meant for the replicas, and would end healthy transfers.
@@ -31,7 +32,7 @@ impl TransferMeter {
 
     /// Charges bytes that were received.
     pub fn charge(&self, bytes: usize) {
-        let (mut accounts, now) = (lock(&self.accounts), Instant::now());
+        let (mut accounts, now) = (self.accounts.lock(), Instant::now());
         for tenant in &self.tenants {
             if let Some(account) = accounts.0.get_mut(tenant) {
                 account.refill(account.limits, now);
@@ -43,7 +44,7 @@ impl TransferMeter {
     /// Returns the time at which to call this again. A time in the past means that the transfer must be aborted.
     pub fn look_at(&self) -> Instant {
         next_look(self.until, || {
-            let (accounts, now) = (lock(&self.accounts), Instant::now());
+            let (accounts, now) = (self.accounts.lock(), Instant::now());
             let mut own = self.tenants.iter().filter_map(|tenant| accounts.0.get(tenant));
             own.any(|account| account.is_crowded(now))
         })

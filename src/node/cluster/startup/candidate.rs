@@ -48,7 +48,7 @@ impl FirstState {
             }
             self.runtime.say(&why);
             let mut addresses = self.peers.named_places().await;
-            addresses.extend(self.callers().iter().chain(&listed).cloned());
+            addresses.extend(self.callers.lock().iter().chain(&listed).cloned());
             addresses.remove(&self.runtime.settings.advertise_peer);
             let known = self.show_to(&addresses).await;
             let told = self.epochs.take_offered();

@@ -1,7 +1,7 @@
 //! Forms epoch 1 with the other founding nodes. This file makes the calls and the disk writes. The decisions are in
 //! [`protocol::cluster::formation`](starling_protocol::cluster::formation).
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -54,13 +54,12 @@ impl FirstState {
             terms,
             promised,
         );
-        *self.formation.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(formation.with_folders(folders));
+        *self.formation.lock() = Some(formation.with_folders(folders));
     }
 
     /// This node's offer, once it has begun a formation.
     pub(super) fn offer(&self) -> Option<Offer> {
-        self.formation.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Formation::offer)
+        self.formation.lock().as_ref().map(Formation::offer)
     }
 
     /// Asks the other founders repeatedly, until the cluster has formed or asking makes no progress. `None` if some
@@ -114,7 +113,7 @@ impl FirstState {
     /// that cluster.
     pub async fn answer_offer(&self, offer: &Offer) -> Reply {
         let Some(layout) = self.layout.get() else {
-            let mut formation = self.formation.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut formation = self.formation.lock();
             let formation = formation.as_mut().ok_or(Refusal::NotServing)?;
             if let Err(error) = formation.take(offer) {
                 // Without `initial_nodes`, mismatched offers are normal until the nodes have discovered each other.
@@ -216,7 +215,7 @@ impl FirstState {
     }
 
     fn with_formation<T>(&self, work: impl FnOnce(&mut Formation) -> T) -> T {
-        let mut formation = self.formation.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut formation = self.formation.lock();
         work(formation.as_mut().expect("set before the first offer is made"))
     }
 }

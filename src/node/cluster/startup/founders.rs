@@ -3,9 +3,9 @@
 //!
 //! A node that would form a cluster of one first waits briefly, in case an existing cluster contacts it as a member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -39,13 +39,9 @@ type Newcomers = BTreeMap<NodeId, Newcomer>;
 impl FirstState {
     /// Notes the address of a node that has called while this one has no cluster state.
     pub fn hear_call(&self, address: &str) {
-        if self.layout.get().is_none() && self.callers().len() < MOST_CALLERS {
-            self.callers().extend(PeerAddress::new(address));
+        if self.layout.get().is_none() && self.callers.lock().len() < MOST_CALLERS {
+            self.callers.lock().extend(PeerAddress::new(address));
         }
-    }
-
-    pub(super) fn callers(&self) -> MutexGuard<'_, BTreeSet<PeerAddress>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Listens for a cluster that lists this node's name. The members of a cluster call each down node once a second.
@@ -54,7 +50,7 @@ impl FirstState {
             .say("the data directory is empty; listening for a cluster that knows this node");
         sleep(LISTEN_FOR).await;
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let callers = self.callers().clone();
+        let callers = self.callers.lock().clone();
         let ask =
             |caller| self.peers.call_address(caller, Outgoing::control(Request::State, deadline));
         let asked: Vec<_> = callers.iter().map(ask).collect();
@@ -83,7 +79,7 @@ impl FirstState {
             cluster: self.layout.get().map(|layout| layout.state.cluster).or(stored),
             offer: self.offer(),
             renewal: opened.renewal.clone(),
-            callers: self.callers().iter().cloned().collect(),
+            callers: self.callers.lock().iter().cloned().collect(),
         }
     }
 
@@ -95,7 +91,7 @@ impl FirstState {
         }
         let own = &self.runtime.settings.advertise_peer;
         let mut places = self.peers.named_places().await;
-        places.extend(self.callers().iter().filter(|caller| *caller != own).cloned());
+        places.extend(self.callers.lock().iter().filter(|caller| *caller != own).cloned());
         let deadline = Instant::now() + ASK_TIMEOUT;
         let ask = |place| {
             self.peers

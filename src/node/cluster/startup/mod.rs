@@ -11,8 +11,10 @@ mod founders;
 pub mod mentions;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 pub use self::behind::Restoration;
 use crate::cluster::Epochs;

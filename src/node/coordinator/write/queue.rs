@@ -4,9 +4,10 @@
 //! waited too long to run concurrently with the previous one.
 
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -64,7 +65,7 @@ impl<R> KeyQueues<R> {
     where
         R: Round,
     {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         queues.rounds += 1;
         let number = queues.rounds;
         let woken = match queues.by_key.entry(path.clone()) {
@@ -115,7 +116,7 @@ impl<R> Ticket<R> {
 
     /// Closes the round, and returns the writes that have joined it. Later rounds wait for this one.
     pub fn close(&self) -> Option<R> {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         let queue = queues.by_key.get_mut(&self.path)?;
         let round = queue.take(self.number)?;
         queue.running = self.number;
@@ -125,7 +126,7 @@ impl<R> Ticket<R> {
 
 impl<R> Drop for Ticket<R> {
     fn drop(&mut self) {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         let Some(queue) = queues.by_key.get_mut(&self.path) else { return };
         // A round is left unclosed only if its task was cancelled at shutdown.
         let abandoned = queue.take(self.number);
@@ -148,10 +149,6 @@ impl<R> KeyQueue<R> {
         let at = self.waiting.iter().position(|waiting| waiting.number == number)?;
         Some(self.waiting.remove(at).round)
     }
-}
-
-fn lock<R>(queues: &Mutex<Queues<R>>) -> MutexGuard<'_, Queues<R>> {
-    queues.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -210,7 +207,7 @@ mod tests {
         assert!(is_woken(&mut even));
         assert_eq!(even.close().unwrap().0, [4, 6]);
         drop((even, late));
-        assert!(lock(&queues.queues).by_key.is_empty());
+        assert!(queues.queues.lock().by_key.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

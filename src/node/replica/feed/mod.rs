@@ -11,7 +11,9 @@ mod upkeep;
 pub(super) mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::layout::Layout;
@@ -205,7 +207,7 @@ impl Feeds {
             let state = Watched::new(FeedState::default());
             Arc::new(Feed { rows: FeedRows(id), start: self.start, state })
         };
-        Arc::clone(self.lock().entry(id).or_insert_with(new))
+        Arc::clone(self.all.lock().entry(id).or_insert_with(new))
     }
 
     /// Adds the feed updates for a new layout to the batch. `fresh` are the vnodes that begin to receive data. The
@@ -242,10 +244,6 @@ impl Feeds {
         for (_, id) in layout.state.features.feeds() {
             self.named(id).renew(batch, vnodes.iter().copied());
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<FeedId, Arc<Feed>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

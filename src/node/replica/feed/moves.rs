@@ -1,6 +1,6 @@
 //! Moves a key's entry to the end of its bucket's change feed, in the batch that changes the record.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -164,7 +164,7 @@ impl Feeds {
         outcome: &Result<(), CommitError>,
     ) {
         if outcome.as_ref().is_err_and(CommitError::may_be_applied) {
-            self.unsettled.lock().unwrap_or_else(PoisonError::into_inner).extend(stamps);
+            self.unsettled.lock().extend(stamps);
         }
     }
 }

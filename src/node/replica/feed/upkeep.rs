@@ -4,7 +4,7 @@
 //! None of this needs its own fsync. Work that a crash undoes is repeated with later stamps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -106,7 +106,7 @@ impl FeedUpkeep {
 
     async fn work(&mut self, layout: &Layout) -> anyhow::Result<()> {
         let replica = Arc::clone(&self.replica);
-        if layout.state.features.feeds().next().is_none() && replica.feeds.lock().is_empty() {
+        if layout.state.features.feeds().next().is_none() && replica.feeds.all.lock().is_empty() {
             return Ok(());
         }
         replica.disk.refuse_deletions()?;
@@ -136,7 +136,7 @@ impl FeedUpkeep {
     /// good.
     async fn settle(&self) -> Result<(), CommitError> {
         let Replica { feeds, disk, .. } = &*self.replica;
-        let unsettled = || feeds.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
+        let unsettled = || feeds.unsettled.lock();
         let count = unsettled().len();
         if count > 0 {
             disk.commit(Batch::default(), Syncing::Always).await?;
@@ -294,12 +294,13 @@ impl FeedUpkeep {
         let _guard = locks.lock_all(std::iter::empty()).await;
         self.replica.layout.refuse_stale(&layout.stamp)?;
         let is_used = |id: &FeedId| layout.state.features.feeds().any(|(_, used)| used == *id);
-        let unused: Vec<FeedId> = feeds.lock().keys().copied().filter(|id| !is_used(id)).collect();
+        let unused: Vec<FeedId> =
+            feeds.all.lock().keys().copied().filter(|id| !is_used(id)).collect();
         for id in unused {
             let (mut batch, (start, end)) = (Batch::default(), FeedRows(id).all());
             batch.delete_range(Space::Changes, start, end);
             disk.commit(batch, Syncing::Later).await?;
-            feeds.lock().remove(&id);
+            feeds.all.lock().remove(&id);
             self.scans.remove(&id);
             self.withdrawals.remove(&id);
         }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::layout::Place;
 use crate::runtime::watched::Watched;
@@ -33,7 +33,7 @@ pub(super) struct KeyWaiter<'a> {
 impl KeyWaiters {
     /// Counts the changes of a record from now on.
     pub(super) fn enter(&self, place: &Place) -> KeyWaiter<'_> {
-        let mut keys = self.lock();
+        let mut keys = self.keys.lock();
         let new = || AwaitedKey { waiters: 0, changes: Watched::new(0) };
         let awaited = keys.entry(place.key().clone()).or_insert_with(new);
         awaited.waiters += 1;
@@ -44,7 +44,7 @@ impl KeyWaiters {
     /// Wakes the waiters of a record whose batch has ended.
     pub fn wake(&self, place: &Place) {
         if self.count.load(Ordering::SeqCst) > 0
-            && let Some(awaited) = self.lock().get(place.key())
+            && let Some(awaited) = self.keys.lock().get(place.key())
         {
             awaited.changes.change(|changes| {
                 *changes += 1;
@@ -52,15 +52,11 @@ impl KeyWaiters {
             });
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, AwaitedKey>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for KeyWaiter<'_> {
     fn drop(&mut self) {
-        let mut keys = self.all.lock();
+        let mut keys = self.all.keys.lock();
         self.all.count.fetch_sub(1, Ordering::SeqCst);
         let awaited = keys.get_mut(&self.key).expect("a key stays registered while it has waiters");
         awaited.waiters -= 1;

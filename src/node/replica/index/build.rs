@@ -64,7 +64,7 @@ impl IndexWork<'_> {
         }
         batch.put(Space::Index, IndexRows(index.id).progress(), frame::encode(FORMAT, &next));
         replica.disk.commit(batch, Syncing::Later).await?;
-        replica.indexes.lock().builds.insert(index.id, next.clone());
+        replica.indexes.state.lock().builds.insert(index.id, next.clone());
         *left = next.map_or_else(Vec::new, |next| resumed(std::mem::take(left), next));
         Ok(bytes)
     }

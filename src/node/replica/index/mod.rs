@@ -10,9 +10,9 @@ mod sweep;
 mod upkeep;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::disk::Disk;
@@ -88,7 +88,7 @@ impl Indexes {
 
     /// Registers the indexes of a layout, before any of them gets a row. The caller must block all record changes.
     pub fn adopt(&self, layout: &Layout) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for index in of_ordinary_buckets(layout).flat_map(|(_, indexes)| indexes) {
             state.builds.entry(index.id).or_insert(FIRST_RECORD);
         }
@@ -110,13 +110,13 @@ impl Indexes {
     /// Requests the sweep for a batch with that mark. Returns false if there is no index.
     pub(super) fn sweep_marked(&self) -> bool {
         let is_asked = self.sweep_soon();
-        self.lock().has_sweep_mark |= is_asked;
+        self.state.lock().has_sweep_mark |= is_asked;
         is_asked
     }
 
     /// Requests a sweep. Returns false if there is no index.
     pub fn sweep_soon(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.builds.is_empty() {
             return false;
         }
@@ -140,19 +140,15 @@ impl Indexes {
     }
 
     fn next_record(&self, id: IndexId) -> NextRecord {
-        let state = self.lock();
+        let state = self.state.lock();
         state.builds.get(&id).filter(|_| !state.is_damaged).cloned().unwrap_or(FIRST_RECORD)
     }
 
     fn note_damage(&self) {
-        if !std::mem::replace(&mut self.lock().is_damaged, true) {
+        if !std::mem::replace(&mut self.state.lock().is_damaged, true) {
             tracing::error!("the rows of an index are damaged; all indexes will be built again");
         }
         self.due.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, IndexesState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -177,14 +173,14 @@ impl Replica {
     /// Empties all indexes, because some of their rows are damaged or lost. Then they are built again.
     pub async fn empty_indexes(&self) -> Result<(), CommitError> {
         const BEHIND_ALL: &[u8] = &[u8::MAX; 9];
-        self.indexes.lock().is_damaged = true;
+        self.indexes.state.lock().is_damaged = true;
         let mut batch = Batch::default();
         batch.delete_range(Space::Index, Bytes::new(), BEHIND_ALL);
         self.disk.commit(batch, Syncing::Always).await?;
         // A running change may have written its rows ahead of its record. The build has to find that record.
         drop(self.locks.close_gate().await);
         let is_kept = self.runtime.instruments.has(PlantedBug::DamagedIndexKept);
-        let mut state = self.indexes.lock();
+        let mut state = self.indexes.state.lock();
         state.builds.values_mut().filter(|_| !is_kept).for_each(|next| *next = FIRST_RECORD);
         (state.is_damaged, state.emptied) = (false, state.emptied + 1);
         Ok(())

@@ -35,7 +35,7 @@ impl Replica {
             self.wait_if_uncompared(&layout, &vnodes).await;
         }
         let has = |bug| self.runtime.instruments.has(bug);
-        let (findings, emptied) = (self.vnodes.findings(), self.indexes.lock().emptied);
+        let (findings, emptied) = (self.vnodes.findings(), self.indexes.state.lock().emptied);
         let is_built =
             || self.indexes.next_record(range.id).is_none() || has(PlantedBug::UnbuiltCounts);
         if !is_built() {
@@ -52,7 +52,7 @@ impl Replica {
         self.refuse_if_found_since(findings)?;
         // Vnodes may have been dropped meanwhile.
         self.layout.refuse_stale(at)?;
-        if !is_built() || self.indexes.lock().emptied != emptied {
+        if !is_built() || self.indexes.state.lock().emptied != emptied {
             return Ok(IndexAnswer::Building);
         }
         Ok(IndexAnswer::Rows(page?, VnodeSet::new(uncounted)))

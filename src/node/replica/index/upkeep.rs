@@ -112,7 +112,7 @@ impl IndexUpkeep {
     async fn work(&mut self, layout: &Layout, report: &Report) -> anyhow::Result<bool> {
         let replica = &Arc::clone(&self.replica);
         let (has_indexes, is_damaged) = {
-            let state = replica.indexes.lock();
+            let state = replica.indexes.state.lock();
             (!state.builds.is_empty(), state.is_damaged)
         };
         if !has_indexes && !is_damaged {
@@ -156,7 +156,7 @@ impl IndexUpkeep {
         work: &IndexWork<'_>,
         all: &[(&Bucket, &DeclaredIndex)],
     ) -> anyhow::Result<bool> {
-        let asked = || work.replica.indexes.lock().sweeps_asked;
+        let asked = || work.replica.indexes.state.lock().sweeps_asked;
         if asked() == self.sweeps_done {
             return Ok(true);
         }
@@ -179,11 +179,11 @@ impl IndexUpkeep {
             }
         }
         let (begun_for, _gate) = (*begun_for, work.lock([].into_iter()).await?);
-        if begun_for == asked() && work.replica.indexes.lock().has_sweep_mark {
+        if begun_for == asked() && work.replica.indexes.state.lock().has_sweep_mark {
             let mut batch = Batch::default();
             batch.delete(Space::Index, IndexRows::SWEEP_MARK);
             work.replica.disk.commit(batch, Syncing::Later).await?;
-            work.replica.indexes.lock().has_sweep_mark = false;
+            work.replica.indexes.state.lock().has_sweep_mark = false;
         }
         (self.sweeps_done, self.sweep) = (begun_for, None);
         Ok(begun_for == asked())
@@ -213,12 +213,12 @@ impl IndexWork<'_> {
         let _gate = self.lock([].into_iter()).await?;
         let is_undeclared = |id: &IndexId| declared.iter().all(|(_, index)| index.id != *id);
         let undeclared: Vec<IndexId> =
-            indexes.lock().builds.keys().copied().filter(is_undeclared).collect();
+            indexes.state.lock().builds.keys().copied().filter(is_undeclared).collect();
         for id in undeclared {
             let (mut batch, (start, end)) = (Batch::default(), IndexRows(id).all());
             batch.delete_range(Space::Index, start, end);
             disk.commit(batch, Syncing::Later).await?;
-            indexes.lock().builds.remove(&id);
+            indexes.state.lock().builds.remove(&id);
         }
         Ok(())
     }

@@ -8,9 +8,9 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -67,7 +67,7 @@ struct SizeScan {
 impl Sizes {
     /// The size of a bucket in some vnodes; `None` unless all are measured.
     pub fn sum(&self, bucket: &Bucket, vnodes: &[VnodeId], now_ms: u64) -> Option<u64> {
-        let table = self.lock();
+        let table = self.table.lock();
         vnodes
             .iter()
             .map(|vnode| Some(table.measured.get(&(bucket.clone(), *vnode))?.bytes.at(now_ms)))
@@ -76,7 +76,7 @@ impl Sizes {
 
     /// Frees the memory that accounts for expired values. Call this regularly.
     pub fn drop_expired(&self, now_ms: u64) {
-        self.lock().measured.values_mut().for_each(|size| size.bytes.drop_expired(now_ms));
+        self.table.lock().measured.values_mut().for_each(|size| size.bytes.drop_expired(now_ms));
     }
 
     /// Counts a committed change. The caller holds the key's lock.
@@ -84,7 +84,7 @@ impl Sizes {
         if !self.is_used.load(Ordering::SeqCst) || change.before == change.after {
             return;
         }
-        let (of, mut table) = ((place.path.bucket.clone(), place.vnode), self.lock());
+        let (of, mut table) = ((place.path.bucket.clone(), place.vnode), self.table.lock());
         if let Some(size) = table.measured.get_mut(&of) {
             change.add_to(&mut size.bytes);
         }
@@ -100,13 +100,9 @@ impl Sizes {
         if !self.is_used.load(Ordering::SeqCst) {
             return;
         }
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.measured.retain(|(_, of), _| *of != vnode);
         table.scan.take_if(|scan| scan.of.1 == vnode);
         self.forgotten.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SizeTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

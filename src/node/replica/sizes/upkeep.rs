@@ -62,7 +62,7 @@ impl Recurring for SizeUpkeep {
             if let Err(error) = self.measure(bucket, vnode).await {
                 (stand, self.again_after) = (Stand::Failed(error.to_string()), RETRY_AFTER);
             }
-            self.replica.sizes.lock().scan = None;
+            self.replica.sizes.table.lock().scan = None;
         }
         stand
     }
@@ -90,7 +90,7 @@ impl SizeUpkeep {
                 own.iter().filter(|it| it.table == table).map(|vnode| (bucket.clone(), *vnode)),
             );
         }
-        let mut table = self.replica.sizes.lock();
+        let mut table = self.replica.sizes.table.lock();
         table.measured.retain(|of, _| wanted.contains(of));
         self.replica.sizes.is_used.store(!wanted.is_empty(), Ordering::SeqCst);
         let old = table.measured.iter().filter(|(_, size)| size.scanned.elapsed() >= MEASURE_EVERY);
@@ -101,7 +101,7 @@ impl SizeUpkeep {
     async fn measure(&self, bucket: Bucket, vnode: VnodeId) -> Result<(), ReadError> {
         let Replica { runtime, disk, locks, sizes, .. } = &*self.replica;
         let mut range = bucket_range(vnode, &bucket);
-        sizes.lock().scan = Some(SizeScan {
+        sizes.table.lock().scan = Some(SizeScan {
             of: (bucket, vnode),
             next: Bytes::new(),
             bytes: StoredBytes::default(),
@@ -133,7 +133,7 @@ impl SizeUpkeep {
         let mut records: BTreeMap<Bytes, StoredBytes> =
             page.entries.iter().filter_map(size_of).collect();
         let now_ms = self.replica.runtime.shared_ms();
-        let mut table = self.replica.sizes.lock();
+        let mut table = self.replica.sizes.table.lock();
         let mut scan = table.scan.take()?;
         let changed = std::mem::take(&mut scan.changed).into_iter();
         records.extend(changed.filter(|(key, _)| page.next.as_ref().is_none_or(|next| key < next)));

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, mpsc as blocking};
+use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,7 +32,7 @@ impl Resolver {
         let names = Names::new(move |host| {
             // Tests that ignore look-ups have dropped the receiver.
             drop(asks.send(host.to_owned()));
-            let answer = answered.lock().expect("no panic").recv();
+            let answer = answered.lock().recv();
             answer.map(|address| vec![address]).map_err(io::Error::other)
         });
         (Self { asked, answers }, names)
@@ -177,20 +178,20 @@ async fn a_moved_peer_is_followed_after_failed_look_ups() {
     let names = Names::new({
         let leads_to = Arc::clone(&leads_to);
         move |_| {
-            let found = *leads_to.lock().expect("no panic");
+            let found = *leads_to.lock();
             found.map(|address| vec![address]).ok_or_else(|| io::ErrorKind::NotFound.into())
         }
     });
     let (transport, address) = (transport(names), named(port));
     reaches(&transport, &address).await;
-    *leads_to.lock().expect("no panic") = None;
+    *leads_to.lock() = None;
     let stranger = restarted(node).await;
     reaches(&transport, &address).await;
     let misled = spawned(&transport, &address, HELD);
     stranger.event().await;
     let moved = Node::on(SocketAddr::new(ELSEWHERE, port), HttpOptions::default());
     let _moved = moved.expect("the port is free on both loopback addresses");
-    *leads_to.lock().expect("no panic") = Some(ELSEWHERE);
+    *leads_to.lock() = Some(ELSEWHERE);
     let broken = Err(CallError::Broken(BreakReason::Closed));
     assert_eq!(misled.await.expect("no panic"), broken);
     reaches(&transport, &address).await;

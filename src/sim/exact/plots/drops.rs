@@ -1,9 +1,10 @@
 //! Drops a bucket under load and random faults.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
@@ -32,10 +33,6 @@ struct Written {
     new: Vec<String>,
 }
 
-fn lock(written: &Mutex<Written>) -> MutexGuard<'_, Written> {
-    written.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Stage {
     fn is_dropped(&self) -> bool {
         self.state().features.drops().finished() > 0
@@ -44,7 +41,7 @@ impl Stage {
     async fn keep_writing(self, writer: u64, is_exact: bool, written: Arc<Mutex<Written>>) {
         let mut random = StdRng::seed_from_u64(self.world.scenario.seed ^ writer);
         for number in 0.. {
-            if lock(&written).is_over {
+            if written.lock().is_over {
                 return;
             }
             let (value, is_new) = (format!("<{writer}-{number}>"), self.is_dropped());
@@ -57,8 +54,8 @@ impl Stage {
             let sent = self
                 .through(random.random_range(0..NODES), async |node, _| node.write(write).await);
             match sent.await {
-                Some(Ok(_)) if is_new => lock(&written).new.push(value),
-                _ if !self.is_dropped() => drop(lock(&written).old.insert(value)),
+                Some(Ok(_)) if is_new => written.lock().new.push(value),
+                _ if !self.is_dropped() => drop(written.lock().old.insert(value)),
                 _ => {}
             }
             sleep(Duration::from_millis(random.random_range(1..if is_new { 500 } else { 40 })))
@@ -141,12 +138,12 @@ pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     wait_s(5).await;
     stage.restart(restored, Some(copy));
     wait_s(10).await;
-    lock(&written).is_over = true;
+    written.lock().is_over = true;
     for writer in writers {
         writer.await.expect("a writer does not panic");
     }
     wait_s(130).await;
-    let Written { old, new, .. } = std::mem::take(&mut *lock(&written));
+    let Written { old, new, .. } = std::mem::take(&mut *written.lock());
     ensure(!old.is_empty() && !new.is_empty(), "the writers have written nothing")?;
     stage.ensure_gone(&old)?;
     for key in &new {
