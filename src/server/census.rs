@@ -76,16 +76,18 @@ pub(super) fn register_census(
 
 impl Census {
     async fn of(store: &dyn Store, clock: &dyn Clock) -> Result<Self, ReadError> {
-        let (mut census, mut range) = (Self::default(), KeyRange::all());
-        loop {
-            let begun = Instant::now();
-            let page = store.scan(Space::Records, range.clone(), PAGE).await?;
+        let (mut census, mut cursor) =
+            (Self::default(), store.cursor(Space::Records, KeyRange::all()));
+        let mut begun = Instant::now();
+        while let Some(entries) = cursor.next_page(PAGE).await? {
             let now_ms = clock.wall_ms();
-            page.entries.into_iter().for_each(|(key, record)| census.add(&key, record, now_ms));
-            let Some(next) = page.next else { return Ok(census) };
-            range = range.resume_at(next);
-            sleep(begun.elapsed() * RESTS_TIMES).await;
+            entries.into_iter().for_each(|(key, record)| census.add(&key, record, now_ms));
+            if !cursor.is_done() {
+                sleep(begun.elapsed() * RESTS_TIMES).await;
+                begun = Instant::now();
+            }
         }
+        Ok(census)
     }
 
     /// Counts a record, unless it is damaged.

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -196,7 +195,7 @@ fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
         origins: origins(settings),
         clock: clock_of(settings),
         random: Randomness::from_system().context("the system gives no randomness")?,
-        trouble: Mutex::default(),
+        trouble: <_>::default(),
     }))
 }
 

@@ -11,6 +11,7 @@
 //! This crate must never contain RocksDB: the node and the simulator depend on it, and build without RocksDB.
 
 mod batch;
+mod cursor;
 mod error;
 pub mod frame;
 mod health;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use starling_types::{FeatureLevel, INDEXES_SINCE, Order};
 
 pub use batch::{Batch, BatchEntry};
+pub use cursor::StoreCursor;
 pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError};
 pub use health::{Broken, Doubtful, Health, least_free_bytes};
 pub use memory::{CommitFault, MemoryStore};
@@ -262,8 +264,7 @@ pub trait Store: Send + Sync + 'static {
         self.get(space, key)
     }
 
-    /// The first page of a range, in key order. Read the next page from `range.resume_at(next)`; it may reflect later
-    /// commits.
+    /// The first page of a range, in key order. A [`StoreCursor`] reads all pages.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -309,16 +310,13 @@ pub trait Store: Send + Sync + 'static {
         const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
         Box::pin(async move {
             let (mut read, mut count) = (Vec::new(), 0);
-            for mut range in ranges {
+            for range in ranges {
                 if count >= enough {
                     break;
                 }
-                let mut entries = Vec::new();
-                loop {
-                    let page = self.scan(space, range.clone(), PAGE).await?;
-                    entries.extend(page.entries);
-                    let Some(next) = page.next else { break };
-                    range = range.resume_at(next);
+                let (mut entries, mut cursor) = (Vec::new(), StoreCursor::new(self, space, range));
+                while let Some(page) = cursor.next_page(PAGE).await? {
+                    entries.extend(page);
                 }
                 count += entries.len();
                 read.push(entries);

@@ -388,16 +388,12 @@ impl<'a> Directory<'a> {
         space: Space,
     ) -> Result<Vec<(bytes::Bytes, bytes::Bytes)>, ReadError> {
         let limit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
-        let mut range = starling_storage::KeyRange::all();
-        let mut entries = Vec::new();
-        loop {
-            let page = self.store.scan(space, range.clone(), limit).await?;
-            entries.extend(page.entries);
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(entries),
-            }
+        let mut all = Vec::new();
+        let mut cursor = self.store.cursor(space, starling_storage::KeyRange::all());
+        while let Some(entries) = cursor.next_page(limit).await? {
+            all.extend(entries);
         }
+        Ok(all)
     }
 
     pub(super) async fn read<T: serde::de::DeserializeOwned>(

@@ -7,7 +7,7 @@ use crate::runtime::seams::Randomness;
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
 use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
-use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing};
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing};
 use starling_types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
 
 impl Directory<'_> {
@@ -96,17 +96,13 @@ impl Directory<'_> {
     }
 
     async fn vnodes_with_records(self) -> Result<Vec<VnodeId>, ReadError> {
-        let (mut held, mut range) = (Vec::new(), KeyRange::all());
-        loop {
-            let page = self.store.scan(Space::Records, range.clone(), ScanLimit::ONE).await?;
-            let Some((key, _)) = page.entries.first() else { return Ok(held) };
-            range = match parse_record_key(key) {
-                Ok((vnode, _)) => {
-                    held.push(vnode);
-                    range.resume_at(vnode_range(vnode).end.expect("a vnode's range has an end"))
-                }
-                Err(_) => range.resume_behind(key),
-            };
+        let (mut held, mut cursor) =
+            (Vec::new(), self.store.cursor(Space::Records, KeyRange::all()));
+        while let Some((key, _)) = cursor.next_entry().await? {
+            let Ok((vnode, _)) = parse_record_key(&key) else { continue };
+            held.push(vnode);
+            cursor.skip_to(vnode_range(vnode).end.expect("a vnode's range has an end"));
         }
+        Ok(held)
     }
 }

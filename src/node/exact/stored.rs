@@ -455,16 +455,14 @@ impl<'a> StoredBucket<'a> {
         group: GroupId,
     ) -> Result<Option<Self>, ExactStoreError> {
         // Find the copy that has both a log and a state. A partial download has no log, and a new member has no state.
-        let mut range = CopyKeys::of_group(group);
-        while let Some((key, _)) =
-            store.scan(Space::Log, range.clone(), ScanLimit::ONE).await?.entries.pop()
-        {
+        let mut cursor = store.cursor(Space::Log, CopyKeys::of_group(group));
+        while let Some((key, _)) = cursor.next_entry().await? {
             let copy =
                 StateCopy { store, keys: CopyKeys::of(&key).ok_or(ExactStoreError::Damaged)? };
             if let Some(head) = copy.head().await? {
                 return Self::replay(copy, head).await.map(Some);
             }
-            range = range.resume_at(CopyKeys { copy: copy.keys.copy + 1, group }.key(&[]));
+            cursor.skip_to(CopyKeys { copy: copy.keys.copy + 1, group }.key(&[]));
         }
         Ok(None)
     }

@@ -240,7 +240,7 @@ impl Handoff {
     /// are up again.
     async fn replay_range(
         self: &Arc<Self>,
-        mut range: KeyRange,
+        range: KeyRange,
         (is_up, is_sweep): (bool, bool),
         is_back: impl Fn() -> bool,
         pace: &mut Pace,
@@ -248,24 +248,22 @@ impl Handoff {
         if !is_up && !is_sweep {
             return Ok(false);
         }
-        loop {
-            let page = self.disk.store.scan(Space::Hints, range.clone(), PAGE).await?;
-            if !is_up || !self.replay_page(&page.entries, pace).await {
-                let bytes =
-                    page.entries.iter().map(|(key, value)| (key.len() + value.len()) as u64);
+        let mut cursor = self.disk.store.cursor(Space::Hints, range);
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            if !is_up || !self.replay_page(&entries, pace).await {
+                let bytes = entries.iter().map(|(key, value)| (key.len() + value.len()) as u64);
                 let bytes = bytes.sum();
-                self.drop_old_hints(page.entries).await;
+                self.drop_old_hints(entries).await;
                 if is_up {
                     return Ok(false);
                 }
                 pace.rest(bytes).await;
             }
-            let goes_on = !self.runtime.phase.borrow().is_over() && (is_up || !is_back());
-            match page.next {
-                Some(next) if goes_on => range = range.resume_at(next),
-                _ => return Ok(is_up),
+            if self.runtime.phase.borrow().is_over() || !is_up && is_back() {
+                break;
             }
         }
+        Ok(is_up)
     }
 
     /// Delivers a page of hints; false if a delivery failed.

@@ -173,10 +173,10 @@ impl Doubts {
                 _ => parse_record_key(key).ok().map(|(_, path)| path),
             }
         };
-        let (mut missing, mut range) = (Vec::new(), vnode_range(vnode));
-        loop {
-            let page = self.disk.store.scan(index, range.clone(), PAGE).await?;
-            let paths = page.entries.iter().filter_map(|(key, _)| path_of(key));
+        let mut missing = Vec::new();
+        let mut cursor = self.disk.store.cursor(index, vnode_range(vnode));
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            let paths = entries.iter().filter_map(|(key, _)| path_of(key));
             for place in paths.map(|path| Place::new(vnode, path)) {
                 let is_missing = is_in(doubt, place.key())
                     && self.disk.store.get(Space::Records, place.key().clone()).await?.is_none();
@@ -184,11 +184,8 @@ impl Doubts {
                     missing.push(place);
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(missing),
-            }
         }
+        Ok(missing)
     }
 
     /// Checks one record that may be missing or outdated, and corrects it or quarantines its key.

@@ -152,13 +152,15 @@ impl Repair {
     /// Purges the eligible keys in a range of `Space::Deletes`.
     async fn purge_noted(
         self: &Arc<Self>,
-        mut range: KeyRange,
+        range: KeyRange,
         report: &Report,
         pace: &mut Pace,
     ) -> Result<(), ReadError> {
-        while *self.runtime.phase.borrow() == Phase::Serving {
-            let page = self.disk.store.scan(Space::Deletes, range.clone(), PAGE).await?;
-            for (vnode, mut candidates) in self.candidates_for_purging(&page.entries) {
+        let mut cursor = self.disk.store.cursor(Space::Deletes, range);
+        while *self.runtime.phase.borrow() == Phase::Serving
+            && let Some(entries) = cursor.next_page(PAGE).await?
+        {
+            for (vnode, mut candidates) in self.candidates_for_purging(&entries) {
                 if *self.runtime.phase.borrow() != Phase::Serving {
                     return Ok(());
                 }
@@ -174,10 +176,6 @@ impl Repair {
                 }
             }
             pace.rest(0).await;
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => break,
-            }
         }
         Ok(())
     }

@@ -170,10 +170,9 @@ impl Repair {
         found: &mut Scrubbed,
         pace: &mut Pace,
     ) -> Result<(), ReadError> {
-        let mut range = vnode_range(vnode);
-        loop {
-            let page = self.disk.store.scan(Space::Trees, range.clone(), PAGE).await?;
-            for entries in page.entries.chunks(LOOKED_UP_TOGETHER) {
+        let mut cursor = self.disk.store.cursor(Space::Trees, vnode_range(vnode));
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            for entries in entries.chunks(LOOKED_UP_TOGETHER) {
                 let mut bytes = 0;
                 for (key, _) in entries {
                     let Ok((_, _, path)) = parse_tree_key(key) else { continue };
@@ -192,10 +191,7 @@ impl Repair {
                     return Ok(());
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
 }

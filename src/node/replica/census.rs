@@ -72,14 +72,13 @@ impl Replica {
         samples: &mut BTreeMap<Bucket, BucketSample>,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let mut range = vnode_range(vnode);
+        let mut cursor = self.disk.store.cursor(Space::Records, vnode_range(vnode));
         // The bucket of the last record, and whether its keys are counted.
         let mut last: Option<(Bucket, bool)> = None;
         while Instant::now() < deadline {
-            let page = self.disk.store.scan(Space::Records, range.clone(), PAGE).await;
-            let (page, now_ms) =
-                (page.map_err(|_| Refusal::StoreFailed)?, self.runtime.shared_ms());
-            for (key, stored) in page.entries {
+            let entries = cursor.next_page(PAGE).await.map_err(|_| Refusal::StoreFailed)?;
+            let now_ms = self.runtime.shared_ms();
+            for (key, stored) in entries.unwrap_or_default() {
                 let Ok((_, path)) = parse_record_key(&key) else { continue };
                 let sample = samples.entry(path.bucket.clone()).or_default();
                 if last.as_ref().is_none_or(|(bucket, _)| *bucket != path.bucket) {
@@ -97,10 +96,13 @@ impl Replica {
                     }
                 }
             }
-            let Some(next) = page.next else { return Ok(()) };
+            if cursor.is_done() {
+                return Ok(());
+            }
             let skipped = last.as_ref().filter(|(_, is_counted)| !is_counted);
-            let behind = skipped.and_then(|(bucket, _)| bucket_range(vnode, bucket).end);
-            range = range.resume_at(next.max(behind.unwrap_or_default()));
+            if let Some(behind) = skipped.and_then(|(bucket, _)| bucket_range(vnode, bucket).end) {
+                cursor.skip_to(behind);
+            }
         }
         Err(Refusal::TooLate)
     }

@@ -97,12 +97,11 @@ impl Disposal {
         bucket: &Bucket,
         partitions: PartitionCount,
     ) -> Result<bool, ReadError> {
-        let mut range = bucket_range(vnode, bucket);
         let (mut has_emptied, mut has_damaged) = (false, false);
-        loop {
-            let page =
-                self.replica.disk.store.scan(Space::Records, range.clone(), LEFT_OVER).await?;
-            for (key, stored) in &page.entries {
+        let mut cursor =
+            self.replica.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
+        while let Some(entries) = cursor.next_page(LEFT_OVER).await? {
+            for (key, stored) in &entries {
                 let Ok((_, path)) = parse_record_key(key) else { continue };
                 let leaf = leaf_of(Shape::of(partitions), &path);
                 let record = Summary::from_stored_bytes(stored).ok();
@@ -117,10 +116,6 @@ impl Disposal {
                 batch.delete(Space::Trees, tree_key(vnode, leaf.0, &path));
                 self.replica.trees.doubt(vnode);
                 has_emptied = true;
-            }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => break,
             }
         }
         if has_emptied {
@@ -141,20 +136,15 @@ impl Disposal {
         vnode: VnodeId,
         bucket: &Bucket,
     ) -> Result<(), ReadError> {
-        let mut range = dated_of(vnode);
-        loop {
-            let page =
-                self.replica.disk.store.scan(Space::Deletes, range.clone(), LEFT_OVER).await?;
-            for (key, _) in page.entries {
+        let mut cursor = self.replica.disk.store.cursor(Space::Deletes, dated_of(vnode));
+        while let Some(entries) = cursor.next_page(LEFT_OVER).await? {
+            for (key, _) in entries {
                 if parse_noted_key(&key).is_ok_and(|noted| noted.path.bucket == *bucket) {
                     batch.delete(Space::Deletes, key);
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
 
     /// Permanently drops the actors and data of vnodes in one batch. The caller must block all record changes with

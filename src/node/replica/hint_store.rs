@@ -183,20 +183,15 @@ impl HintStore {
     /// Drops the hints that can't be read, and so can't be delivered. Returns how many.
     pub async fn drop_damaged(&self) -> Result<u64, Refusal> {
         let mut dropped = 0;
-        let mut range = KeyRange::all();
-        loop {
-            let page = self.replica.disk.store.scan(Space::Hints, range.clone(), PAGE).await;
-            let page = page.map_err(|_| Refusal::StoreFailed)?;
-            for (key, value) in &page.entries {
+        let mut cursor = self.replica.disk.store.cursor(Space::Hints, KeyRange::all());
+        while let Some(entries) = cursor.next_page(PAGE).await.map_err(|_| Refusal::StoreFailed)? {
+            for (key, value) in &entries {
                 if is_damaged(key, value) && self.drop_if_damaged(key).await? {
                     dropped += 1;
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(dropped),
-            }
         }
+        Ok(dropped)
     }
 
     /// Drops a hint if it still can't be read. Takes its key's lock if the key is readable.

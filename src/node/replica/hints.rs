@@ -114,18 +114,13 @@ impl Hints {
     pub async fn count_all(&self) -> Result<(), ReadError> {
         let _alone = self.writing.write().await;
         let mut counted = BTreeMap::new();
-        let mut range = KeyRange::all();
-        loop {
-            let page = self.disk.store.scan(Space::Hints, range.clone(), PAGE).await?;
-            for (key, value) in &page.entries {
+        let mut cursor = self.disk.store.cursor(Space::Hints, KeyRange::all());
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            for (key, value) in &entries {
                 if let (Ok((target, ..)), Ok(hint)) = (parse_hint_key(key), Hint::decode(value)) {
                     let bytes = (key.len() + value.len()) as u64;
                     add(&mut counted, &target, bytes, hint.since_ms);
                 }
-            }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => break,
             }
         }
         *self.kept.lock() = counted;

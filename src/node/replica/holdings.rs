@@ -44,21 +44,15 @@ impl Replica {
 
     /// The ranges that may contain hints of a bucket: one for each target and vnode with any hints on disk.
     pub(super) async fn hint_ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
-        let (mut ranges, mut left) = (Vec::new(), KeyRange::all());
-        loop {
-            let first = page(&*self.disk.store, Space::Hints, left.clone(), ScanLimit::ONE).await?;
-            let Some((key, _)) = first.entries.first() else { return Ok(ranges) };
-            left = match parse_hint_key(key) {
-                Ok((target, vnode, _)) => {
-                    let KeyRange { start, end } = hints_for_vnode(target.as_ref(), vnode);
-                    ranges.push(KeyRange::prefix(
-                        [&start, bucket.as_str().as_bytes(), &[0]].concat(),
-                    ));
-                    left.resume_at(end.ok_or(Refusal::StoreFailed)?)
-                }
-                Err(_) => left.resume_behind(key),
-            };
+        let (mut ranges, mut cursor) =
+            (Vec::new(), self.disk.store.cursor(Space::Hints, KeyRange::all()));
+        while let Some((key, _)) = cursor.next_entry().await.map_err(|_| Refusal::StoreFailed)? {
+            let Ok((target, vnode, _)) = parse_hint_key(&key) else { continue };
+            let KeyRange { start, end } = hints_for_vnode(target.as_ref(), vnode);
+            ranges.push(KeyRange::prefix([&start, bucket.as_str().as_bytes(), &[0]].concat()));
+            cursor.skip_to(end.ok_or(Refusal::StoreFailed)?);
         }
+        Ok(ranges)
     }
 
     /// The ranges that may contain records of a bucket. They let the store skip the records of neighbouring buckets,

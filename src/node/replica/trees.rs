@@ -166,10 +166,9 @@ impl Trees {
 
     /// Builds the trees from the digests on disk. A damaged entry puts its tree in doubt.
     pub async fn load(&self, store: &dyn Store, shape: Shape) -> Result<(), ReadError> {
-        let mut range = KeyRange::all();
-        loop {
-            let page = store.scan(Space::Trees, range.clone(), PAGE).await?;
-            for (key, value) in &page.entries {
+        let mut cursor = store.cursor(Space::Trees, KeyRange::all());
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            for (key, value) in &entries {
                 let Ok((vnode, leaf, path)) = parse_tree_key(key) else { continue };
                 match decode_digest(key, value) {
                     Some(digest) if (leaf as usize) < shape.leaves() => {
@@ -178,10 +177,6 @@ impl Trees {
                     }
                     _ => self.doubt(vnode),
                 }
-            }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => break,
             }
         }
         self.deleted.lock().clear();
@@ -202,10 +197,10 @@ impl Trees {
     }
 
     /// Adds the deleted records of a range to the counts.
-    async fn count_deleted(&self, store: &dyn Store, mut range: KeyRange) -> Result<(), ReadError> {
-        loop {
-            let page = store.scan(Space::Deletes, range.clone(), PAGE).await?;
-            for (key, value) in &page.entries {
+    async fn count_deleted(&self, store: &dyn Store, range: KeyRange) -> Result<(), ReadError> {
+        let mut cursor = store.cursor(Space::Deletes, range);
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            for (key, value) in &entries {
                 let Ok((vnode, _)) = parse_record_key(key) else { continue };
                 match Deleted::decode(value) {
                     Ok(Deleted { kind: DeletedKind::Tombstones, digest, .. }) => {
@@ -215,11 +210,8 @@ impl Trees {
                     Err(_) => self.doubt(vnode),
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
 }
 
@@ -359,11 +351,10 @@ impl Trees {
 
     /// Writes the digests of all records: for a directory that has none yet.
     async fn make_digests(&self, shape: Shape) -> Result<(), DirectoryError> {
-        let mut range = KeyRange::all();
-        loop {
-            let page = self.disk.store.scan(Space::Records, range.clone(), PAGE).await?;
+        let mut cursor = self.disk.store.cursor(Space::Records, KeyRange::all());
+        while let Some(entries) = cursor.next_page(PAGE).await? {
             let mut batch = Batch::default();
-            for (key, stored) in &page.entries {
+            for (key, stored) in &entries {
                 let (Ok((vnode, path)), Ok(summary)) =
                     (parse_record_key(key), Summary::from_stored_bytes(stored))
                 else {
@@ -376,11 +367,8 @@ impl Trees {
             if !batch.is_empty() {
                 self.disk.commit(batch, Syncing::AsConfigured).await?;
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
 
     /// Replaces the date in a deletion's index entry if the date is implausible.
@@ -443,17 +431,13 @@ impl Trees {
             return Ok(None);
         }
         // Damage: the indexes describe a different record. Its date is unknown, so scan for it.
-        let mut range = dated_of(place.vnode);
-        loop {
-            let page = self.disk.store.scan(Space::Deletes, range.clone(), PAGE).await?;
-            let mut noted = page.entries.iter().filter_map(|(key, _)| parse_noted_key(key).ok());
+        let mut cursor = self.disk.store.cursor(Space::Deletes, dated_of(place.vnode));
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            let mut noted = entries.iter().filter_map(|(key, _)| parse_noted_key(key).ok());
             if let Some(noted) = noted.find(|noted| noted.path == place.path) {
                 return Ok(Some(noted.from_ms));
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(None),
-            }
         }
+        Ok(None)
     }
 }

@@ -209,20 +209,16 @@ impl Handover {
         if !self.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
             self.replica.vnodes.retire_for_good(vnode).await?;
         }
-        let mut range = bucket_range(vnode, bucket);
-        loop {
-            let page = self.disk.store.scan(Space::Records, range.clone(), PAGE).await?;
-            let paths = page.entries.iter().filter_map(|(key, _)| parse_record_key(key).ok());
+        let mut cursor = self.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            let paths = entries.iter().filter_map(|(key, _)| parse_record_key(key).ok());
             let places: Vec<Place> = paths.map(|(_, path)| Place::new(vnode, path)).collect();
             for places in places.chunks(RECORDS_TOGETHER) {
                 anyhow::ensure!(!self.runtime.phase.borrow().is_over(), "the node is stopping");
                 self.disposal.drop_some(layout, places).await?;
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return self.drop_quarantined(layout, vnode, bucket).await,
-            }
         }
+        self.drop_quarantined(layout, vnode, bucket).await
     }
 
     /// Removes a handed-over bucket's keys from quarantine. A key normally leaves quarantine when a replica's record

@@ -13,7 +13,7 @@ use crate::disk::directory::DirectoryError;
 use crate::layout::Peer;
 use starling_protocol::cluster::TransitionId;
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, KeyRange, ScanLimit, Space, Store, frame};
+use starling_storage::{Batch, ScanLimit, Space, Store, frame};
 use starling_types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
 
 /// The format of a [`TakenIn`].
@@ -83,11 +83,10 @@ pub struct Incoming {
 impl Incoming {
     pub async fn load(store: &dyn Store) -> Result<Self, DirectoryError> {
         let incoming = Self::default();
-        let mut range: KeyRange = MetaKey::incoming();
         let limit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
-        loop {
-            let page = store.scan(Space::Meta, range.clone(), limit).await?;
-            for (key, value) in &page.entries {
+        let mut cursor = store.cursor(Space::Meta, MetaKey::incoming());
+        while let Some(entries) = cursor.next_page(limit).await? {
+            for (key, value) in &entries {
                 if value.first() == Some(&FORMAT_WITHOUT_RECOVERY) {
                     continue;
                 }
@@ -95,11 +94,8 @@ impl Incoming {
                     incoming.set(vnode, frame::decode(value, FORMAT)?);
                 }
             }
-            match page.next {
-                Some(next) => range = range.resume_at(next),
-                None => return Ok(incoming),
-            }
         }
+        Ok(incoming)
     }
 
     /// The transition in which this node began to receive a vnode.

@@ -11,7 +11,7 @@ use starling_protocol::cluster::Moves;
 use starling_storage::CommitError;
 use starling_storage::ReadError;
 use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
-use starling_storage::{Batch, KeyRange, ScanLimit, Space, Syncing};
+use starling_storage::{Batch, KeyRange, Space, Syncing};
 use starling_types::{Bucket, VnodeId};
 
 /// Why a node could not take up its roles in a layout.
@@ -141,22 +141,15 @@ impl Transfer {
     pub async fn find_unkept(&self, layout: &Layout) -> Result<BTreeSet<VnodeId>, RolesError> {
         let kept = self.kept_vnodes(layout);
         let mut found = BTreeSet::new();
-        let mut range = KeyRange::all();
-        loop {
-            let page = self.disk.store.scan(Space::Records, range.clone(), ScanLimit::ONE).await?;
-            let Some((key, _)) = page.entries.first() else { return Ok(found) };
-            let Ok((vnode, _)) = parse_record_key(key) else {
-                match page.next {
-                    Some(next) => range = range.resume_at(next),
-                    None => return Ok(found),
-                }
-                continue;
-            };
+        let mut cursor = self.disk.store.cursor(Space::Records, KeyRange::all());
+        while let Some((key, _)) = cursor.next_entry().await? {
+            let Ok((vnode, _)) = parse_record_key(&key) else { continue };
             if !kept.contains(&vnode) {
                 found.insert(vnode);
             }
-            range = range.resume_at(behind(end_of_run(&kept, vnode)));
+            cursor.skip_to(behind(end_of_run(&kept, vnode)));
         }
+        Ok(found)
     }
 }
 

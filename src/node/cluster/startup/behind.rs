@@ -33,7 +33,7 @@ use crate::transfer::roles::RolesError;
 use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
-use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
+use starling_storage::{Batch, KeyRange, ReadError, Space, Store, Syncing};
 use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// How long a peer has to answer.
@@ -238,19 +238,14 @@ impl Restoration {
 
 /// The targets and vnodes for which hints are kept.
 async fn hinted_vnodes(store: &dyn Store) -> Result<Vec<(Option<NodeId>, VnodeId)>, ReadError> {
-    let (mut found, mut range) = (Vec::new(), KeyRange::all());
-    loop {
-        let page = store.scan(Space::Hints, range.clone(), ScanLimit::ONE).await?;
-        let Some((key, _)) = page.entries.first() else { return Ok(found) };
-        range = match parse_hint_key(key) {
-            Ok((target, vnode, _)) => {
-                let end = hints_for_vnode(target.as_ref(), vnode).end;
-                found.push((target, vnode));
-                range.resume_at(end.expect("a vnode's range has an end"))
-            }
-            Err(_) => range.resume_behind(key),
-        };
+    let (mut found, mut cursor) = (Vec::new(), store.cursor(Space::Hints, KeyRange::all()));
+    while let Some((key, _)) = cursor.next_entry().await? {
+        let Ok((target, vnode, _)) = parse_hint_key(&key) else { continue };
+        let end = hints_for_vnode(target.as_ref(), vnode).end;
+        cursor.skip_to(end.expect("a vnode's range has an end"));
+        found.push((target, vnode));
     }
+    Ok(found)
 }
 
 /// Gets the other nodes to decide the next epoch, in which this node may vote again.

@@ -24,7 +24,7 @@ use starling_protocol::changes::{ChangeStamp, FeedId};
 use starling_protocol::cluster::TransitionPhase;
 use starling_protocol::quorum::majority;
 use starling_storage::schema::FeedRows;
-use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, frame};
+use starling_storage::{Batch, KeyRange, ReadError, Space, frame};
 use starling_types::{Bucket, Level, VnodeId};
 
 use self::moves::ROW_FORMAT;
@@ -164,13 +164,10 @@ impl Feeds {
         let counts_on = runtime.instruments.has(PlantedBug::StampsCountedOn);
         let start = if counts_on { 1 } else { runtime.opened.boot.this.number.get() };
         let feeds = Self { start, all: Mutex::default(), unsettled: Mutex::default() };
-        let mut range = KeyRange::all();
-        loop {
-            let page = disk.store.scan(Space::Changes, range.clone(), ScanLimit::ONE).await?;
-            let Some((row, _)) = page.entries.first() else { return Ok(feeds) };
-            range = range.resume_behind(row);
-            let Some(rows) = FeedRows::of_row(row) else { continue };
-            range = range.resume_at(rows.all().1);
+        let mut cursor = disk.store.cursor(Space::Changes, KeyRange::all());
+        while let Some((row, _)) = cursor.next_entry().await? {
+            let Some(rows) = FeedRows::of_row(&row) else { continue };
+            cursor.skip_to(rows.all().1);
             let mut ranges =
                 vec![rows.limits(), rows.scans(), KeyRange::prefix(rows.latest_mark())];
             let end = ChangeStamp { start, count: u64::MAX };
@@ -195,6 +192,7 @@ impl Feeds {
                 }));
             });
         }
+        Ok(feeds)
     }
 
     /// A bucket's feed; `None` if `changes` is off.

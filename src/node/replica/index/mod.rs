@@ -22,7 +22,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::BuildReport;
 use starling_protocol::index::{BuildState, DeclaredIndex, IndexId};
 use starling_storage::schema::{IndexRows, begin_with_vnode, parse_vnode_key};
-use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing, frame};
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing, frame};
 use starling_types::Bucket;
 
 pub(super) use rows::{ChangedRows, RowBudget};
@@ -62,26 +62,26 @@ struct IndexesState {
 impl Indexes {
     /// Reads the progress of all indexes on disk.
     pub async fn load(disk: &Disk) -> Result<Self, ReadError> {
-        let (mut state, mut rest) = (IndexesState::default(), KeyRange::all());
+        let mut state = IndexesState::default();
+        let mut cursor = disk.store.cursor(Space::Index, KeyRange::all());
         loop {
-            let first = match disk.store.scan(Space::Index, rest.clone(), ScanLimit::ONE).await {
+            let first = match cursor.next_entry().await {
                 Err(ReadError::Corrupt { .. }) => {
                     state.is_damaged = true;
                     None
                 }
-                page => page?.entries.pop(),
+                entry => entry?,
             };
             let Some((key, value)) = first else {
                 return Ok(Self { state: Mutex::new(state), due: Notify::new() });
             };
-            rest = rest.resume_behind(&key);
             if key == IndexRows::SWEEP_MARK {
                 (state.sweeps_asked, state.has_sweep_mark) = (1, true);
             }
             if let Some(rows) = IndexRows::of_row(&key) {
                 let stored = (key == rows.progress()).then(|| frame::decode(&value, FORMAT).ok());
                 state.builds.insert(rows.0, stored.flatten().unwrap_or(FIRST_RECORD));
-                rest = rest.resume_at(rows.all().1);
+                cursor.skip_to(rows.all().1);
             }
         }
     }
