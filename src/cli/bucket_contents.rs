@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::client::{Client, LONGEST, NodeArgs, json as json_of};
 use super::exit::{Unanswered, WrongUsage, in_one_line};
 use super::import::counted;
-use super::pages::{MOST_KEYS, Pages, run_batch, send_again};
+use super::pages::{MAX_KEYS, Pages, run_batch, send_again};
 use super::table::{Align, Table};
 use super::{level, output, site};
 use crate::output::tell;
@@ -21,7 +21,7 @@ use starling_api::keys::KeyView;
 use starling_types::{Bucket, Level};
 
 /// Keys are counted one by one up to this number. Beyond it, the nodes estimate them.
-const MOST_LISTED: u64 = 20_000;
+const MAX_LISTED: u64 = 20_000;
 
 /// How long keys are counted.
 const COUNTING: Duration = Duration::from_secs(30);
@@ -60,9 +60,9 @@ pub(super) async fn census(client: &Client) -> anyhow::Result<Value> {
 pub(super) async fn describe_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<String> {
     let counting = async {
         let (mut pages, mut count) = (Pages::new(client.clone(), bucket, None), 0);
-        while let Some(page) = pages.next(MOST_KEYS).await? {
+        while let Some(page) = pages.next(MAX_KEYS).await? {
             count += page.keys.len() as u64;
-            if count > MOST_LISTED {
+            if count > MAX_LISTED {
                 let estimate = census(client).await?["buckets"][bucket.as_str()]["keys"].as_u64();
                 return Ok(format!(
                     "its about {} keys",
@@ -134,7 +134,7 @@ async fn delete_all(client: &Client, args: &ClearArgs, bar: &ProgressBar) -> any
     let deletion = |view: KeyView| -> Value {
         json!({"method": "DELETE", "bucket": args.bucket, "key": view.key, "key64": view.key64})
     };
-    while let Some(page) = pages.next(MOST_KEYS).await? {
+    while let Some(page) = pages.next(MAX_KEYS).await? {
         let deletions = page.keys.into_iter().map(deletion).collect();
         for result in run_batch(client, &parameters, deletions).await? {
             match result {

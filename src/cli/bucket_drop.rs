@@ -90,13 +90,13 @@ async fn is_unused(client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
 /// Waits until the cluster's count of finished drops reaches this drop's sequence number. A missing `dropping` field is
 /// no proof of the end, because the node may not have heard of the drop yet.
 async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyhow::Result<()> {
-    let (number, mut running, mut told) = (dropping.number, Some(dropping), String::new());
+    let (number, mut running, mut printed) = (dropping.number, Some(dropping), String::new());
     loop {
         match running.filter(|it| it.number == number).map(|it| describe(bucket, &it)) {
-            Some(state) if state == told => {}
+            Some(state) if state == printed => {}
             Some(state) => {
                 tell!("starling: {state}");
-                told = state;
+                printed = state;
             }
             None => {
                 if finished_drops(client).await? >= number {

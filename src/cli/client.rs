@@ -220,7 +220,7 @@ impl Client {
         &self,
         request: impl Fn() -> Request,
     ) -> anyhow::Result<Answer> {
-        let (begun, mut is_told) = (Instant::now(), false);
+        let (begun, mut has_warned) = (Instant::now(), false);
         loop {
             let answer = send(request()).await;
             let is_away = match &answer {
@@ -230,7 +230,7 @@ impl Client {
             if !is_away || begun.elapsed() > PATIENCE {
                 return answer;
             }
-            if begun.elapsed() > PATIENCE / 10 && !std::mem::replace(&mut is_told, true) {
+            if begun.elapsed() > PATIENCE / 10 && !std::mem::replace(&mut has_warned, true) {
                 let why = answer.and_then(|answer| json(&answer)).err();
                 why.inspect(|why| {
                     tell!("starling: trying again for up to a minute: {}", in_one_line(why))
@@ -288,7 +288,7 @@ fn describe(error: &Error, in_doubt: &str) -> String {
     if silent.is_empty() {
         return error.to_string();
     }
-    let told = silent.iter().map(|(node, silence)| {
+    let reasons = silent.iter().map(|(node, silence)| {
         let what = match silence.was_reached {
             _ if is_strange(silence) => "can't trust",
             true => "no answer from",
@@ -296,16 +296,16 @@ fn describe(error: &Error, in_doubt: &str) -> String {
         };
         format!("{what} {node}: {}", silence.reason.as_deref().unwrap_or("the time is up"))
     });
-    let told = told.collect::<Vec<_>>().join("; ");
+    let reasons = reasons.collect::<Vec<_>>().join("; ");
     let advice = if error.maybe_applied() {
         in_doubt
-    } else if told.contains("not valid for name") {
+    } else if reasons.contains("not valid for name") {
         "use an address that the certificate names, or renew it with: starling cert node NAME --address HOST --force"
-    } else if told.contains("received corrupt message") {
+    } else if reasons.contains("received corrupt message") {
         "does the node speak no TLS? Then name it as http://HOST:PORT"
-    } else if told.contains("not valid yet") {
+    } else if reasons.contains("not valid yet") {
         "check this machine's clock, and that of the machine that made the certificate"
-    } else if told.contains("certificate expired") {
+    } else if reasons.contains("certificate expired") {
         "renew the node's certificate: starling cert node NAME --address HOST --force"
     } else if silent.iter().any(|(_, silence)| is_strange(silence)) {
         "name the authority that has signed its certificate with --ca"
@@ -314,7 +314,7 @@ fn describe(error: &Error, in_doubt: &str) -> String {
     } else {
         "is the node running? Name another one with --node"
     };
-    format!("{told}; {advice}")
+    format!("{reasons}; {advice}")
 }
 
 /// Parses the JSON of a response. An error response is returned as an error.

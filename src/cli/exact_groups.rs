@@ -11,7 +11,7 @@ use starling_api::buckets::{BucketView, BucketsView, GroupMemberView, GroupView,
 use starling_types::Bucket;
 
 /// The status shows at most this many buckets, because each takes a request.
-const MOST_BUCKETS: usize = 20;
+const MAX_BUCKETS: usize = 20;
 
 /// How long a command waits for a group. It is short, because the rest of the output matters most when nodes hang.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -26,7 +26,7 @@ pub(super) async fn describe_all(client: &Client) -> String {
     if exact.is_empty() {
         return String::new();
     }
-    let shown = &exact[..exact.len().min(MOST_BUCKETS)];
+    let shown = &exact[..exact.len().min(MAX_BUCKETS)];
     let views = join_all(shown.iter().map(|bucket| fetch(client, bucket.as_str()))).await;
     let groups = views.iter().map(|view| view.as_ref()?.group.as_ref());
     let table = render(shown.iter().map(|bucket| bucket.as_str()).zip(groups));

@@ -66,9 +66,9 @@ pub(super) fn wrong_arguments(error: &clap::Error) -> ExitCode {
 }
 
 /// Clap's message in one line, without the last of its paragraphs, which points to `--help`.
-fn without_breaks(told: &str) -> String {
-    let told = told.strip_prefix("error: ").unwrap_or(told);
-    let paragraphs = told.split("\n\n").filter(|paragraph| !paragraph.contains("'--help'"));
+fn without_breaks(message: &str) -> String {
+    let message = message.strip_prefix("error: ").unwrap_or(message);
+    let paragraphs = message.split("\n\n").filter(|paragraph| !paragraph.contains("'--help'"));
     let lines =
         paragraphs.map(|paragraph| paragraph.split_whitespace().collect::<Vec<_>>().join(" "));
     lines.collect::<Vec<_>>().join("; ")
@@ -115,10 +115,10 @@ mod tests {
 
     #[test]
     fn a_clap_error_becomes_one_line() {
-        let told = "error: required arguments were not provided:\n  <BUCKET>\n  <KEY>\n\n  tip: x\n\n\
+        let message = "error: required arguments were not provided:\n  <BUCKET>\n  <KEY>\n\n  tip: x\n\n\
                     Usage: starling get <BUCKET> <KEY>\n\nFor more information, try '--help'.\n";
         let line = "required arguments were not provided: <BUCKET> <KEY>; tip: x; \
                     Usage: starling get <BUCKET> <KEY>";
-        assert_eq!(without_breaks(told), line);
+        assert_eq!(without_breaks(message), line);
     }
 }

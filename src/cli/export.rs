@@ -16,7 +16,7 @@ use super::csv_export::CsvRows;
 use super::dump::Entry;
 use super::exit::{Outcome, WrongUsage};
 use super::level;
-use super::pages::{MOST_KEYS, Pages};
+use super::pages::{MAX_KEYS, Pages};
 use super::readable::{self, ExportFormat};
 use crate::output::tell;
 use starling_types::{Bucket, Level};
@@ -125,7 +125,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
 async fn write_all(mut pages: Pages, output: &mut Output, bar: &ProgressBar) -> anyhow::Result<()> {
     let mut next = None;
     loop {
-        let page = match pages.next(MOST_KEYS).await {
+        let page = match pages.next(MAX_KEYS).await {
             Ok(Some(page)) => page,
             Ok(None) => return Ok(()),
             Err(error) => {

@@ -78,8 +78,8 @@ pub(super) fn describe(limits: &LimitValues) -> Option<String> {
 /// Pauses after a rate-limited request. Callers retry such requests indefinitely, because one large page can exhaust
 /// the rate limit for minutes.
 pub(super) async fn wait(retry_after: Option<&str>) {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
         tell!("starling: a limit of the token or the bucket slows this command down");
     });
     // The limit may be raised meanwhile, so a long wait is cut short.

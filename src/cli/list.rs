@@ -133,13 +133,13 @@ impl TryFrom<&KeyView> for KeyLine {
         let mut key = key.clone();
         let versions = key.versions.take().map(|versions| {
             let versions = versions.iter().map(|version| {
-                let mut told = serde_json::to_value(version)?;
+                let mut json = serde_json::to_value(version)?;
                 // `"value": null` means a deleted sibling. Omit the field for a live sibling whose value was not
                 // fetched.
-                if let Some(fields) = told.as_object_mut().filter(|_| !version.deleted) {
+                if let Some(fields) = json.as_object_mut().filter(|_| !version.deleted) {
                     fields.retain(|name, value| name != "value" || !value.is_null());
                 }
-                Ok(told)
+                Ok(json)
             });
             versions.collect::<Result<_, Self::Error>>()
         });

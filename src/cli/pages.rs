@@ -18,7 +18,7 @@ use starling_api::keys::KeysView;
 use starling_types::{Bucket, IndexName, Level};
 
 /// The maximum number of keys that a page can have.
-pub(super) const MOST_KEYS: usize = 1_000;
+pub(super) const MAX_KEYS: usize = 1_000;
 
 /// The delays before each retry.
 pub(super) const WAITS: [Duration; 5] = [
@@ -84,7 +84,7 @@ impl Pages {
         if self.is_done {
             return Ok(None);
         }
-        let mut path = format!("{}&limit={}", self.path, limit.min(MOST_KEYS));
+        let mut path = format!("{}&limit={}", self.path, limit.min(MAX_KEYS));
         if let Some(cursor) = &self.cursor {
             path += &format!("&cursor={cursor}");
         }

@@ -230,12 +230,12 @@ mod tests {
         let methods = ["PUT", "DELETE", "POST", "PATCH"];
         let refusals = methods.map(|method| (method, 412, "precondition-failed"));
         for (method, status, code) in refusals.into_iter().chain([("PATCH", 404, "not-found")]) {
-            let said = message(method, status, code, false).await;
-            assert_eq!(said, format!("the last try failed: no ({code}); {IN_DOUBT}"));
-            let said = message(method, status, code, true).await;
+            let text = message(method, status, code, false).await;
+            assert_eq!(text, format!("the last try failed: no ({code}); {IN_DOUBT}"));
+            let text = message(method, status, code, true).await;
             assert!(
-                said.starts_with(&format!("no ({code})")) && !said.contains(IN_DOUBT),
-                "{said}"
+                text.starts_with(&format!("no ({code})")) && !text.contains(IN_DOUBT),
+                "{text}"
             );
         }
     }

@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use super::csv_export::{self, CsvRows};
 use super::dump::Entry;
 use super::exit::WrongUsage;
-use super::pages::{MOST_KEYS, Pages};
+use super::pages::{MAX_KEYS, Pages};
 
 /// The form of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -65,7 +65,7 @@ async fn write_all(
         ("[".into(), "\n]\n")
     };
     let (mut output, mut text, mut keys) = (BufWriter::new(output), Vec::from(head), 0);
-    while let Some(page) = pages.next(MOST_KEYS).await? {
+    while let Some(page) = pages.next(MAX_KEYS).await? {
         for view in page.keys {
             let entry = readable(Entry::try_from(view)?)?;
             if let Some(rows) = &mut rows {

@@ -225,9 +225,9 @@ fn rates(heading: &'static str, rows: &[impl RatesRow]) -> String {
 
 /// `bucket/key`, cut so that a row fits on a line. The JSON has whole keys.
 fn name(bucket: &str, key: Option<&str>) -> Cell {
-    const MOST_CHARS: usize = 60;
+    const MAX_CHARS: usize = 60;
     let name = key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
-    match name.char_indices().nth(MOST_CHARS) {
+    match name.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &name[..end]).into(),
         None => name.into(),
     }

@@ -9,13 +9,13 @@ use rand::{RngExt, SeedableRng};
 use super::{ParsedShape, Target};
 
 /// The maximum length of an input.
-const MOST_BYTES: usize = 16 << 10;
+const MAX_BYTES: usize = 16 << 10;
 
 /// The maximum size of the corpus. Once it is full, a new input replaces an old one.
-const MOST_KEPT: usize = 1_024;
+const MAX_KEPT: usize = 1_024;
 
 /// The maximum number of mutations per input.
-const MOST_CHANGES: usize = 5;
+const MAX_CHANGES: usize = 5;
 
 /// Boundary values of signed integers, unsigned integers and varints.
 const NUMBERS: [u64; 12] = [
@@ -67,10 +67,10 @@ impl Corpus {
     /// Generates an input by mutating one from the corpus.
     pub fn make(&mut self) -> Vec<u8> {
         let mut input = self.any().to_vec();
-        for _ in 0..self.random.random_range(1..=MOST_CHANGES) {
+        for _ in 0..self.random.random_range(1..=MAX_CHANGES) {
             self.change(&mut input);
         }
-        input.truncate(MOST_BYTES);
+        input.truncate(MAX_BYTES);
         input
     }
 
@@ -79,10 +79,10 @@ impl Corpus {
         if !self.known.insert(reading) {
             return;
         }
-        if self.kept.len() < MOST_KEPT {
+        if self.kept.len() < MAX_KEPT {
             self.kept.push(input);
         } else {
-            let at = self.random.random_range(0..MOST_KEPT);
+            let at = self.random.random_range(0..MAX_KEPT);
             self.kept[at] = input;
         }
     }
@@ -128,7 +128,7 @@ impl Corpus {
             4 => input.truncate(at),
             5 => {
                 let times = 1 << self.random.random_range(0..8).min(self.random.random_range(0..8));
-                let most = MOST_BYTES / part.len().max(1);
+                let most = MAX_BYTES / part.len().max(1);
                 let again = input[part].repeat(times.min(most));
                 drop(input.splice(at..at, again));
             }

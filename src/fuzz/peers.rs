@@ -180,12 +180,12 @@ fn frames() -> Vec<Vec<u8>> {
 }
 
 fn read_frame(bytes: &[u8]) -> ParsedShape {
-    const MOST_BYTES: usize = 1 << 10;
+    const MAX_BYTES: usize = 1 << 10;
     let mut buffer = BytesMut::from(bytes);
-    match parse(&mut buffer, MOST_BYTES).map_err(kind)? {
+    match parse(&mut buffer, MAX_BYTES).map_err(kind)? {
         Parsed::Partial(size) => {
             assert!(
-                size > bytes.len() && size <= HEAD_BYTES + MOST_BYTES,
+                size > bytes.len() && size <= HEAD_BYTES + MAX_BYTES,
                 "it expects {size} bytes"
             );
             assert_eq!(buffer, bytes, "a partial frame was consumed");

@@ -20,7 +20,7 @@ const INPUTS_OF_A_SEED: u64 = 200_000;
 const FREE_BYTES: u64 = 4 << 20;
 
 /// The additional bytes of memory allowed per byte of input.
-const MOST_TIMES: u64 = 256;
+const MAX_TIMES: u64 = 256;
 
 /// Runs a closure and returns its peak memory use on this thread, in bytes.
 pub type Measure = fn(&mut dyn FnMut()) -> u64;
@@ -65,8 +65,8 @@ fn catch_panics() {
     ONCE.call_once(|| {
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_caught = PANIC.with_borrow_mut(|said| {
-                said.as_mut().map(|said| *said = panic.to_string()).is_some()
+            let is_caught = PANIC.with_borrow_mut(|message| {
+                message.as_mut().map(|message| *message = panic.to_string()).is_some()
             });
             if !is_caught {
                 usual(panic);
@@ -86,9 +86,9 @@ pub fn read(target: &Target, input: &[u8], measure: Measure) -> Result<ParsedSha
     let most = measure(&mut || {
         reading = catch_unwind(AssertUnwindSafe(|| (target.read)(input))).ok();
     });
-    let said = PANIC.take().unwrap_or_default();
-    let reading = reading.ok_or(said)?;
-    if most > FREE_BYTES + MOST_TIMES * input.len() as u64 {
+    let message = PANIC.take().unwrap_or_default();
+    let reading = reading.ok_or(message)?;
+    if most > FREE_BYTES + MAX_TIMES * input.len() as u64 {
         return Err(format!("used {most} bytes of memory for {} bytes of input", input.len()));
     }
     Ok(reading)

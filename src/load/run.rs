@@ -135,21 +135,21 @@ pub fn run(
         Length::For(_) => 0,
     };
     let left = Arc::new(AtomicU64::new(count));
-    let (tell, told) = channel();
+    let (report, events) = channel();
     let (begin, period) = watch::channel(None);
     let threads = (0..plan.thread_count()).map(|thread| {
-        let (plan, tell, stop) = (plan.clone(), tell.clone(), stop.clone());
-        let worker = Worker { plan, thread, left: Arc::clone(&left), stop, tell };
+        let (plan, report, stop) = (plan.clone(), report.clone(), stop.clone());
+        let worker = Worker { plan, thread, left: Arc::clone(&left), stop, report };
         start(worker, period.clone())
     });
     let threads: Vec<JoinHandle<()>> = threads.collect();
-    drop((tell, period));
-    wait_until_connected(&told, threads.len())?;
+    drop((report, period));
+    wait_until_connected(&events, threads.len())?;
     let period = Period::new(Instant::now(), plan);
     begin.send_replace(Some(period));
     let mut collector = Collector::new(period, threads.len());
-    while let Ok(told) = told.recv() {
-        collector.hear(told, show);
+    while let Ok(event) = events.recv() {
+        collector.handle(event, show);
     }
     for thread in threads {
         thread.join().map_err(|_| RunError::Failed)?;
@@ -167,9 +167,9 @@ fn start(worker: Worker, period: watch::Receiver<Option<Period>>) -> JoinHandle<
     builder.spawn(run).expect("a few threads can be started")
 }
 
-fn wait_until_connected(told: &Receiver<Event>, threads: usize) -> Result<(), RunError> {
+fn wait_until_connected(events: &Receiver<Event>, threads: usize) -> Result<(), RunError> {
     for _ in 0..threads {
-        match told.recv() {
+        match events.recv() {
             Ok(Event::Connected) => {}
             Ok(Event::Unreachable(why)) => return Err(RunError::Unreachable(why)),
             Ok(Event::Interval { .. } | Event::Ended { .. }) | Err(_) => {
@@ -204,8 +204,8 @@ impl Collector {
         Self { period, threads, open: BTreeMap::new(), measured, last: period.measured_from }
     }
 
-    fn hear(&mut self, told: Event, show: &mut dyn FnMut(&Second)) {
-        match told {
+    fn handle(&mut self, event: Event, show: &mut dyn FnMut(&Second)) {
+        match event {
             Event::Interval { thread, number, interval, cpu } => {
                 let second = self.second(number);
                 let (heard, second) = self.open.entry(number).or_insert((0, second));

@@ -47,7 +47,7 @@ pub(super) struct Worker {
     /// The number of operations left to start, if the run has a fixed count.
     pub left: Arc<AtomicU64>,
     pub stop: CancellationToken,
-    pub tell: std::sync::mpsc::Sender<Event>,
+    pub report: std::sync::mpsc::Sender<Event>,
 }
 
 impl Worker {
@@ -59,9 +59,9 @@ impl Worker {
         };
         let sessions = match connected {
             Ok(sessions) => sessions,
-            Err(error) => return self.tell(Event::Unreachable(error)),
+            Err(error) => return self.report(Event::Unreachable(error)),
         };
-        self.tell(Event::Connected);
+        self.report(Event::Connected);
         let Ok(period) = period.wait_for(Option::is_some).await.map(|period| *period) else {
             return;
         };
@@ -120,9 +120,9 @@ impl Worker {
         };
         // Report twice, to flush both the current interval and the next one. Operations that finished after the current
         // interval's end were recorded in the next one.
-        ticker.tell();
-        ticker.tell();
-        self.tell(Event::Ended { unsent });
+        ticker.report();
+        ticker.report();
+        self.report(Event::Ended { unsent });
     }
 
     fn chooser(&self) -> Option<Chooser> {
@@ -169,9 +169,9 @@ impl Worker {
         }
     }
 
-    fn tell(&self, told: Event) {
+    fn report(&self, event: Event) {
         // The receiver is gone if the run was aborted.
-        let _ = self.tell.send(told);
+        let _ = self.report.send(event);
     }
 }
 
@@ -197,14 +197,14 @@ impl Ticker<'_> {
     async fn tick<T>(&mut self) -> T {
         loop {
             sleep_until(self.period.boundary(self.number)).await;
-            self.tell();
+            self.report();
         }
     }
 
-    fn tell(&mut self) {
+    fn report(&mut self) {
         let now = thread_time();
         let interval = self.notes.borrow_mut().turn(self.period.boundary(self.number + 1));
-        self.worker.tell(Event::Interval {
+        self.worker.report(Event::Interval {
             thread: self.worker.thread,
             number: self.number,
             interval: Box::new(interval),
@@ -217,8 +217,8 @@ impl Ticker<'_> {
 /// The CPU time of this thread, or zero if it is unavailable. Uses `/proc`, because the library call for this clock
 /// kills the process under valgrind.
 fn thread_time() -> Duration {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    let nanoseconds = told.split(' ').next().and_then(|text| text.parse().ok());
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let nanoseconds = text.split(' ').next().and_then(|text| text.parse().ok());
     Duration::from_nanos(nanoseconds.unwrap_or(0))
 }
 

@@ -252,7 +252,7 @@ impl Node {
         self.replica.trees.load_trees().await?;
         self.doubts.settle().await?;
         if self.runtime.opened.recovery.is_some() {
-            self.runtime.say(RECOVERING);
+            self.runtime.set_start_reason(RECOVERING);
             if !self.cluster.recovery.complete_recovery().await {
                 return Ok(());
             }
@@ -289,11 +289,11 @@ impl Node {
     }
 
     fn begin_serving(self: &Arc<Self>, is_new: bool) {
-        self.disk.look();
+        self.disk.check();
         self.peers.begin_membership();
         self.disk.watch();
         self.runtime.keep_pulse();
-        self.transfer.mending.start();
+        self.transfer.refill.start();
         if is_new {
             self.cluster.upgrades.begin_set_up();
         }
@@ -450,7 +450,7 @@ impl Node {
         let shared = own.filter(|vnode| is_merging || layout.replicas_of(*vnode).places() > 1);
         self.replica.vnodes.mark_incomplete(shared).await?;
         self.disk.directory().note_marked(&self.runtime.opened.boot).await?;
-        self.runtime.due.mend();
+        self.runtime.due.refill_now();
         Ok(())
     }
 

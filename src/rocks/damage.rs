@@ -42,7 +42,7 @@ impl RocksStore {
 
     /// Resolves once a read has hit a damaged data file, and the disk has room to salvage the file's key range.
     async fn has_met_damage(&self) -> Broken {
-        let mut is_told = false;
+        let mut is_logged = false;
         loop {
             sleep(LOOK_EVERY).await;
             let Some(broken) = self.met() else { continue };
@@ -57,7 +57,7 @@ impl RocksStore {
                     if free_bytes >= needed_bytes {
                         return broken;
                     }
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_logged, true) {
                         tracing::error!(needed_bytes, free_bytes, "{NO_ROOM}");
                     }
                 }

@@ -104,7 +104,7 @@ pub(super) fn sound_part(log: &[u8]) -> Option<Sound> {
 
 /// Rewrites the damaged logs of a directory without their damaged records. RocksDB can skip damaged records itself, but
 /// gives up if the record after the damage has several pieces, because it treats that record as damaged too.
-pub(super) fn mend_logs(dir: &Path) -> io::Result<()> {
+pub(super) fn repair_logs(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         // The directory may also contain log files of other programs.
@@ -163,7 +163,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let [own, other] = ["000004.log", "node.log"].map(|name| dir.path().join(name));
         [&own, &other].into_iter().for_each(|path| fs::write(path, "a text").expect("written"));
-        mend_logs(dir.path()).expect("it can be read");
+        repair_logs(dir.path()).expect("it can be read");
         assert_eq!(fs::read(own).expect("there"), b"");
         assert_eq!(fs::read(other).expect("there"), b"a text");
     }

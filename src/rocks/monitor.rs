@@ -217,17 +217,17 @@ impl Monitor {
     }
 
     fn run(&self, queue: &Queue) {
-        let (mut next_trial, mut is_told) = (Instant::now() + TRY_EVERY, false);
+        let (mut next_trial, mut is_logged) = (Instant::now() + TRY_EVERY, false);
         loop {
             self.trying_since.store(self.now(), Ordering::Relaxed);
             match free_bytes(&self.dir) {
                 Ok(free) => {
                     self.free_bytes.store(free, Ordering::Relaxed);
-                    is_told = false;
+                    is_logged = false;
                 }
-                Err(error) if !is_told => {
+                Err(error) if !is_logged => {
                     tracing::error!(%error, "the free space can't be read");
-                    is_told = true;
+                    is_logged = true;
                 }
                 Err(_) => {}
             }
@@ -240,7 +240,7 @@ impl Monitor {
                 next_trial = Instant::now() + if is_sound { TRY_EVERY } else { TRY_AGAIN_EVERY };
             }
             self.trying_since.store(0, Ordering::Relaxed);
-            let broken = self.must_be_opened_anew();
+            let broken = self.reason_to_reopen();
             self.broken.send_if_modified(|before| {
                 let is_news = before.is_some() != broken.is_some();
                 *before = broken;
@@ -288,7 +288,7 @@ impl Monitor {
         };
     }
 
-    fn must_be_opened_anew(&self) -> Option<Broken> {
+    fn reason_to_reopen(&self) -> Option<Broken> {
         let state = self.state.lock();
         let Outage { since, broken, new_bytes } = state.refusal.as_ref()?;
         let has_waited = since.elapsed() >= PATIENCE;

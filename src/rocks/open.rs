@@ -49,7 +49,7 @@ pub(super) struct Families<'a> {
     empty: Arc<BoundColumnFamily<'a>>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
-    /// The number of memtable entries that reads have had to sort. Above `MOST_SORTED`, a read triggers a flush and
+    /// The number of memtable entries that reads have had to sort. Above `MAX_SORTED`, a read triggers a flush and
     /// resets this counter.
     sorted: AtomicU64,
     /// Automatic compactions are disabled.
@@ -219,7 +219,7 @@ fn open_with_log(
     Ok(match open(PointInTime) {
         Err(error) if is_of_log(&error) => match open(SkipAnyCorruptedRecord) {
             Err(error) if is_of_log(&error) => {
-                log_format::mend_logs(dir).map_err(|error| io_error(dir, &error))?;
+                log_format::repair_logs(dir).map_err(|error| io_error(dir, &error))?;
                 open(SkipAnyCorruptedRecord)
             }
             opened => opened,

@@ -173,7 +173,7 @@ fn start_background_threads(jobs: i32) {
 }
 
 /// Whether a space is written often and read seldom, like digests, which are read only to compare replicas. Such a
-/// space has an unsorted memtable, so each read sorts a copy. [`MOST_SORTED`] bounds that cost.
+/// space has an unsorted memtable, so each read sorts a copy. [`MAX_SORTED`] bounds that cost.
 pub(super) const fn is_seldom_read(space: Space) -> bool {
     matches!(space, Space::Trees)
 }
@@ -181,7 +181,7 @@ pub(super) const fn is_seldom_read(space: Space) -> bool {
 /// Once reads have sorted this many memtable entries in total, at about 0.2 microseconds each, the memtable is flushed.
 /// A flush costs some fsyncs, which delay clients' writes. So the threshold is high: the many reads of a repair should
 /// reach it, but the few reads of a transition should not.
-pub(super) const MOST_SORTED: u64 = 1 << 17;
+pub(super) const MAX_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
 pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {

@@ -46,7 +46,7 @@ fn prepare(database: &Database, space: Space) {
     let unsorted = database.db().property_int_value_cf(family, NUM_ENTRIES_ACTIVE_MEM_TABLE);
     let Ok(Some(unsorted)) = unsorted else { return };
     let sorted = database.sorted().fetch_add(unsorted, Ordering::Relaxed) + unsorted;
-    if sorted <= options::MOST_SORTED || !has_caught_up(database, family) || !has_room(database) {
+    if sorted <= options::MAX_SORTED || !has_caught_up(database, family) || !has_room(database) {
         return;
     }
     database.sorted().store(0, Ordering::Relaxed);
@@ -60,12 +60,12 @@ fn prepare(database: &Database, space: Space) {
 /// Whether earlier memtables are flushed and few files wait for compaction. If not, an extra flush would have to wait,
 /// or could make RocksDB throttle writes.
 fn has_caught_up(database: &Database, family: &impl AsColumnFamilyRef) -> bool {
-    const MOST_FILES: u64 = 8;
+    const MAX_FILES: u64 = 8;
     let db = database.db();
     let waiting = db.property_int_value_cf(family, NUM_IMMUTABLE_MEM_TABLE);
     let files = db.property_value_cf(family, num_files_at_level(0)).ok().flatten();
     let files = files.and_then(|files| files.parse::<u64>().ok());
-    matches!(waiting, Ok(Some(0))) && files.is_some_and(|files| files < MOST_FILES)
+    matches!(waiting, Ok(Some(0))) && files.is_some_and(|files| files < MAX_FILES)
 }
 
 /// Whether the disk has room for one more file: on a full disk RocksDB would refuse all later writes.

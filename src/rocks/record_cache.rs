@@ -17,7 +17,7 @@ use starling_storage::{Batch, BatchEntry, Space};
 const SET_BYTES: usize = 8 << 10;
 /// The size limit of an entry. A few large records would evict all others, and the lookup is only a small part of the
 /// cost of reading them.
-const MOST_BYTES: usize = SET_BYTES / 2;
+const MAX_BYTES: usize = SET_BYTES / 2;
 /// The approximate overhead of an entry, beyond its key and value.
 const ENTRY_BYTES: usize = 128;
 
@@ -168,7 +168,7 @@ impl Set {
     fn put(&mut self, hash: u64, key: &[u8], value: Option<Bytes>) {
         self.remove(hash, key);
         let entry = Entry { hash, key: Bytes::copy_from_slice(key), value };
-        if entry.bytes() > MOST_BYTES {
+        if entry.bytes() > MAX_BYTES {
             return;
         }
         self.bytes += entry.bytes();
@@ -187,7 +187,7 @@ impl Set {
     /// Caches a copy of the value. The original may be a slice of a large buffer, which it would keep alive.
     fn put_copy(&mut self, hash: u64, key: &[u8], value: Option<&Bytes>) {
         match value {
-            Some(value) if value.len() > MOST_BYTES => self.remove(hash, key),
+            Some(value) if value.len() > MAX_BYTES => self.remove(hash, key),
             value => self.put(hash, key, value.map(|value| Bytes::copy_from_slice(value))),
         }
     }

@@ -30,7 +30,7 @@ const RESTS_TIMES: u32 = 49;
 const BETWEEN_PASSES: Duration = Duration::from_secs(30);
 
 /// The maximum number of buckets that a pass counts separately.
-const MOST_COUNTED: usize = 10_000;
+const MAX_COUNTED: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct BucketSize {
@@ -100,7 +100,7 @@ impl Census {
         let shown = record.at(now_ms);
         if shown.has_live_value() {
             let bucket = path.bucket.as_str();
-            let is_counted = self.buckets.len() < MOST_COUNTED || self.buckets.contains_key(bucket);
+            let is_counted = self.buckets.len() < MAX_COUNTED || self.buckets.contains_key(bucket);
             let size = BucketSize { keys: 1, bytes: shown.value_bytes() as u64 };
             self.grow(if is_counted { bucket } else { OTHER_BUCKETS }, size);
         } else if !record.is_husk() && record.may_go_from().is_some_and(|from_ms| from_ms > 0) {

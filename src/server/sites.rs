@@ -35,13 +35,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The maximum number of cached HTTP clients. There is one per certificate authority, and each site may have an old and
 /// a new authority.
-const MOST_CLIENTS: usize = 2 * MOST_SITES;
+const MAX_CLIENTS: usize = 2 * MOST_SITES;
 
 /// The size limit for error responses, and for the response to `GET /v1/cluster`.
-const MOST_STATUS_BYTES: usize = 16 << 20;
+const MAX_STATUS_BYTES: usize = 16 << 20;
 
 /// The maximum length of a failure message. It is limited because the message is sent to all nodes once a second.
-const MOST_FAILURE_CHARS: usize = 500;
+const MAX_FAILURE_CHARS: usize = 500;
 
 const NO_NODE: &str = "check that the URL names the HTTP port of a Starling node";
 
@@ -81,7 +81,7 @@ impl HttpSites {
             .map_err(|error| SiteFailure::Failed(format!("{error:#}")))?;
         let mut clients = self.clients.lock();
         clients.retain(|(ca, _)| *ca != address.ca);
-        if clients.len() == MOST_CLIENTS {
+        if clients.len() == MAX_CLIENTS {
             clients.pop_front();
         }
         clients.push_back((address.ca.clone(), client.clone()));
@@ -117,13 +117,9 @@ impl SiteTransport for HttpSites {
     ) -> BoxFuture<'a, Result<SiteIdentity, SiteFailure>> {
         Box::pin(async move {
             let url = format!("{}/v1/cluster", url.trim_end_matches('/'));
-            let body = send(
-                self.client(address).await?.get(url),
-                address,
-                MOST_STATUS_BYTES,
-                IDLE_TIMEOUT,
-            )
-            .await?;
+            let body =
+                send(self.client(address).await?.get(url), address, MAX_STATUS_BYTES, IDLE_TIMEOUT)
+                    .await?;
             identity_in(&body).ok_or_else(unreadable)
         })
     }
@@ -190,7 +186,7 @@ async fn send(
     let chunks = stream::try_unfold(response, |mut response| async {
         Ok(response.chunk().await?.map(|chunk| (chunk, response)))
     });
-    let most_bytes = if status.is_success() { most_bytes } else { MOST_STATUS_BYTES };
+    let most_bytes = if status.is_success() { most_bytes } else { MAX_STATUS_BYTES };
     let body = read_body(chunks, most_bytes, silence).await?;
     if status.is_success() { Ok(body) } else { Err(refusal(status, &body, address)) }
 }
@@ -286,7 +282,7 @@ fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailur
 }
 
 fn shortened(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(MOST_FAILURE_CHARS).collect()
+    text.chars().filter(|c| !c.is_control()).take(MAX_FAILURE_CHARS).collect()
 }
 
 #[cfg(test)]

@@ -106,9 +106,9 @@ async fn act(world: &Arc<World>, planned: PlannedAction) -> bool {
             _ => Service::apply(&node, request).await.map(drop),
         };
         let has_begun = outcome.is_ok();
-        let told = outcome.map_or_else(|error| error.to_string(), |()| "begun".into());
+        let result = outcome.map_or_else(|error| error.to_string(), |()| "begun".into());
         if has_begun || !planned.is_in_turn {
-            world.common.trace.note("operator", &format!("{planned}: {told}"));
+            world.common.trace.note("operator", &format!("{planned}: {result}"));
         }
         has_begun
     };
@@ -190,8 +190,8 @@ impl Helper {
             let request = ChangeRequest { replace, accept_loss: true, ..Default::default() };
             let work = async move {
                 let applied: Result<_, TopologyError> = Service::apply(&node, request).await;
-                let told = applied.map_or_else(|error| error.to_string(), |_| "begun".into());
-                world.common.trace.note("operator", &format!("replaces lost nodes: {told}"));
+                let result = applied.map_or_else(|error| error.to_string(), |_| "begun".into());
+                world.common.trace.note("operator", &format!("replaces lost nodes: {result}"));
             };
             in_process(&running, work).await;
         }

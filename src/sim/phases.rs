@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use self::inspection::{damaged, equal, is_beyond_mending, is_there, left_over, what_is_open};
+use self::inspection::{damaged, equal, is_beyond_repair, is_there, left_over, why_unconverged};
 pub(super) use self::inspection::{deleted, last_state, serving};
 use super::client::Client;
 use super::disk::DiskFaults;
@@ -33,7 +33,7 @@ use starling_types::{Level, RequestId};
 const RECOVERED_WITHIN: Duration = Duration::from_secs(180);
 
 /// The time limit after recovery until every vnode is complete, all hints are delivered, and replicas are equal.
-const MENDED_WITHIN: Duration = Duration::from_secs(90);
+const REPAIRED_WITHIN: Duration = Duration::from_secs(90);
 
 /// The time limit for purging deletions once replicas are equal. Allows for wall clocks that were off by minutes.
 pub const PURGED_WITHIN: Duration = Duration::from_secs(600);
@@ -152,8 +152,8 @@ async fn recover(world: &Arc<World>) -> Result<(), String> {
             restart_if_needed(world, machine).await;
         }
         let waits_for: Vec<String> =
-            world.in_service().filter_map(|machine| what_is_missing(world, machine)).collect();
-        let waits_for: Vec<String> = waits_for.into_iter().chain(what_changes(world)).collect();
+            world.in_service().filter_map(|machine| why_unhealthy(world, machine)).collect();
+        let waits_for: Vec<String> = waits_for.into_iter().chain(why_unsettled(world)).collect();
         if waits_for.is_empty() {
             return Ok(());
         }
@@ -195,7 +195,7 @@ async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
 }
 
 /// Returns the reason if a machine is not a healthy member of the cluster.
-fn what_is_missing(world: &World, machine: &Machine) -> Option<String> {
+fn why_unhealthy(world: &World, machine: &Machine) -> Option<String> {
     let name = &machine.name;
     let Some(running) = machine.running() else { return Some(format!("{name} is off")) };
     let Some(node) = running.serving() else {
@@ -210,7 +210,7 @@ fn what_is_missing(world: &World, machine: &Machine) -> Option<String> {
 }
 
 /// Returns the reason if the ring has not settled yet.
-fn what_changes(world: &World) -> Option<String> {
+fn why_unsettled(world: &World) -> Option<String> {
     let state = world.observer.latest_state()?;
     if let Some(transition) = &state.transition {
         let view = serving(world).next().and_then(|(_, node)| node.cluster().ok()?.transition);
@@ -338,9 +338,9 @@ async fn at_rest(world: &Arc<World>) -> Result<(), String> {
 }
 
 async fn equal_in_time(world: &Arc<World>) -> Result<(), String> {
-    match timeout(MENDED_WITHIN, come_together(world)).await {
+    match timeout(REPAIRED_WITHIN, come_together(world)).await {
         Ok(()) => Ok(()),
-        Err(_) => Err(format!("{MENDED_WITHIN:?} later {}", what_is_open(world).await)),
+        Err(_) => Err(format!("{REPAIRED_WITHIN:?} later {}", why_unconverged(world).await)),
     }
 }
 
@@ -348,7 +348,7 @@ async fn equal_in_time(world: &Arc<World>) -> Result<(), String> {
 async fn come_together(world: &Arc<World>) {
     let begun = Instant::now();
     let mut is_accepted = false;
-    while !what_is_open(world).await.is_empty() {
+    while !why_unconverged(world).await.is_empty() {
         sleep(Duration::from_millis(500)).await;
         // Act as an operator who accepts the loss of records that have no intact copy. This happens only once, so first
         // wait until the scrub has found all damage.
@@ -390,7 +390,7 @@ async fn sweep(world: &Arc<World>) -> Result<(), String> {
         let path = world.path(key);
         for (number, node) in &nodes {
             let Some((vnode, replicas)) = node.place_of(&path) else { continue };
-            if is_beyond_mending(world, vnode) {
+            if is_beyond_repair(world, vnode) {
                 continue;
             }
             let there = replicas.iter().filter(|id| is_there(world, id)).count();

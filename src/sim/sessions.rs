@@ -31,7 +31,7 @@ pub const NAME: &str = "P19 sessions and bounds";
 
 /// A client starts a new session after this many failures in a row. The old session may be stuck, demanding a write
 /// that was lost with a disk.
-const MOST_FAILURES: u8 = 8;
+const MAX_FAILURES: u8 = 8;
 
 pub struct SessionClients {
     is_over: Arc<AtomicBool>,
@@ -160,7 +160,7 @@ impl SessionClient {
             let longest_pause_ms = if self.random.random_bool(0.5) { 2 } else { 800 };
             sleep(Duration::from_millis(self.random.random_range(1..longest_pause_ms))).await;
             let node = self.random.random_range(0..self.world.machines.len());
-            if self.known.failures >= MOST_FAILURES {
+            if self.known.failures >= MAX_FAILURES {
                 self.known = SessionKnowledge::default();
             }
             if writes && self.random.random_bool(0.4) {

@@ -10,7 +10,7 @@ use starling_types::Limit;
 
 /// The maximum number of series. Without it, short-lived tokens and buckets would add series forever. Further names are
 /// counted together as "(other)".
-const MOST_SERIES: usize = 1_000;
+const MAX_SERIES: usize = 1_000;
 
 /// Refusals, by limit, token and bucket.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl LimitedCounts {
     pub fn count(&self, limit: Limit, token: &str, bucket: &str) {
         let mut counts = self.0.lock();
         let mut series = (limit, [token, bucket].map(String::from));
-        if counts.len() >= MOST_SERIES && !counts.contains_key(&series) {
+        if counts.len() >= MAX_SERIES && !counts.contains_key(&series) {
             series.1 =
                 series.1.map(|name| if name.is_empty() { name } else { OTHER_BUCKETS.into() });
         }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Serial numbers have at most 20 bytes (RFC 5280, section 4.1.2.2).
-const MOST_DIGITS: usize = 40;
+const MAX_DIGITS: usize = 40;
 
 /// The text is not a valid serial number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ impl Serial {
         let digits: String = text.chars().filter(|c| *c != ':').collect();
         let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
         let digits = digits.trim_start_matches('0').to_ascii_lowercase();
-        if !is_hex || digits.len() > MOST_DIGITS {
+        if !is_hex || digits.len() > MAX_DIGITS {
             return Err(SerialError);
         }
         Ok(Self(if digits.is_empty() { "0".into() } else { digits.into() }))
@@ -39,7 +39,7 @@ impl Serial {
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let first = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len());
         let digits: String =
-            bytes[first..].iter().take(MOST_DIGITS / 2).map(|byte| format!("{byte:02x}")).collect();
+            bytes[first..].iter().take(MAX_DIGITS / 2).map(|byte| format!("{byte:02x}")).collect();
         let digits = digits.trim_start_matches('0');
         Self(if digits.is_empty() { "0".into() } else { digits.into() })
     }

@@ -26,10 +26,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
 const HURRIED: f64 = 0.02;
 
 /// The maximum number of attempts per write while the workloads run.
-const MOST_ATTEMPTS: u32 = 6;
+const MAX_ATTEMPTS: u32 = 6;
 
 /// A query is abandoned after this many failed pages.
-const MOST_FAILED_PAGES: usize = 3;
+const MAX_FAILED_PAGES: usize = 3;
 
 /// The share of writes outside the exact buckets that are sent once and without an `Idempotency-Key`, as with `curl`.
 const PLAIN: f64 = 0.25;
@@ -215,7 +215,7 @@ impl<'a> Client<'a> {
         let (bucket, prefix) =
             (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
         let (mut number, mut failed, mut cursor) = (0, 0, String::new());
-        while failed < MOST_FAILED_PAGES {
+        while failed < MAX_FAILED_PAGES {
             let Some(mut operation) = self.begin(Kind::List).await else { return };
             let request = Request::get(format!("{}{cursor}", query.target(&bucket)));
             let node = self.number + number + failed;
@@ -381,7 +381,7 @@ impl<'a> Client<'a> {
             write.request = write.request.header("idempotency-key", name);
         }
         let (gives_up, mut node) = (self.random.random_bool(GIVEN_UP), self.number);
-        for attempts in 1..=MOST_ATTEMPTS {
+        for attempts in 1..=MAX_ATTEMPTS {
             let hurried = Duration::from_millis(self.random.random_range(1..=10));
             let timeout = if self.random.random_bool(HURRIED) { hurried } else { TIMEOUT };
             let response = self.attempt(&mut write.operation, node, &write.request, timeout).await;

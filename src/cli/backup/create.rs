@@ -266,7 +266,7 @@ fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow:
     if !plan.absent.is_empty() {
         tell!("starling: these nodes took no part: {}", describe_absent(&plan.absent));
     }
-    plan.tell_dropping();
+    plan.warn_of_drops();
     for gap in coverage::gaps(plan) {
         tell!("starling: the backup is partial: {gap}");
     }

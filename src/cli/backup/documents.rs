@@ -123,7 +123,7 @@ impl BackupPlan {
     }
 
     /// Warns about buckets that were being dropped.
-    pub(super) fn tell_dropping(&self) {
+    pub(super) fn warn_of_drops(&self) {
         for bucket in self.buckets.keys().filter(|bucket| self.was_dropping(bucket)) {
             tell!("starling: the backup lacks bucket {bucket}, which was being dropped");
         }

@@ -35,12 +35,12 @@ impl SavedIndexes {
                  stops, run it again"
             );
         }
-        self.tell_removals(bucket, drops.keys());
+        self.report_removals(bucket, drops.keys());
         Ok(())
     }
 
     /// Reports the indexes among `names` that are dropped because the backup lacks them.
-    fn tell_removals<'a>(&self, bucket: &Bucket, names: impl Iterator<Item = &'a String>) {
+    fn report_removals<'a>(&self, bucket: &Bucket, names: impl Iterator<Item = &'a String>) {
         for name in names.filter(|name| self.properties["indexes"][name].is_null()) {
             tell!("starling: the index {name} of {bucket} is dropped, because the backup lacks it");
         }
@@ -50,7 +50,7 @@ impl SavedIndexes {
     pub(super) async fn declare(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
         if present["indexes"] != self.properties["indexes"] {
-            self.tell_removals(bucket, declarations(&present).map(|(name, _)| name));
+            self.report_removals(bucket, declarations(&present).map(|(name, _)| name));
             let sent = send(client, bucket, &patch(&present, &self.properties)).await;
             sent.context("its keys are restored, but its indexes can't be declared")?;
         }

@@ -97,7 +97,7 @@ pub(super) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<
     let mut unchanged_since = BTreeMap::new();
     loop {
         let (asked, mut is_any_running) = (Instant::now(), false);
-        let has_told = !unchanged_since.is_empty();
+        let has_warned = !unchanged_since.is_empty();
         for marker in target.list(MARKERS).await?.into_iter().filter(is_marker) {
             let version = (marker.location.clone(), marker.last_modified, marker.e_tag);
             if asked > *unchanged_since.entry(version).or_insert_with(Instant::now) + LASTS {
@@ -111,7 +111,7 @@ pub(super) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<
         if !is_any_running {
             return Ok(());
         }
-        if !has_told {
+        if !has_warned {
             tell!("starling: waiting for another command that deletes a backup");
         }
         sleep(Duration::from_millis(500)).await;

@@ -39,7 +39,7 @@ pub(super) struct S3Server {
     /// Whether the server has ever responded. Until it has, a failed connection is not retried, because the address or
     /// certificate is probably wrong.
     is_reached: AtomicBool,
-    has_told: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 /// The kinds of requests.
@@ -72,8 +72,8 @@ impl S3Server {
     }
 
     pub(super) fn of(full: Arc<dyn ObjectStore>, plain: Arc<dyn ObjectStore>) -> Self {
-        let (needs_plain, is_reached, has_told) = Default::default();
-        Self { full, plain, needs_plain, is_reached, has_told }
+        let (needs_plain, is_reached, has_warned) = Default::default();
+        Self { full, plain, needs_plain, is_reached, has_warned }
     }
 
     /// Runs `request` with retries. The closure gets a timeout, after which it must fail with [`Hanging`].
@@ -124,7 +124,7 @@ impl S3Server {
             if Instant::now() >= *until.get_or_insert_with(|| Instant::now() + LONGEST_TROUBLE) {
                 return Err(error.context("S3 has failed for 10 minutes"));
             }
-            if !self.has_told.swap(true, Ordering::Relaxed) {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
                 tell!(
                     "starling: S3 is busy or unreachable; retrying for up to 10 minutes: {}",
                     in_one_line(&error)

@@ -10,7 +10,7 @@ use super::BenchArgs;
 use crate::client::Client;
 use crate::import::counted;
 use crate::output::tell;
-use crate::pages::{MOST_KEYS, Pages};
+use crate::pages::{MAX_KEYS, Pages};
 use starling_api::buckets::BucketView;
 use starling_load::Plan;
 use starling_load::request::GROUP;
@@ -58,7 +58,7 @@ async fn unlisted(
 ) -> anyhow::Result<KeySet> {
     let prefix = Some(OsStr::new(GROUP));
     let mut pages = Pages::new(client.clone(), bucket, Some(level)).with("prefix", prefix);
-    while let Some(page) = pages.next(MOST_KEYS).await? {
+    while let Some(page) = pages.next(MAX_KEYS).await? {
         let numbers =
             page.keys.iter().filter_map(|it| it.key.as_ref()?.strip_prefix(GROUP)?.parse().ok());
         numbers.for_each(|number| keys.remove(number));

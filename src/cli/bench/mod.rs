@@ -40,7 +40,7 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     raise_file_limit();
     let stop = CancellationToken::new();
     let signals = StopSignals::catch().context("can't catch signals")?;
-    tokio::spawn(cancel_when_told(signals, stop.clone()));
+    tokio::spawn(cancel_on_signal(signals, stop.clone()));
     if plan.workload.needs_a_group() {
         group_keys(&args.client()?, &plan.target.bucket).await?;
     }
@@ -161,7 +161,7 @@ fn unless_stopped(
     }
 }
 
-async fn cancel_when_told(mut signals: StopSignals, stop: CancellationToken) {
+async fn cancel_on_signal(mut signals: StopSignals, stop: CancellationToken) {
     signals.received().await;
     stop.cancel();
     // A second signal ends the process without waiting for the last responses.

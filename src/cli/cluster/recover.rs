@@ -110,12 +110,12 @@ mod tests {
         let partitions = ["a b c", "b c d", "c d e", "a c d", "d e c"].map(partition);
         let ring = json!({"layout_version": 1, "partitions": partitions});
         let ring = serde_json::from_value(ring).expect("as nodes answer");
-        let said = |survivors: &str| {
+        let text_of = |survivors: &str| {
             let survivors = survivors.split(' ').map(|id| id.parse().expect("a name")).collect();
             loss(3, &ring, &survivors)
         };
-        assert!(said("a b").contains("2 of 5 partitions keep no replica"), "{}", said("a b"));
-        assert!(said("a b").contains("2 keep fewer than half"), "{}", said("a b"));
-        assert!(said("b c d").contains("at least half"), "{}", said("b c d"));
+        assert!(text_of("a b").contains("2 of 5 partitions keep no replica"), "{}", text_of("a b"));
+        assert!(text_of("a b").contains("2 keep fewer than half"), "{}", text_of("a b"));
+        assert!(text_of("b c d").contains("at least half"), "{}", text_of("b c d"));
     }
 }

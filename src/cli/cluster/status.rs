@@ -100,15 +100,17 @@ impl Page {
             client.get("/v1/cluster/ring").await.ok()
         };
         let colours = output::has_colours();
-        let said = cluster.verdict.as_ref();
-        let mut text = said.map_or_else(String::new, |said| verdict::describe(said, colours));
+        let verdict_view = cluster.verdict.as_ref();
+        let mut text = verdict_view
+            .map_or_else(String::new, |verdict_view| verdict::describe(verdict_view, colours));
         text += &render(&cluster, ring.as_ref(), colours);
         text += &cluster.upgrade.as_ref().map_or_else(String::new, upgrade::describe);
         waiting::advice(&cluster).iter().for_each(|line| text += &format!("{line}\n"));
         text += &properties(&cluster);
         text += &exact_groups::describe_all(client).await;
         let summed = || summary(&cluster, ring.as_ref()).trim_end().to_owned();
-        let sentence = said.map_or_else(summed, |said| said.sentence.clone());
+        let sentence =
+            verdict_view.map_or_else(summed, |verdict_view| verdict_view.sentence.clone());
         Ok(Self { sentence, text, answer })
     }
 
@@ -274,22 +276,22 @@ mod tests {
         let partitions = [partition(["a", "b", "c"]), partition(["b", "c", "d"])];
         let ring = json!({"layout_version": 1, "partitions": partitions});
         let ring: RingView = serde_json::from_value(ring).expect("as nodes answer");
-        let said = |states| summary(&of(states), Some(&ring));
-        let text = said(["up", "up", "up", "down"]);
+        let verdict_view = |states| summary(&of(states), Some(&ring));
+        let text = verdict_view(["up", "up", "up", "down"]);
         assert_eq!(
             text,
             "4 nodes: 3 up, 1 down; every partition has a quorum of its replicas up\n"
         );
-        let text = said(["up", "up", "down", "down"]);
+        let text = verdict_view(["up", "up", "down", "down"]);
         assert!(text.ends_with("1 partitions have too few replicas up for a quorum\n"), "{text}");
         // Buckets with an n of their own have fewer copies to lose.
-        let mut told = of(["up", "up", "up", "down"]);
+        let mut view = of(["up", "up", "up", "down"]);
         let copies =
             |wanted, partitions: &[u32]| CopiesView { wanted, partitions: partitions.into() };
-        told.copies = Some(copies(3, &[0, 0, 4, 12]));
-        assert!(summary(&told, None).contains("every partition has a quorum"));
-        told.bucket_copies = vec![copies(2, &[0, 5, 11])];
-        let text = summary(&told, None);
+        view.copies = Some(copies(3, &[0, 0, 4, 12]));
+        assert!(summary(&view, None).contains("every partition has a quorum"));
+        view.bucket_copies = vec![copies(2, &[0, 5, 11])];
+        let text = summary(&view, None);
         assert!(text.ends_with("5 partitions have too few replicas up for a quorum\n"), "{text}");
     }
 }

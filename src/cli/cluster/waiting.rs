@@ -55,12 +55,12 @@ mod tests {
 
     #[test]
     fn down_nodes_that_block_a_transition_are_listed_with_advice() {
-        let said = |phase: &str, waiting_for: &[&str]| {
+        let text_of = |phase: &str, waiting_for: &[&str]| {
             let nodes = [("a", "up"), ("b", "down"), ("c", "down"), ("c", "up")];
             let nodes = nodes.map(|(id, state)| json!({"id": id, "state": state}));
             advice(&cluster(&nodes, &json!({"phase": phase, "waiting_for": waiting_for})))
         };
-        let [said_of_b] = &said("switch", &["a", "b", "c", "no space on b"])[..] else {
+        let [said_of_b] = &text_of("switch", &["a", "b", "c", "no space on b"])[..] else {
             panic!("b alone is down")
         };
         assert!(
@@ -68,9 +68,9 @@ mod tests {
             "{said_of_b}"
         );
         assert!(said_of_b.contains("starling cluster abort"), "{said_of_b}");
-        let [said_of_b] = &said("finish", &["b"])[..] else { panic!("b alone is down") };
+        let [said_of_b] = &text_of("finish", &["b"])[..] else { panic!("b alone is down") };
         assert!(!said_of_b.contains("abort"), "the new layout holds: {said_of_b}");
-        assert!(said("prepare", &["a"]).is_empty());
+        assert!(text_of("prepare", &["a"]).is_empty());
         let new = json!({"id": "d", "state": "down", "role": "joining"});
         let waits = json!({"phase": "prepare", "waiting_for": ["d"]});
         let said_of_d = advice(&cluster(&[new], &waits)).remove(0);

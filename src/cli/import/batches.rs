@@ -11,10 +11,10 @@ use crate::node_clock::NodeClock;
 use starling_types::Key;
 
 /// The maximum number of entries in a batch.
-const MOST_ENTRIES: u64 = 100;
+const MAX_ENTRIES: u64 = 100;
 
 /// The maximum size of a request. A larger entry is sent alone.
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// Entries that are written together.
 #[derive(Debug, Default)]
@@ -36,12 +36,12 @@ pub(super) struct Batch {
 impl Batch {
     /// Whether it is too large for one request.
     pub(super) fn is_large(&self) -> bool {
-        self.sent_bytes > MOST_BYTES
+        self.sent_bytes > MAX_BYTES
     }
 
     fn has_room(&self, found: &FoundEntry) -> bool {
         let sent_bytes = self.sent_bytes + found.sent_bytes;
-        self.entries == 0 || (self.entries < MOST_ENTRIES && sent_bytes <= MOST_BYTES)
+        self.entries == 0 || (self.entries < MAX_ENTRIES && sent_bytes <= MAX_BYTES)
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_waits_for_the_last_one_that_writes_one_of_its_keys() {
-        let large = MOST_BYTES;
+        let large = MAX_BYTES;
         let entries = [("a", large), ("b", large), ("a", large), ("c", large), ("a", 1), ("b", 1)];
         let expected = [(1, 1, 0), (1, 1, 0), (1, 1, 1), (1, 1, 0), (2, 2, 3)];
         assert_eq!(gather(&entries, 0).await, expected);

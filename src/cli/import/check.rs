@@ -137,8 +137,9 @@ fn check_head(version: &Entry) -> anyhow::Result<()> {
     }
     let mut names: Vec<HeaderName> = Vec::new();
     for (name, text) in &version.meta {
-        let told = || anyhow!("{name:?} can't be the name of metadata; use letters, digits and -");
-        let parsed = HeaderName::from_bytes(name.as_bytes()).ok().with_context(told)?;
+        let refusal =
+            || anyhow!("{name:?} can't be the name of metadata; use letters, digits and -");
+        let parsed = HeaderName::from_bytes(name.as_bytes()).ok().with_context(refusal)?;
         ensure!(!names.contains(&parsed), "the metadata {name:?} is there twice");
         names.push(parsed);
         ensure!(
@@ -202,11 +203,14 @@ mod tests {
             let mut fields = fields;
             fields["key"] = "a".into();
             let checked = limits.check(&serde_json::from_value(fields.clone()).expect("an entry"));
-            let told = checked.err().map(|error| error.to_string());
+            let refusal = checked.err().map(|error| error.to_string());
             match why {
-                None => assert_eq!(told, None, "{fields}"),
+                None => assert_eq!(refusal, None, "{fields}"),
                 Some(why) => {
-                    assert!(told.as_ref().is_some_and(|it| it.starts_with(why)), "{why}: {told:?}")
+                    assert!(
+                        refusal.as_ref().is_some_and(|it| it.starts_with(why)),
+                        "{why}: {refusal:?}"
+                    )
                 }
             }
         }

@@ -72,7 +72,7 @@ impl Destination {
         );
         let mut writer = writer.map_err(before_batch)?;
         writer.lists_conflicts = self.replacing == Replacing::NothingButListing;
-        writer.look_at_node().await;
+        writer.check_batch_support().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
         let (this, writer, mut read) = (&self, &writer, 0);

@@ -9,7 +9,7 @@ use super::place::Place;
 use super::reading::FoundEntry;
 
 /// How many keys are remembered to detect duplicates. They take about 150 MB.
-const MOST_KEYS: usize = 10_000_000;
+const MAX_KEYS: usize = 10_000_000;
 
 /// Counts the entries of a file while they are read.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Tally {
             self.repeated += 1;
             let shown = || (found.place, String::from_utf8_lossy(key.as_bytes()).into_owned());
             self.first_repeated.get_or_insert_with(shown);
-        } else if self.keys.len() < MOST_KEYS {
+        } else if self.keys.len() < MAX_KEYS {
             self.keys.insert(hash);
         }
         Ok(true)
@@ -63,7 +63,7 @@ impl Tally {
             warnings.push(format!("spaces around cells were removed in {rows}, first in {place}"));
         }
         if let Some((place, key)) = &self.first_repeated {
-            let least = if self.keys.len() < MOST_KEYS { "" } else { "at least " };
+            let least = if self.keys.len() < MAX_KEYS { "" } else { "at least " };
             let replaced = counted(self.repeated, "entry was", "entries were");
             let keys = counted(self.keys.len() as u64, "key remains", "keys remain");
             warnings.push(format!(

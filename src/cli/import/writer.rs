@@ -72,7 +72,7 @@ impl Writer {
 
     /// Checks whether the node supports batches. The result also matters for single writes: a node without batches is
     /// too old to accept `ttl`.
-    pub(super) async fn look_at_node(&self) {
+    pub(super) async fn check_batch_support(&self) {
         let answer = send(self.client.request("HEAD", "/v1/batch")).await;
         let is_old = answer.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND);
         self.takes_batches.store(!is_old, Ordering::Relaxed);

@@ -36,7 +36,7 @@ pub(crate) async fn wait(
     name: &IndexName,
     declaration: &IndexView,
 ) -> anyhow::Result<BuildEnd> {
-    let (mut differs_since, mut has_told) = (None, false);
+    let (mut differs_since, mut has_warned) = (None, false);
     loop {
         let properties: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
         let view: BucketView<String> = read(&properties)?;
@@ -48,7 +48,7 @@ pub(crate) async fn wait(
                 Some(IndexState::Failed) => {
                     return Ok(BuildEnd::Failed(why_failed(client, bucket, name).await));
                 }
-                _ if std::mem::replace(&mut has_told, true) => {}
+                _ if std::mem::replace(&mut has_warned, true) => {}
                 _ => tell!(
                     "starling: index {name} of {bucket} is being built; `starling cluster status` shows the progress"
                 ),

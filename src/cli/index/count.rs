@@ -7,13 +7,13 @@ use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::import::counted;
-use crate::pages::{MOST_KEYS, Pages};
+use crate::pages::{MAX_KEYS, Pages};
 use starling_api::buckets::BucketView;
 use starling_types::{Bucket, IndexName, Limit};
 
 /// Counting stops after this time, or after this many terms.
 const PATIENCE: Duration = Duration::from_secs(3);
-const MOST_TERMS: u64 = 100_000;
+const MAX_TERMS: u64 = 100_000;
 
 /// The size of the first page, which is small so that it arrives in time.
 const FIRST_KEYS: usize = 100;
@@ -36,7 +36,7 @@ impl TermCount {
     ) -> Self {
         // Each listed key counts towards the bucket's rate limit. Leave most of that to its users.
         let rate = view.limits.0.get(&Limit::RequestsPerSecond.to_string());
-        let mut left = rate.map_or(MOST_TERMS, |rate| (rate / 10).clamp(1, MOST_TERMS)) as usize;
+        let mut left = rate.map_or(MAX_TERMS, |rate| (rate / 10).clamp(1, MAX_TERMS)) as usize;
         let (mut count, mut pages) =
             (Self::default(), Pages::of_index(client.clone(), bucket, name));
         let counting = async {
@@ -44,7 +44,7 @@ impl TermCount {
             while left > 0
                 && let Ok(Some(page)) = pages.next(limit.min(left)).await
             {
-                (left, limit) = (left.saturating_sub(page.keys.len()), MOST_KEYS);
+                (left, limit) = (left.saturating_sub(page.keys.len()), MAX_KEYS);
                 (count.is_complete, count.hint) = (page.next.is_none(), page.hint);
                 count.keys.extend(page.keys.into_iter().map(|key| key.key.or(key.key64)));
             }

@@ -212,7 +212,7 @@ async fn run_workloads(args: &VerifyArgs) -> anyhow::Result<History> {
     let history = tokio::select! {
         history = starling_verify::run(plan, Arc::clone(&progress)) => history,
         never = show(&bar, &progress) => match never {},
-        () = stop_when_told(signals, &progress, &bar) => std::process::exit(130),
+        () = stop_on_signal(signals, &progress, &bar) => std::process::exit(130),
     };
     bar.finish_and_clear();
     history
@@ -254,7 +254,7 @@ async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
 /// Handles stop signals, and returns when the process must exit at once. The first signal stops the workloads, and lets
 /// the cleanup run. The function returns on the second signal. Before the workloads start there is nothing to clean up,
 /// so it returns on the first.
-async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
+async fn stop_on_signal(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
     signals.received().await;
     if progress.begun.is_cancelled() {
         progress.stop.cancel();

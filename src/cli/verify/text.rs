@@ -10,7 +10,7 @@ use starling_verify::report::{Finding, Verdict};
 const LONGEST_VALUE: usize = 40;
 
 /// How many keys of an operation are shown.
-const MOST_ITEMS: usize = 5;
+const MAX_ITEMS: usize = 5;
 
 pub(super) fn render(report: &Report) -> String {
     let mut text = format!("{}\n", report.summary);
@@ -66,8 +66,8 @@ fn describe(operation: &Operation) -> String {
         Kind::SiteCopy => "the bucket ends with",
     };
     let items =
-        operation.items.iter().take(MOST_ITEMS).map(|item| describe_item(item, operation.kind));
-    let more = if operation.items.len() > MOST_ITEMS { "; …" } else { "" };
+        operation.items.iter().take(MAX_ITEMS).map(|item| describe_item(item, operation.kind));
+    let more = if operation.items.len() > MAX_ITEMS { "; …" } else { "" };
     let outcome = match (operation.kind, operation.outcome) {
         (Kind::Write, Outcome::Ok) => ": acknowledged",
         (_, Outcome::Ok) => "",

@@ -21,7 +21,7 @@ pub const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 pub const MAX_WAIT: Duration = Duration::from_secs(50);
 
 /// The greatest `max_staleness`: an hour.
-const MOST_STALENESS_MS: u64 = 3_600_000;
+const MAX_STALENESS_MS: u64 = 3_600_000;
 
 /// The kind of request that the parameters belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -250,7 +250,7 @@ impl<'a> RawParameters<'a> {
                 "{name} chooses the replicas itself, so it does not go with {other}; leave one of them out"
             ));
         }
-        match duration::parse_ms(text).filter(|ms| (1..=MOST_STALENESS_MS).contains(ms)) {
+        match duration::parse_ms(text).filter(|ms| (1..=MAX_STALENESS_MS).contains(ms)) {
             Some(ms) => Ok(NonZeroU32::new(ms as u32).filter(|_| kind != Kind::Write)),
             None => wrong(format!("{name} is a duration such as 500ms or 10s, from 1ms to 1h")),
         }

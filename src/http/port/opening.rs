@@ -49,8 +49,8 @@ pub struct Opening {
 impl Opening {
     /// From now on, clients are told that the data can't be opened yet, and why.
     pub fn meets_trouble(&self, why: &str) {
-        let told = format!("the node can't open its data yet, and goes on trying: {why}");
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
+        let detail = format!("the node can't open its data yet, and goes on trying: {why}");
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(detail);
     }
 
     /// Clears the error, because another attempt to open the data begins.

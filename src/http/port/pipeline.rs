@@ -169,7 +169,7 @@ impl App {
             return Err(Failure::method_not_allowed(&allow.join(", ")));
         };
         self.origins.check(head)?;
-        self.judge(call, shown, route.need(&head.method).expect("it has a handler"))?;
+        self.authorize(call, shown, route.need(&head.method).expect("it has a handler"))?;
         let is_key_write =
             matches!(route.kind, RouteKind::Keys | RouteKind::Batch) && !head.method.is_safe();
         if !is_key_write && head.headers.contains_key(&IDEMPOTENCY_KEY) {
@@ -188,13 +188,13 @@ impl App {
     pub(crate) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
         let is_key = call.kind().is_some_and(RouteKind::is_for_data);
         let is_write = !call.head.method.is_safe();
-        let told = ErrorContext { request_id: &call.request_id, is_write };
+        let error_context = ErrorContext { request_id: &call.request_id, is_write };
         let mut answer = done.unwrap_or_else(|failure| {
             if failure.code() == Code::Internal {
                 let detail = failure.detail();
                 tracing::error!(request_id = %call.request_id, detail, "internal error");
             }
-            failure.into_answer(told)
+            failure.into_answer(error_context)
         });
         let headers = answer.headers_mut();
         if is_key {

@@ -45,8 +45,8 @@ pub(crate) fn refusal(
 ) -> Answer {
     let request_id = signature.request_id;
     tracing::debug!(%request_id, code = code.name(), detail, "refused before it was read");
-    let told = ErrorContext { request_id, is_write: true };
-    let mut answer = Failure::new(code, detail).closing().into_answer(told);
+    let error_context = ErrorContext { request_id, is_write: true };
+    let mut answer = Failure::new(code, detail).closing().into_answer(error_context);
     signature.sign(&mut answer, came);
     answer
 }

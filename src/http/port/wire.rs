@@ -40,7 +40,7 @@ static HEAD_END: LazyLock<memmem::Finder<'static>> =
     LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
 
 /// The maximum number of bytes buffered while watching for a disconnect during a long poll.
-const MOST_AHEAD_BYTES: usize = 16 << 10;
+const MAX_AHEAD_BYTES: usize = 16 << 10;
 
 /// A byte stream to a client.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -229,7 +229,7 @@ impl<S: Stream> Wire<S> {
 
     /// Reads the socket during a long poll, to detect a disconnect.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
-        while self.presence.is_waiting() && self.ahead.len() < MOST_AHEAD_BYTES {
+        while self.presence.is_waiting() && self.ahead.len() < MAX_AHEAD_BYTES {
             let mut bytes = [0; 512];
             let mut came = ReadBuf::new(&mut bytes);
             match Pin::new(self.io.inner_mut()).poll_read(cx, &mut came) {

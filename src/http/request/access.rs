@@ -46,7 +46,7 @@ impl Need {
 impl App {
     /// Rejects an unauthorized request. With `auth = "warn"`, it only logs the request.
     #[doc(hidden)]
-    pub fn judge(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
+    pub fn authorize(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
         let auth = self.service.auth();
         // Even if no token is required, logs name the token that was sent.
         let is_logged = || {
@@ -161,14 +161,14 @@ impl Reader {
 impl App {
     /// Refuses an operation of a batch that its caller may not do.
     #[doc(hidden)]
-    pub fn judge_operation(
+    pub fn authorize_operation(
         &self,
         call: &Call<'_>,
         right: Right,
         bucket: &Bucket,
     ) -> Result<(), Failure> {
         let auth = self.service.auth();
-        // An unidentified caller has no rights to check per operation. `judge` has already decided to let the batch
+        // An unidentified caller has no rights to check per operation. `authorize` has already decided to let the batch
         // through.
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
@@ -179,13 +179,13 @@ impl App {
 
     /// Rejects `begin` unless it starts with the token's key prefix. `begin` is a key, or the prefix of a list or
     /// changes request.
-    pub(crate) fn judge_keys(&self, call: &Call<'_>, begin: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn authorize_keys(&self, call: &Call<'_>, begin: &[u8]) -> Result<(), Failure> {
         let Some(caller) = &call.caller else { return Ok(()) };
         self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
     }
 
     /// Rejects a token that is restricted to a key prefix.
-    pub(crate) fn judge_whole_bucket(&self, call: &Call<'_>) -> Result<(), Failure> {
+    pub(crate) fn authorize_whole_bucket(&self, call: &Call<'_>) -> Result<(), Failure> {
         let Some(caller) = call.caller.as_ref().filter(|_| prefix_of(call).is_some()) else {
             return Ok(());
         };

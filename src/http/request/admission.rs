@@ -128,12 +128,12 @@ impl Admission {
 
     /// Adjusts the limit every [`INTERVAL`], for as long as it is polled.
     pub(crate) async fn watch(&self, tell: impl Fn(Load)) {
-        let mut judge = Judge::default();
+        let mut authorize = Judge::default();
         loop {
             let in_flight = self.in_flight_on_average().await;
-            judge.look_at(self);
+            authorize.look_at(self);
             let limit = self.limit.load(Ordering::Relaxed);
-            let limit = next_limit(limit, self.max_requests, in_flight, judge.lasting_excess());
+            let limit = next_limit(limit, self.max_requests, in_flight, authorize.lasting_excess());
             self.limit.store(limit, Ordering::Relaxed);
             tell(Load { limit, in_flight: self.in_flight.load(Ordering::Relaxed) });
         }
@@ -328,62 +328,62 @@ mod tests {
 
     /// Simulates [`LASTING`] intervals of requests that take `ms` each. Returns the ratio of measured to tolerable
     /// latency.
-    fn excess(judge: &mut Judge, class: Class, before: usize, ms: u64) -> f64 {
+    fn excess(authorize: &mut Judge, class: Class, before: usize, ms: u64) -> f64 {
         let admission = Admission::new(MAX);
         for _ in 0..LASTING {
             take(&admission, class, before, ms);
-            judge.look_at(&admission);
+            authorize.look_at(&admission);
         }
-        judge.lasting_excess()
+        authorize.lasting_excess()
     }
 
     #[test]
     fn the_tolerable_latency_follows_the_baseline() {
-        let mut judge = Judge::default();
-        assert!(excess(&mut judge, Class::Write, MANY, 200) > 2.0, "nothing is known");
+        let mut authorize = Judge::default();
+        assert!(excess(&mut authorize, Class::Write, MANY, 200) > 2.0, "nothing is known");
         // A disk on which each write takes 200 ms.
-        assert!(excess(&mut judge, Class::Write, FEW - 1, 200) < 1.0);
-        assert!(excess(&mut judge, Class::Write, MANY, 200) < 1.0);
-        assert!(excess(&mut judge, Class::Write, MANY, 1_000) > 2.0);
-        assert!(excess(&mut judge, Class::Read, MANY, 100) > 1.0, "of reads nothing is known");
+        assert!(excess(&mut authorize, Class::Write, FEW - 1, 200) < 1.0);
+        assert!(excess(&mut authorize, Class::Write, MANY, 200) < 1.0);
+        assert!(excess(&mut authorize, Class::Write, MANY, 1_000) > 2.0);
+        assert!(excess(&mut authorize, Class::Read, MANY, 100) > 1.0, "of reads nothing is known");
     }
 
     #[test]
     fn latency_under_load_never_enters_the_baseline() {
-        let mut judge = Judge::default();
-        excess(&mut judge, Class::Write, 0, 1);
+        let mut authorize = Judge::default();
+        excess(&mut authorize, Class::Write, 0, 1);
         for _ in 0..100 {
-            assert!(excess(&mut judge, Class::Write, MANY, 100) > 10.0);
+            assert!(excess(&mut authorize, Class::Write, MANY, 100) > 10.0);
         }
     }
 
     #[test]
     fn a_short_burst_is_not_overload() {
-        let (mut judge, admission) = (Judge::default(), Admission::new(MAX));
+        let (mut authorize, admission) = (Judge::default(), Admission::new(MAX));
         take(&admission, Class::Write, MANY, 1_000);
-        judge.look_at(&admission);
-        assert_eq!(judge.lasting_excess(), 0.0);
+        authorize.look_at(&admission);
+        assert_eq!(authorize.lasting_excess(), 0.0);
     }
 
     #[test]
     fn fast_reads_with_slow_writes_are_not_overload() {
-        let (mut judge, admission) = (Judge::default(), Admission::new(MAX));
+        let (mut authorize, admission) = (Judge::default(), Admission::new(MAX));
         for _ in 0..LASTING {
             take(&admission, Class::Read, MANY, 1);
             take(&admission, Class::Write, MANY, 5_000);
-            judge.look_at(&admission);
+            authorize.look_at(&admission);
         }
-        assert!(judge.lasting_excess() < 1.0);
+        assert!(authorize.lasting_excess() < 1.0);
     }
 
     #[test]
     fn past_excess_is_forgotten_when_no_request_succeeds() {
-        let mut judge = Judge::default();
-        assert!(excess(&mut judge, Class::Write, MANY, 1_000) > 1.0);
+        let mut authorize = Judge::default();
+        assert!(excess(&mut authorize, Class::Write, MANY, 1_000) > 1.0);
         let admission = Admission::new(MAX);
-        (0..FORGOTTEN).for_each(|_| judge.look_at(&admission));
-        assert!(judge.lasting_excess() > 1.0, "they may still be under way");
-        judge.look_at(&admission);
-        assert_eq!(judge.lasting_excess(), 0.0);
+        (0..FORGOTTEN).for_each(|_| authorize.look_at(&admission));
+        assert!(authorize.lasting_excess() > 1.0, "they may still be under way");
+        authorize.look_at(&admission);
+        assert_eq!(authorize.lasting_excess(), 0.0);
     }
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// This many lines are written in a period.
-const MOST_LINES: u32 = 20;
+const MAX_LINES: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// The limit for one kind of line.
@@ -27,7 +27,7 @@ impl LineLimit {
         if count.begun.is_none_or(|begun| begun.elapsed() >= PERIOD) {
             (count.begun, count.written) = (Some(Instant::now()), 0);
         }
-        if count.written == MOST_LINES {
+        if count.written == MAX_LINES {
             count.left_out += 1;
             return None;
         }
@@ -43,9 +43,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_can_not_fill_the_log() {
         let limit = LineLimit::default();
-        assert_eq!((0..100).filter_map(|_| limit.admit()).count(), MOST_LINES as usize);
+        assert_eq!((0..100).filter_map(|_| limit.admit()).count(), MAX_LINES as usize);
         tokio::time::advance(PERIOD).await;
-        assert_eq!(limit.admit(), Some(100 - u64::from(MOST_LINES)));
+        assert_eq!(limit.admit(), Some(100 - u64::from(MAX_LINES)));
         assert_eq!(limit.admit(), Some(0));
     }
 }

@@ -20,7 +20,7 @@ use starling_tls::invitation::{Claim, Invitation};
 use starling_types::{InvitationId, Serial};
 
 /// The maximum number of addresses in a node's certificate.
-const MOST_ADDRESSES: usize = 16;
+const MAX_ADDRESSES: usize = 16;
 
 /// `POST /v1/invitations`.
 ///
@@ -77,7 +77,7 @@ pub async fn redeem(
     let wrong = |what: &str| Failure::new(Code::InvalidRequest, what.to_owned());
     let key = STANDARD.decode(key).map_err(|_| wrong("key is not base64"))?;
     let signature = STANDARD.decode(signature).map_err(|_| wrong("signature is not base64"))?;
-    if addresses.len() > MOST_ADDRESSES {
+    if addresses.len() > MAX_ADDRESSES {
         return Err(wrong("there are more than 16 addresses"));
     }
     let expired = || Failure::from(TopologyError::from(InvitationError::Expired));

@@ -79,7 +79,7 @@ pub async fn replicate(
 ) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     query::none(call.head.uri.query())?;
-    app.judge_whole_bucket(call)?;
+    app.authorize_whole_bucket(call)?;
     let request = json::parse_up_to(MAX_QUESTION_BYTES, call, body).await?;
     Ok(answer::json(&app.service.answer_site(bucket, request).await?))
 }

@@ -15,7 +15,7 @@ use crate::layout::CurrentLayout;
 use crate::operation::{LimitsPatch, MadeToken, NewToken, TopologyError};
 use crate::parts::CoreParts;
 use crate::runtime::Runtime;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_protocol::cluster::{
     ChangeError, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
@@ -175,7 +175,7 @@ struct OwnToken {
 
 impl Recurring for OwnToken {
     const NAME: &'static str = "admin-token";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         match self.looked_at {
@@ -184,18 +184,18 @@ impl Recurring for OwnToken {
         }
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let layout = self.access.layout.get().expect("a serving node has a layout");
         self.looked_at = Some(layout.stamp);
         if layout.state.features.level() < ACCESS_SINCE {
-            return Stand::Waiting("the end of the upgrade".into());
+            return RoundOutcome::Waiting("the end of the upgrade".into());
         }
         let present = layout.state.features.tokens().of_node(&layout.this().id);
         match self.add_unless(present).await {
-            Ok(()) => Stand::Done,
+            Ok(()) => RoundOutcome::Done,
             Err(why) => {
                 self.looked_at = None;
-                Stand::Failed(why)
+                RoundOutcome::Failed(why)
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::operation::TopologyError;
 use crate::parts::CoreParts;
 use crate::replica::HintStore;
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::runtime::watched::Watched;
 use crate::start_error::StartError;
 use starling_peer::messages::{Answer, Reply, Request};
@@ -210,8 +210,8 @@ impl BucketDrops {
     }
 
     /// Removes the bucket's records. Confirms the drop once the bucket has no writes in flight and no hints. Until
-    /// then, returns `Stand::Waiting` with the reason.
-    async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<Stand> {
+    /// then, returns `RoundOutcome::Waiting` with the reason.
+    async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<RoundOutcome> {
         let CoreParts { runtime, replica, .. } = &self.parts;
         let has = |bug| runtime.instruments.has(bug);
         replica.remove_records_of(layout, bucket).await?;
@@ -220,12 +220,14 @@ impl BucketDrops {
         }
         // A write that is still being sent may leave hints, so check for such writes before checking the hints.
         if replica.sending.has_key_of(bucket) && !has(PlantedBug::SendsNotAwaited) {
-            return Ok(Stand::Waiting(format!("writes of bucket {bucket} to end")));
+            return Ok(RoundOutcome::Waiting(format!("writes of bucket {bucket} to end")));
         }
         let held = replica.holdings(&layout.stamp, bucket).await?;
         if held.is_some() && !has(PlantedBug::HintsNotAwaited) {
             runtime.due.hand_off();
-            return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
+            return Ok(RoundOutcome::Waiting(format!(
+                "the removal of the hints of bucket {bucket}"
+            )));
         }
         let applied = self.exact.last_revision(layout, bucket).await?;
         // Compute an upper bound on the revisions that an exact bucket has issued. A log entry that is not applied yet
@@ -240,7 +242,7 @@ impl BucketDrops {
             *it = Some(confirmation);
             true
         });
-        Ok(Stand::Done)
+        Ok(RoundOutcome::Done)
     }
 
     /// Asks all nodes for their confirmations, and proposes the next state once it has them all.
@@ -249,7 +251,7 @@ impl BucketDrops {
         layout: &Layout,
         bucket: &Bucket,
         ready: &mut Option<(StateStamp, Instant)>,
-    ) -> Stand {
+    ) -> RoundOutcome {
         let answers = self.ask_all(layout).await;
         let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
         *self.heard.lock() =
@@ -262,15 +264,20 @@ impl BucketDrops {
             }
             let nodes: Vec<String> =
                 self.waiting_for(layout).iter().map(NodeId::to_string).collect();
-            return Stand::Waiting(format!("{} to remove bucket {bucket}", nodes.join(", ")));
+            return RoundOutcome::Waiting(format!(
+                "{} to remove bucket {bucket}",
+                nodes.join(", ")
+            ));
         }
         let revision = revisions().map(|(_, revision)| revision).max().unwrap_or_default();
         ready.take_if(|(stamp, _)| *stamp != layout.stamp);
         let (_, since) = *ready.get_or_insert((layout.stamp, Instant::now()));
         let next = match confirmed(&layout.state, revision) {
             Ok(next) if is_first_voter(layout) || since.elapsed() >= FIRST_VOTERS_TURN => next,
-            Ok(_) => return Stand::Waiting(format!("the end of the drop of bucket {bucket}")),
-            Err(error) => return Stand::Waiting(format!("bucket {bucket}: {error}")),
+            Ok(_) => {
+                return RoundOutcome::Waiting(format!("the end of the drop of bucket {bucket}"));
+            }
+            Err(error) => return RoundOutcome::Waiting(format!("bucket {bucket}: {error}")),
         };
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
             true => Ok(next.clone()),
@@ -279,10 +286,10 @@ impl BucketDrops {
         match decided.await {
             Ok(state) if !state.features.is_dropping(bucket) => {
                 tracing::info!(%bucket, "a bucket was dropped");
-                Stand::Done
+                RoundOutcome::Done
             }
-            Ok(_) => Stand::Waiting(format!("the transition of bucket {bucket}")),
-            Err(error) => Stand::Failed(error.to_string()),
+            Ok(_) => RoundOutcome::Waiting(format!("the transition of bucket {bucket}")),
+            Err(error) => RoundOutcome::Failed(error.to_string()),
         }
     }
 
@@ -302,7 +309,7 @@ impl BucketDrops {
                 buckets => buckets.ok_or(StartError::ForgottenDrops)?,
             };
             for bucket in buckets {
-                runtime.say(&format!(
+                runtime.set_start_reason(&format!(
                     "removing bucket {bucket}, which was dropped after this copy was made"
                 ));
                 let removed = async {
@@ -346,7 +353,7 @@ struct Emptying {
 
 impl Recurring for Emptying {
     const NAME: &'static str = "drop-removal";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let confirmed = self.drops.confirmation.borrow().map(|it| it.at);
@@ -355,20 +362,24 @@ impl Recurring for Emptying {
         sleep(self.pause).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         let layout = self.drops.parts.layout.get().expect("only a serving node drops");
-        let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
+        let Some(bucket) = layout.state.features.drops().running() else {
+            return RoundOutcome::Done;
+        };
         report.at(format!("bucket {bucket}"));
-        let stand;
-        (stand, self.pause) = match self.drops.empty(&layout, bucket).await {
-            Ok(Stand::Done) => (Stand::Done, Duration::ZERO),
+        let outcome;
+        (outcome, self.pause) = match self.drops.empty(&layout, bucket).await {
+            Ok(RoundOutcome::Done) => (RoundOutcome::Done, Duration::ZERO),
             Ok(waiting) => (waiting, LOOK_EVERY),
             Err(_) if self.drops.parts.layout.is_past(&layout.stamp) => {
-                (Stand::Done, Duration::ZERO)
+                (RoundOutcome::Done, Duration::ZERO)
             }
-            Err(error) => (Stand::Failed(format!("bucket {bucket}: {error:#}")), AFTER_FAILURE),
+            Err(error) => {
+                (RoundOutcome::Failed(format!("bucket {bucket}: {error:#}")), AFTER_FAILURE)
+            }
         };
-        stand
+        outcome
     }
 }
 
@@ -381,20 +392,22 @@ struct DropRounds {
 
 impl Recurring for DropRounds {
     const NAME: &'static str = "drops";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         self.drops.until_running().await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let current = &self.drops.parts.layout;
         let layout = current.get().expect("only a serving node drops");
-        let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
-        let stand = self.drops.go_on(&layout, bucket, &mut self.ready).await;
+        let Some(bucket) = layout.state.features.drops().running() else {
+            return RoundOutcome::Done;
+        };
+        let outcome = self.drops.go_on(&layout, bucket, &mut self.ready).await;
         let changed = current.present.wait_for(|present| *present != Some(layout.stamp));
         drop(timeout(ANSWER_WAITS, changed).await);
         let runs = current.get().is_some_and(|it| it.state.features.drops().running().is_some());
-        if runs { stand } else { Stand::Done }
+        if runs { outcome } else { RoundOutcome::Done }
     }
 }

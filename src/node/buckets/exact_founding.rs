@@ -13,7 +13,7 @@ use crate::layout::{CurrentLayout, Layout};
 use crate::operation::TopologyError;
 use crate::parts::CoreParts;
 use crate::runtime::Runtime;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::ExactTrouble;
 use starling_protocol::cluster::ChangeError;
 use starling_protocol::cluster::groups::with_group;
@@ -33,19 +33,19 @@ struct FoundingRounds(Arc<GroupFounder>);
 
 impl Recurring for FoundingRounds {
     const NAME: &'static str = "exact-founding";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let founder = &self.0;
         let layout = founder.layout.get().expect("a serving node has a layout");
         let mut troubles = founder.exact.troubles(&layout);
         troubles.retain(|(_, it)| matches!(it, ExactTrouble::NoLeader | ExactTrouble::Lost));
         join_all(troubles.iter().map(|(bucket, _)| founder.found(bucket, false))).await;
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 

@@ -14,7 +14,7 @@ use crate::operation::{Freshness, RequestOptions, TopologyError};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::runtime::Runtime;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::rfc3339;
 use starling_peer::messages::{Answer, Holdings, Request};
 use starling_protocol::cluster::groups::{Arrangement, closed, opened, regrouped};
@@ -26,8 +26,8 @@ use starling_types::{Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separ
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long an update keeps yielding to concurrent updates, and the minimum delay before it retries.
-const MAKE_WAY: Duration = Duration::from_secs(20);
-const MAKE_WAY_MS: u64 = 20;
+const YIELD_FOR: Duration = Duration::from_secs(20);
+const YIELD_MS: u64 = 20;
 
 /// How often to check for buckets that an update has closed to writes. If a bucket is closed at two checks in a row,
 /// the update is considered abandoned.
@@ -51,25 +51,25 @@ struct KindRounds {
 
 impl Recurring for KindRounds {
     const NAME: &'static str = "groups";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let layout = self.kinds.layout.get().expect("a serving node has a layout");
         let shut: Vec<Bucket> = layout.state.features.closed().cloned().collect();
         if shut.is_empty() {
             self.closed_at = None;
-            return Stand::Done;
+            return RoundOutcome::Done;
         }
         if self.closed_at.replace(layout.stamp) == Some(layout.stamp) && is_first_voter(&layout) {
             for bucket in &shut {
                 self.kinds.open(bucket).await;
             }
         }
-        Stand::Waiting("the change of a bucket's group_by, exact or documents".into())
+        RoundOutcome::Waiting("the change of a bucket's group_by, exact or documents".into())
     }
 }
 
@@ -105,7 +105,7 @@ impl BucketKinds {
         is_exact: Option<bool>,
         has_documents: Option<bool>,
     ) -> Result<(), TopologyError> {
-        let until = Instant::now() + MAKE_WAY;
+        let until = Instant::now() + YIELD_FOR;
         loop {
             let layout = self.layout.serving()?;
             layout.refuse_dropping(bucket)?;
@@ -141,8 +141,8 @@ impl BucketKinds {
     }
 
     async fn make_way(&self) {
-        let more = self.runtime.random.u64() % MAKE_WAY_MS;
-        sleep(Duration::from_millis(MAKE_WAY_MS + more)).await;
+        let more = self.runtime.random.u64() % YIELD_MS;
+        sleep(Duration::from_millis(YIELD_MS + more)).await;
     }
 
     /// Closes a bucket, has all nodes confirm that it is empty, and updates it.

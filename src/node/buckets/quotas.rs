@@ -12,7 +12,7 @@ use crate::coordinator::census::share_out;
 use crate::exact::Exact;
 use crate::layout::Layout;
 use crate::parts::CoreParts;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_telemetry::Sample;
@@ -166,7 +166,7 @@ struct QuotaUpkeep {
 
 impl Recurring for QuotaUpkeep {
     const NAME: &'static str = "quotas";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         tokio::select! {
@@ -176,22 +176,24 @@ impl Recurring for QuotaUpkeep {
         }
     }
 
-    async fn round(&mut self, _: &Report) -> Stand {
-        let Some(layout) = self.quotas.parts.layout.get() else { return Stand::Done };
+    async fn round(&mut self, _: &Report) -> RoundOutcome {
+        let Some(layout) = self.quotas.parts.layout.get() else { return RoundOutcome::Done };
         (self.seen, self.next) = (Some(layout.stamp), Some(Instant::now() + SUM_EVERY));
         let CoreParts { runtime, replica, .. } = &self.quotas.parts;
         replica.sizes.drop_expired(runtime.shared_ms());
         let mut sums = self.quotas.sum_all(&layout).await;
-        let mut stand = Stand::Done;
+        let mut outcome = RoundOutcome::Done;
         for (bucket, _) in layout.state.features.quotas() {
             if !sums.contains_key(bucket) {
                 sums.extend(self.quotas.used_bytes(bucket).map(|last| (bucket.clone(), last)));
-                stand = Stand::Waiting(format!("the size of bucket {bucket} in every partition"));
+                outcome = RoundOutcome::Waiting(format!(
+                    "the size of bucket {bucket} in every partition"
+                ));
                 self.next = Some(Instant::now() + RETRY_AFTER);
             }
         }
         self.next.take_if(|_| layout.state.features.quotas().next().is_none());
         self.quotas.used.store(Arc::new(sums));
-        stand
+        outcome
     }
 }

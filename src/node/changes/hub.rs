@@ -38,7 +38,7 @@ const FOR_EACH_READER: Duration = Duration::from_micros(500);
 const LONGEST_DELAY: Duration = Duration::from_millis(400);
 
 /// How many keys a round reads at most.
-pub(super) const MOST_KEYS: usize = 1_000;
+pub(super) const MAX_KEYS: usize = 1_000;
 
 /// Readers share a round if their positions in each node's change list are at most this many changes apart.
 const NEAR: u64 = 400;
@@ -197,7 +197,7 @@ impl Hub {
 
     async fn serve(&self, changes: &Changes, cohort: Vec<Waiting>) {
         let (first, _) = &cohort[0];
-        let most_keys = if cohort.len() == 1 { first.most_keys } else { MOST_KEYS };
+        let most_keys = if cohort.len() == 1 { first.most_keys } else { MAX_KEYS };
         let prefixes = cohort.iter().map(|(ask, _)| ask.prefix.clone()).collect();
         let with_values = cohort.iter().any(|(ask, _)| ask.with_values);
         let mut plan = RoundPlan { after: first.stamps.clone(), prefixes, most_keys, with_values };

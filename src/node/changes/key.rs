@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use super::Changes;
-use super::hub::MOST_KEYS;
+use super::hub::MAX_KEYS;
 use super::reader::FeedReader;
 use crate::layout::{Layout, ReplicaSet};
 use crate::operation::{
@@ -129,7 +129,7 @@ impl KeyWait {
             bucket: self.path.bucket.clone(),
             prefix: Bytes::copy_from_slice(self.path.key.as_bytes()),
             since: Since::Now,
-            limit: MOST_KEYS,
+            limit: MAX_KEYS,
             with_values: false,
             timeout: ROUND_TIMEOUT,
             request_id: self.changes.new_request_id(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::hub::{Hub, MOST_KEYS, RoundAsk, SharedRound};
+use super::hub::{Hub, MAX_KEYS, RoundAsk, SharedRound};
 use super::lists::Asking;
 use super::log::{LogPage, LogRound};
 use super::{Changes, origin_of};
@@ -277,7 +277,7 @@ impl FeedReader {
         let shared = match self.rest.take() {
             Some(shared) => shared,
             None => {
-                let most_keys = if self.is_stream { MOST_KEYS } else { *limit };
+                let most_keys = if self.is_stream { MAX_KEYS } else { *limit };
                 let ask = RoundAsk {
                     stamps: position.stamps.clone(),
                     prefix: prefix.clone(),

@@ -170,10 +170,11 @@ impl Topology {
         peer: Option<&Arc<Peer>>,
     ) -> NodeView {
         let is_me = peer.is_some_and(|peer| Arc::ptr_eq(peer, layout.this()));
-        let told = self.peers.membership.told(&node.id).filter(|_| peer.is_some());
+        let announcement =
+            self.peers.membership.announcement_of(&node.id).filter(|_| peer.is_some());
         let hello = is_me.then(|| self.peers.hello());
-        let tells = told.map(|told| (told.http, told.software));
-        let (http, software) = hello.map(|hello| (hello.http, hello.software)).or(tells).unzip();
+        let details = announcement.map(|announcement| (announcement.http, announcement.software));
+        let (http, software) = hello.map(|hello| (hello.http, hello.software)).or(details).unzip();
         let address = match is_me && self.peers.starts.is_enforced() {
             true => Some(self.runtime.settings.advertise_peer.clone()),
             false => self.peers.starts.address_of(node),
@@ -210,18 +211,21 @@ impl Topology {
 
     fn transition_view(&self, state: &ClusterState) -> Option<TransitionView> {
         let progress = self.transitions.progress();
-        let said: Vec<&Progress> = progress.values().flatten().collect();
+        let reported: Vec<&Progress> = progress.values().flatten().collect();
         // After the switch to the new replica sets, wait only for nodes that still have former data to drop.
         let is_waited_for = |id: &NodeId| {
             state.transition.is_some()
                 || state.former.iter().any(|former| former.node == *id)
                 || state.node(id).is_some_and(|node| node.role == Role::Leaving)
         };
-        let silent = progress.iter().filter(|(id, said)| said.is_none() && is_waited_for(id));
+        let silent =
+            progress.iter().filter(|(id, reported)| reported.is_none() && is_waited_for(id));
         let silent = silent.map(|(id, _)| id.clone());
         let mut waiting_for: BTreeSet<String> = silent.map(String::from).collect();
-        waiting_for.extend(said.iter().flat_map(|said| said.waiting_for.iter().cloned()));
-        let sum = |of: fn(&Progress) -> u64| said.iter().map(|said| of(said)).sum::<u64>();
+        waiting_for
+            .extend(reported.iter().flat_map(|reported| reported.waiting_for.iter().cloned()));
+        let sum =
+            |of: fn(&Progress) -> u64| reported.iter().map(|reported| of(reported)).sum::<u64>();
         let is_leaving = |node: &ClusterNode| node.role == Role::Leaving;
         let is_finishing = !state.former.is_empty() || state.nodes.iter().any(is_leaving);
         let (phase, to) = match &state.transition {
@@ -232,10 +236,10 @@ impl Topology {
             None => return None,
         };
         let moving = matches!(&state.transition, Some(t) if t.phase == TransitionPhase::Prepare);
-        let total = sum(|said| u64::from(said.vnodes_total));
-        let done = sum(|said| u64::from(said.vnodes_done));
-        let bytes = sum(|said| said.bytes);
-        let eta = (moving && waiting_for.is_empty()).then(|| seconds_to_go(&said)).flatten();
+        let total = sum(|reported| u64::from(reported.vnodes_total));
+        let done = sum(|reported| u64::from(reported.vnodes_done));
+        let bytes = sum(|reported| reported.bytes);
+        let eta = (moving && waiting_for.is_empty()).then(|| seconds_to_go(&reported)).flatten();
         Some(TransitionView {
             from_layout: to.saturating_sub(1),
             to_layout: to,

@@ -193,7 +193,7 @@ impl Epochs {
             "adopted the next cluster state"
         );
         self.runtime.due.hand_off();
-        self.runtime.due.mend();
+        self.runtime.due.refill_now();
         self.runtime.due.compare_soon();
         Ok(())
     }
@@ -211,7 +211,7 @@ impl Epochs {
         // If the write fails, either state may be on disk.
         *kept = None;
         let persisted = Directory::new(&*self.disk.store).adopt(state).await;
-        persisted.inspect_err(|_| self.disk.look())?;
+        persisted.inspect_err(|_| self.disk.check())?;
         *kept = stamp;
         Ok(())
     }
@@ -251,7 +251,7 @@ impl Epochs {
 
     /// Handles a later state from an unknown node, which may be a new member. The sender is not trusted, so this
     /// fetches the state from the known nodes instead.
-    pub async fn ask_members(self: &Arc<Self>, told: &StateStamp, deadline: Instant) -> Reply {
+    pub async fn ask_members(self: &Arc<Self>, announced: &StateStamp, deadline: Instant) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         for peer in layout.others().filter(|peer| peer.is_up()) {
             Arc::clone(self).learn_from(peer.address(), deadline).await;
@@ -260,14 +260,14 @@ impl Epochs {
             }
         }
         let present = self.layout.get().ok_or(Refusal::NotServing)?.stamp;
-        match present.standing_of(told) {
+        match present.standing_of(announced) {
             Standing::Same | Standing::Behind => Ok(Answer::Learnt),
             _ => Err(Refusal::Stranger),
         }
     }
 
     /// Fetches the state from a peer whose gossip announces a later one.
-    pub fn hear_of(self: &Arc<Self>, stamp: &StateStamp, address: &str) {
+    pub fn fetch_if_later(self: &Arc<Self>, stamp: &StateStamp, address: &str) {
         let Some(layout) = self.layout.get() else { return };
         match layout.stamp.standing_of(stamp) {
             Standing::Ahead => {}

@@ -352,7 +352,7 @@ impl ForcedRecovery {
                 confirmed = BTreeSet::from([self.runtime.settings.id.clone()]);
             }
             if has_waited {
-                if let Some(later) = self.look_for_a_later_state(&recovery).await
+                if let Some(later) = self.find_later_state(&recovery).await
                     && self.note_end(&stamp).await
                 {
                     return Some(later);
@@ -360,11 +360,11 @@ impl ForcedRecovery {
                 // The nodes that were declared lost may be back and accepting writes. Completing the recovery would
                 // discard those writes, so keep waiting even if all survivors are now up.
                 if self.is_refuted(&recovery.state, true).await {
-                    self.runtime.say(REFUTED);
+                    self.runtime.set_start_reason(REFUTED);
                     tokio::time::sleep(ASK_EVERY).await;
                     continue;
                 }
-                self.runtime.say(RECOVERING);
+                self.runtime.set_start_reason(RECOVERING);
             }
             match recovery.survivors.iter().find(|id| !confirmed.contains(*id)) {
                 Some(next) if self.have_kept(&recovery.state, next, &recovery).await.is_ok() => {
@@ -383,7 +383,7 @@ impl ForcedRecovery {
     /// Checks whether another survivor has a later state. If it has a later epoch of this recovery, the recovery is
     /// over, and that state is returned. If a later recovery has removed this node, adopts that state, which makes this
     /// node stop serving.
-    async fn look_for_a_later_state(self: &Arc<Self>, recovery: &Recovery) -> Option<ClusterState> {
+    async fn find_later_state(self: &Arc<Self>, recovery: &Recovery) -> Option<ClusterState> {
         let (kept, own) = (&recovery.state, &self.runtime.opened.identity);
         let is_other =
             |node: &&ClusterNode| recovery.survivors.contains(&node.id) && node.id != own.node;

@@ -75,7 +75,7 @@ impl Register {
         let kept = Directory::new(&*self.disk.store).keep_register(&acceptor).await;
         // After a failed write, the disk is authoritative, so the acceptor is loaded again.
         kept.map_err(|_| {
-            self.disk.look();
+            self.disk.check();
             Refusal::StoreFailed
         })?;
         *slot = Some(acceptor);
@@ -157,18 +157,18 @@ impl Register {
                 .iter()
                 .map(|voter| async { (voter.clone(), self.ask_voter(layout, voter, &ask).await) })
                 .collect();
-            let mut stand = Proposed::Waiting;
+            let mut outcome = Proposed::Waiting;
             while let Some((voter, vote)) = answers.next().await {
-                stand = match vote {
+                outcome = match vote {
                     Ok(vote) => proposal.take(&voter, vote),
                     Err(_) => proposal.failed(&voter),
                 };
-                if stand != Proposed::Waiting {
+                if outcome != Proposed::Waiting {
                     break;
                 }
             }
             drop(answers);
-            match stand {
+            match outcome {
                 Proposed::Accept(_) => ask = proposal.accept(),
                 Proposed::Decided(state) => return Ok(state),
                 Proposed::Lost(highest) => return Err(highest),
@@ -205,7 +205,7 @@ impl Register {
     /// Has all nodes adopt a decided state.
     async fn spread(self: &Arc<Self>, before: &Layout, decided: ClusterState) {
         self.have_all_keep(before, &decided).await;
-        self.tell_everybody(before, &decided);
+        self.send_to_all(before, &decided);
         if let Err(error) = self.epochs.adopt(decided).await {
             tracing::error!(%error, "a decided state could not be adopted");
         }
@@ -227,7 +227,7 @@ impl Register {
     }
 
     /// Sends a decided state to all nodes of the previous state and of this one.
-    fn tell_everybody(self: &Arc<Self>, before: &Layout, decided: &ClusterState) {
+    fn send_to_all(self: &Arc<Self>, before: &Layout, decided: &ClusterState) {
         for address in self.others(before, decided) {
             let (register, state) = (Arc::clone(self), decided.clone());
             self.runtime.tasks.spawn_untracked(async move {

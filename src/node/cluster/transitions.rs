@@ -24,7 +24,7 @@ use crate::peers::calls::Outgoing;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::PeerAddress;
 use starling_peer::messages::{
     Answer, Candidate, Progress, Refusal, Reply, Request, UpgradeAsk, VnodeSet,
@@ -92,7 +92,7 @@ impl Transitions {
         candidates.values().map(|(candidate, _)| candidate.clone()).collect()
     }
 
-    fn heard_of(&self, candidate: Candidate) {
+    fn note_candidate(&self, candidate: Candidate) {
         let mut candidates = self.candidates.lock();
         candidates.insert(candidate.joiner.id.clone(), (candidate, Instant::now()));
     }
@@ -106,21 +106,23 @@ struct TransitionRounds {
 
 impl Recurring for TransitionRounds {
     const NAME: &'static str = "transitions";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.transitions.go_on(&mut self.undecided).await;
         let layout = self.transitions.layout.get().expect("a serving node has a layout");
         match &layout.state.transition {
-            Some(transition) => Stand::Waiting(format!("the end of {}", transition.phase.name())),
-            None if has_to_wait(&layout.state) => {
-                Stand::Waiting("former holders to drop their data".into())
+            Some(transition) => {
+                RoundOutcome::Waiting(format!("the end of {}", transition.phase.name()))
             }
-            None => Stand::Done,
+            None if has_to_wait(&layout.state) => {
+                RoundOutcome::Waiting("former holders to drop their data".into())
+            }
+            None => RoundOutcome::Done,
         }
     }
 }
@@ -291,7 +293,7 @@ impl Transitions {
         // a grace period. Gossip also needs seconds to notice a failure, for example if both the candidate and this
         // peer have just lost their disks.
         let silent = async |peer: &Arc<Peer>| {
-            let is_up = peer.is_up() && self.peers.membership.told(&peer.id).is_some();
+            let is_up = peer.is_up() && self.peers.membership.announcement_of(&peer.id).is_some();
             (!is_up || !self.responds(peer).await).then(|| peer.id.clone())
         };
         let silent = join_all(layout.others().filter(holds).map(silent)).await;
@@ -420,7 +422,7 @@ impl Transitions {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let joiner = &candidate.joiner;
         if !layout.state.lists(&joiner.id, joiner.incarnation) {
-            self.heard_of(candidate);
+            self.note_candidate(candidate);
         }
         Ok(Answer::State(Box::new(layout.state.clone())))
     }

@@ -27,7 +27,7 @@ use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::UpgradeView;
 use starling_peer::messages::{Abilities, Answer, Refusal, Reply, Request, UpgradeAsk};
 use starling_protocol::bearer::AdminToken;
@@ -100,16 +100,16 @@ struct UpgradeRounds(Arc<Upgrades>);
 
 impl Recurring for UpgradeRounds {
     const NAME: &'static str = "upgrades";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         match self.0.go_on().await {
-            Ok(()) => Stand::Done,
-            Err(obstacle) => Stand::Waiting(obstacle.to_string()),
+            Ok(()) => RoundOutcome::Done,
+            Err(obstacle) => RoundOutcome::Waiting(obstacle.to_string()),
         }
     }
 }
@@ -137,7 +137,7 @@ impl Upgrades {
             }
             directory.promise_level(level).await.map_err(|error| {
                 tracing::error!(%error, feature_level = %level, "a feature level could not be promised");
-                self.disk.look();
+                self.disk.check();
                 Refusal::StoreFailed
             })?;
         }

@@ -16,7 +16,7 @@ use starling_types::OperationId;
 const REMEMBERED_FOR: Duration = Duration::from_secs(70);
 
 /// The maximum number of remembered operations. The oldest are evicted first.
-const MOST: usize = 65_536;
+const MAX_REMEMBERED: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub struct Forwarded {
@@ -46,7 +46,7 @@ impl Forwarded {
 impl Recent {
     fn forget(&mut self, now: Instant) {
         while let Some((at, operation)) = self.by_age.front().copied() {
-            if now - at < REMEMBERED_FOR && self.by_age.len() < MOST {
+            if now - at < REMEMBERED_FOR && self.by_age.len() < MAX_REMEMBERED {
                 return;
             }
             self.by_age.pop_front();
@@ -67,7 +67,8 @@ mod tests {
         assert!(!forwarded.is_first(operation));
         tokio::time::advance(REMEMBERED_FOR).await;
         assert!(forwarded.is_first(operation));
-        (2..MOST as u128 * 2).for_each(|i| assert!(forwarded.is_first(OperationId::new(i))));
-        assert_eq!(forwarded.recent.lock().known.len(), MOST);
+        (2..MAX_REMEMBERED as u128 * 2)
+            .for_each(|i| assert!(forwarded.is_first(OperationId::new(i))));
+        assert_eq!(forwarded.recent.lock().known.len(), MAX_REMEMBERED);
     }
 }

@@ -17,7 +17,7 @@ use starling_protocol::operation::OperationError;
 use starling_types::{Bucket, KeyPath, Level};
 
 /// A key with more versions gets no proof, so that proofs stay small.
-const MOST_PROVEN_VERSIONS: usize = 16;
+const MAX_PROVEN_VERSIONS: usize = 16;
 
 /// The exponential backoff between a session's attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -96,7 +96,7 @@ impl Coordinator {
     pub(super) fn demand_of(&self, bucket: &Bucket, freshness: &Freshness) -> Option<Demand> {
         let (session, has) = (freshness.of_key()?, |bug| self.runtime.instruments.has(bug));
         if !has(PlantedBug::SessionTimeIgnored) {
-            self.runtime.hear_time(session.time_ms, "a session");
+            self.runtime.adopt_time(session.time_ms, "a session");
         }
         let (age_ms, grace_ms) = (
             self.runtime.shared_ms().saturating_sub(session.newest_ms),
@@ -147,7 +147,7 @@ impl Coordinator {
                 (Some(0), planted_date(PlantedBug::ProofDatedAtItsEnd).or(Some(*begun)))
             }
         };
-        if let Some(begun) = begun.filter(|_| record.versions().len() <= MOST_PROVEN_VERSIONS) {
+        if let Some(begun) = begun.filter(|_| record.versions().len() <= MAX_PROVEN_VERSIONS) {
             self.recent_reads
                 .remember(hash_of(&get.path), ReadProof { result: record.dots().collect(), begun });
         }

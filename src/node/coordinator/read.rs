@@ -31,7 +31,7 @@ pub(super) struct Reading<'a, D: Fetched> {
     /// The memory reserved for the values that were read. The read fails if too little is available.
     pub share: Growing,
     /// Replicas that count toward the quorum without a request, because the caller gets and merges their data itself.
-    told: Places,
+    supplied: Places,
     core: Get<D>,
     required: u8,
     reports: Reports,
@@ -106,12 +106,12 @@ impl Coordinator {
         set: Cow<'a, ReplicaSet>,
         quorums: SmallVec<[Quorum; 2]>,
         repair: RepairMode,
-        told: Places,
+        supplied: Places,
     ) -> Result<Reading<'a, D>, OperationError> {
         refuse_unavailable(&set, &quorums)?;
         let mut candidates = self.candidates(&set);
-        if told != Places::default() {
-            candidates.sort_by_key(|replica| !told.has(*replica));
+        if supplied != Places::default() {
+            candidates.sort_by_key(|replica| !supplied.has(*replica));
         }
         let (required, mended, places) = (required_of(&quorums), set.mended(), set.places());
         let plan =
@@ -121,7 +121,7 @@ impl Coordinator {
             reports: Reports::new(&set),
             set,
             share: Growing::default(),
-            told,
+            supplied,
             core: Get::new(plan),
             required,
             attempt: 0,
@@ -264,7 +264,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
     fn ask(&mut self, index: usize, replica: ReplicaIndex, purpose: Purpose) {
         let call = self.call(index, replica, purpose);
         let reading = &mut self.readings[index];
-        if reading.told.has(replica) {
+        if reading.supplied.has(replica) {
             return self.count(index, replica, Ok(ReplicaAnswer::Full(D::default())));
         }
         reading.reports.set(replica, ReplicaOutcome::Timeout);

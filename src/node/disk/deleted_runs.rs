@@ -18,14 +18,14 @@ use starling_storage::{Batch, BatchEntry, Space};
 use starling_types::{KeyRange, Order};
 
 /// The approximate memory limit: enough for two million deleted keys of typical length.
-const MOST_BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 8 << 20;
 
 /// The approximate size of a run without its keys.
 const RUN_BYTES: usize = 256;
 
 /// How many recent writes are remembered. If more writes finish while a run is being read, the run can't be checked
 /// against them, and is not cached.
-const MOST_ENDED: usize = 4_096;
+const MAX_ENDED: usize = 4_096;
 
 /// The deleted records between two border keys. All keys here are those of `Space::Records`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl DeletedRuns {
             state.ended.clear();
             state.count += 1;
         }
-        let too_many = state.ended.len().saturating_sub(MOST_ENDED);
+        let too_many = state.ended.len().saturating_sub(MAX_ENDED);
         state.ended.drain(..too_many);
     }
 
@@ -158,7 +158,7 @@ impl DeletedRuns {
         }
         state.bytes += run.bytes();
         state.runs.insert(run.upper.clone(), run);
-        while state.bytes > MOST_BYTES {
+        while state.bytes > MAX_BYTES {
             state.drop_one();
         }
     }
@@ -229,7 +229,7 @@ mod tests {
             runs.remember(run, runs.moment());
         }
         let state = runs.0.lock();
-        assert!(state.bytes <= MOST_BYTES && state.runs.len() > 500, "{}", state.runs.len());
+        assert!(state.bytes <= MAX_BYTES && state.runs.len() > 500, "{}", state.runs.len());
         assert_eq!(state.bytes, state.runs.values().map(Run::bytes).sum::<usize>());
         assert!(state.runs.contains_key(&key(9_999)));
     }

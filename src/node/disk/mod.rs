@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::runtime::{Phase, Runtime};
 
 use self::deleted_runs::{DeletedRuns, Written};
@@ -132,7 +132,7 @@ impl Disk {
         tracing::error!(%error, "a batch failed");
         self.runtime.metrics.alarm("failed-batch");
         self.failed_batches.fetch_add(1, Ordering::SeqCst);
-        self.look();
+        self.check();
     }
 
     /// How many batches have failed since the start.
@@ -141,7 +141,7 @@ impl Disk {
     }
 
     /// Checks the disk: regularly, and after a failed write.
-    pub fn look(&self) {
+    pub fn check(&self) {
         let now = self.condition_now();
         let before = std::mem::replace(&mut *self.condition.lock(), now.clone());
         if now == before {
@@ -191,18 +191,20 @@ struct Watch(Arc<Disk>);
 
 impl Recurring for Watch {
     const NAME: &'static str = "disk-watch";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
-        self.0.look();
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
+        self.0.check();
         match &*self.0.condition.lock() {
-            Condition::Fine => Stand::Done,
-            Condition::Full | Condition::Exhausted => Stand::Waiting("room on the disk".into()),
-            Condition::Failing(why) => Stand::Failed(why.clone()),
+            Condition::Fine => RoundOutcome::Done,
+            Condition::Full | Condition::Exhausted => {
+                RoundOutcome::Waiting("room on the disk".into())
+            }
+            Condition::Failing(why) => RoundOutcome::Failed(why.clone()),
         }
     }
 }

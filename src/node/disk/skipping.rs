@@ -28,10 +28,10 @@ const LARGEST_READ: usize = 4_096;
 const READ_BYTES: usize = 256 << 10;
 
 /// The maximum number of records read for one response. The next request resumes there.
-const MOST_READ: usize = 16_384;
+const MAX_READ: usize = 16_384;
 
 /// The maximum number of runs skipped for one response.
-const MOST_RUNS: usize = 1_024;
+const MAX_RUNS: usize = 1_024;
 
 /// The parameters of a skip.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ impl DeletedRuns {
         let (checkpoints, run) = (Vec::new(), OpenRun::default());
         let mut sweep = Sweep { runs: self, skipping, sum: 0, checkpoints, skipped: 0, run };
         let (mut read, mut at_once) = (0, FIRST_READ);
-        while read < MOST_READ && sweep.skipped < MOST_RUNS {
+        while read < MAX_READ && sweep.skipped < MAX_RUNS {
             if sweep.skip_run() {
                 at_once = FIRST_READ;
                 continue;

@@ -166,7 +166,7 @@ impl MemberDriver {
                     self.applicants.push((id, Instant::now()));
                     self.member.wake();
                 }
-                MemberEvent::Look => self.look(),
+                MemberEvent::Look => self.upkeep(),
                 MemberEvent::Wake => self.member.wake(),
                 MemberEvent::Differs => self.member.stand_apart(),
                 MemberEvent::End(end) => drop(self.end.get_or_insert(end)),
@@ -331,7 +331,7 @@ impl MemberDriver {
     }
 
     /// Periodic upkeep. Runs once a second, even while the group sleeps.
-    fn look(&mut self) {
+    fn upkeep(&mut self) {
         self.steer();
         let (Some(layout), log) = (self.exact.layout.get(), self.member.log()) else { return };
         let lags = |id: MemberId| {

@@ -11,7 +11,7 @@ use super::running::{MemberEvent, MemberView, RunningMember};
 use super::stored::PAGE_BYTES;
 use crate::layout::Layout;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{BuildReport, ExactAnswer};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::exact::{BuildStep, GroupBuild, GroupIndexes, Work};
@@ -37,14 +37,14 @@ pub(super) struct IndexRounds {
 
 impl Recurring for IndexRounds {
     const NAME: &'static str = "exact-indexes";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let changed = self.exact.layout.present.wait_for(|present| *present != self.seen);
         drop(timeout(if self.has_work { LOOK_SOON } else { LOOK_EVERY }, changed).await);
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let (exact, layout) =
             (&self.exact, self.exact.layout.get().expect("a serving node has a layout"));
         self.seen = Some(layout.stamp);
@@ -62,7 +62,7 @@ impl Recurring for IndexRounds {
         let states = exact.build_reports(&layout).into_iter().flat_map(|report| report.indexes);
         let building = states.filter(|(_, state)| matches!(state, BuildState::Building(_)));
         exact.runtime.metrics.indexes_building(true, building.count());
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 
@@ -101,7 +101,7 @@ impl Exact {
             }
             if leader != Some(member.id) {
                 // The leader may have died while the group was asleep.
-                member.tell(MemberEvent::Wake);
+                member.notify(MemberEvent::Wake);
                 return None;
             }
             let work = match running.filter(|_| !is_outdated) {

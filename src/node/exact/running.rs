@@ -142,7 +142,7 @@ impl RunningMember {
     }
 
     /// Sends an event to the task. If the task has ended, the event and its response channel are dropped.
-    pub fn tell(&self, event: MemberEvent) {
+    pub fn notify(&self, event: MemberEvent) {
         drop(self.inbox.send(event));
     }
 
@@ -151,14 +151,14 @@ impl RunningMember {
     pub fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
         (self.view.borrow().copy == Some(copy)).then_some(())?;
         if read.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
-            self.tell(MemberEvent::End(MemberEnd::Damaged));
+            self.notify(MemberEvent::End(MemberEnd::Damaged));
         }
         read.ok()
     }
 
     /// Ends the task, and tells why it has ended.
     pub async fn stop(&self) -> MemberEnd {
-        self.tell(MemberEvent::End(MemberEnd::Stopped));
+        self.notify(MemberEvent::End(MemberEnd::Stopped));
         self.view.wait_for(|view| view.end.is_some()).await;
         self.view.borrow().end.unwrap_or(MemberEnd::Stopped)
     }
@@ -166,7 +166,7 @@ impl RunningMember {
     /// Appends a command to the log, and waits until it is applied.
     pub async fn propose(&self, work: Work) -> ExactAnswer {
         let (proposer, response) = oneshot::channel();
-        self.tell(MemberEvent::Propose(work, proposer));
+        self.notify(MemberEvent::Propose(work, proposer));
         response.await.unwrap_or(ExactAnswer::Undecided)
     }
 

@@ -33,7 +33,7 @@ impl Exact {
         let member = self.member(&layout, &bucket);
         if let ExactAsk::Survey(applicant) = ask {
             if let Some((member, id)) = member.zip(applicant) {
-                member.tell(MemberEvent::Applicant(id));
+                member.notify(MemberEvent::Applicant(id));
             }
             let report = timeout_at(terms.deadline, self.seat_report(&layout, &bucket)).await;
             return Ok(ExactAnswer::of_seat(
@@ -60,7 +60,7 @@ impl Exact {
     ) -> ExactAnswer {
         let done = match ask {
             ExactAsk::Packet(packet) => {
-                member.tell(MemberEvent::Packet(packet));
+                member.notify(MemberEvent::Packet(packet));
                 Some(ExactAnswer::Taken)
             }
             ExactAsk::Transact(transaction) => Some(member.transact(transaction).await),
@@ -115,7 +115,7 @@ impl Exact {
         loop {
             if !is_trusted {
                 let (reader, confirmed) = oneshot::channel();
-                member.tell(MemberEvent::Confirm(reader));
+                member.notify(MemberEvent::Confirm(reader));
                 let index = match confirmed.await.ok()? {
                     Ok(index) => index,
                     Err(leader) => return Some(ExactAnswer::Elsewhere(leader)),

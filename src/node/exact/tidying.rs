@@ -11,7 +11,7 @@ use starling_protocol::causality::REMEMBERED_MS;
 use starling_protocol::exact::{CLOCK_STEP_MS, Dated, DatedRow, StateHead, Work};
 
 /// The most receipts of `Idempotency-Key`s that a bucket keeps.
-const MOST_NAMED: u64 = 1_000_000;
+const MAX_NAMED: u64 = 1_000_000;
 
 /// The most rows of each kind that one command removes.
 pub(super) const TIDIED_AT_ONCE: usize = 500;
@@ -56,7 +56,7 @@ impl Exact {
         loop {
             let MemberView { copy, leader, head, .. } = member.view.borrow().clone();
             let leads = leader == Some(member.id);
-            let mut surplus = head.named.saturating_sub(MOST_NAMED);
+            let mut surplus = head.named.saturating_sub(MAX_NAMED);
             let now_ms =
                 self.runtime.shared_ms().saturating_sub(if leads { 0 } else { OVERDUE_MS });
             if member.tidy_at_ms.load(Ordering::Relaxed) > now_ms && (surplus == 0 || !leads) {

@@ -13,7 +13,7 @@ use super::running::{MemberEvent, RunningMember};
 use super::{Exact, disk_of, peer_with, wanted_members};
 use crate::layout::{Layout, Peer};
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{ExactAsk, ExactTrouble, MemberReport, Progress};
 use starling_protocol::cluster::{StateStamp, TransitionId};
 use starling_protocol::exact::{GroupHealth, GroupSurvey, MemberId};
@@ -34,21 +34,21 @@ struct SeatRounds {
 
 impl Recurring for SeatRounds {
     const NAME: &'static str = "exact-members";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let changed = self.exact.layout.present.wait_for(|present| *present != self.seen);
         drop(timeout(LOOK_EVERY, changed).await);
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let exact = &self.exact;
         let layout = exact.layout.get().expect("a serving node has a layout");
-        let (state, mut stand) = (&layout.state, Stand::Done);
+        let (state, mut outcome) = (&layout.state, RoundOutcome::Done);
         self.seen = Some(layout.stamp);
         for (bucket, _) in state.features.exact_buckets() {
             if let Err(error) = exact.take_seat(&layout, bucket).await {
-                stand = Stand::Failed(format!("bucket {bucket}: {error}"));
+                outcome = RoundOutcome::Failed(format!("bucket {bucket}: {error}"));
             }
         }
         let groups: BTreeSet<GroupId> =
@@ -57,16 +57,16 @@ impl Recurring for SeatRounds {
         let ended = &*exact.seated.lock() - &groups;
         for group in ended {
             if let Err(error) = exact.leave(&layout, group).await {
-                stand = Stand::Failed(error.to_string());
+                outcome = RoundOutcome::Failed(error.to_string());
             }
         }
         let ring = (state.recovery, state.layout_version, state.transition_id());
         let is_new_ring = self.ring.replace(ring) != Some(ring);
         for member in exact.members.lock().values() {
             member.sources.lock().forget_idle();
-            member.tell(if is_new_ring { MemberEvent::Wake } else { MemberEvent::Look });
+            member.notify(if is_new_ring { MemberEvent::Wake } else { MemberEvent::Look });
         }
-        stand
+        outcome
     }
 }
 
@@ -75,13 +75,13 @@ struct ExactRounds(Arc<Exact>);
 
 impl Recurring for ExactRounds {
     const NAME: &'static str = "exact-groups";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let (exact, layout) = (&self.0, self.0.layout.get().expect("a serving node has a layout"));
         let members =
             layout.state.features.exact_buckets().filter_map(|(it, _)| exact.member(&layout, it));
@@ -94,8 +94,8 @@ impl Recurring for ExactRounds {
         let troubles = exact.troubles(&layout);
         exact.count_groups(&troubles);
         match troubles.first() {
-            Some((bucket, trouble)) => Stand::Waiting(format!("bucket {bucket}: {trouble}")),
-            None => Stand::Done,
+            Some((bucket, trouble)) => RoundOutcome::Waiting(format!("bucket {bucket}: {trouble}")),
+            None => RoundOutcome::Done,
         }
     }
 }
@@ -136,7 +136,7 @@ impl Exact {
         if let Some(member) =
             self.member(layout, bucket).filter(|_| survey.differs(self.own_disk()))
         {
-            member.tell(MemberEvent::Differs);
+            member.notify(MemberEvent::Differs);
         }
         let mut lost = self.lost.lock();
         match survey.health() {

@@ -232,7 +232,9 @@ impl Greetings {
             }
             Some(meant) => {
                 let deadline = deadline_of(envelope);
-                if let Some(answer) = self.look_for(meant, &envelope.from, hello, deadline).await {
+                if let Some(answer) =
+                    self.probe_addresses(meant, &envelope.from, hello, deadline).await
+                {
                     return Ok(Answer::Hello(answer));
                 }
             }
@@ -242,7 +244,7 @@ impl Greetings {
     }
 
     /// Probes the known addresses of a directory. Prefers a process other than the asker.
-    async fn look_for(
+    async fn probe_addresses(
         &self,
         directory: DataIncarnation,
         asker: &NodeId,
@@ -273,7 +275,8 @@ impl Greetings {
         let listed = listed.filter(|listed| listed.id == *node && listed.incarnation == directory);
         let listed: Vec<PeerAddress> =
             listed.filter_map(|listed| self.peers.starts.address_of(listed)).collect();
-        let told = self.peers.membership.told(node).filter(|_| !listed.is_empty());
-        listed.into_iter().chain(told.map(|told| told.address)).collect()
+        let announcement =
+            self.peers.membership.announcement_of(node).filter(|_| !listed.is_empty());
+        listed.into_iter().chain(announcement.map(|announcement| announcement.address)).collect()
     }
 }

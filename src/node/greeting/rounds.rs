@@ -14,7 +14,7 @@ use super::Greetings;
 use super::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind};
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_types::{ClusterId, NodeId};
@@ -108,7 +108,11 @@ impl Greetings {
         let starts = &self.peers.starts;
         let mut targets = GreetingTargets::new();
         for peer in layout.others() {
-            let gossiped = self.peers.membership.told(&peer.id).map(|told| told.address);
+            let gossiped = self
+                .peers
+                .membership
+                .announcement_of(&peer.id)
+                .map(|announcement| announcement.address);
             let gossiped =
                 gossiped.filter(|address| starts.is_enforced() && *address != peer.address());
             for place in gossiped.into_iter().chain(starts.claimed_address(peer)) {
@@ -201,19 +205,19 @@ struct GreetingRounds {
 
 impl Recurring for GreetingRounds {
     const NAME: &'static str = "greetings";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(LEAST_PAUSE).await;
         drop(timeout(EVERY, self.greetings.peers.starts.greeting_due.notified()).await);
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let (greetings, runtime) = (&self.greetings, &self.greetings.runtime);
         let stopping = runtime.phase.wait_for(|phase| *phase == Phase::Stopping);
         tokio::select! {
             biased;
-            () = stopping => return Stand::Done,
+            () = stopping => return RoundOutcome::Done,
             () = greetings.greet_where_needed() => {}
         }
         if are_too_many_behind(greetings) {
@@ -225,7 +229,7 @@ impl Recurring for GreetingRounds {
         } else if std::mem::take(&mut self.has_suspended) {
             runtime.resume();
         }
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 
@@ -233,20 +237,20 @@ struct PositionRounds(Arc<Greetings>);
 
 impl Recurring for PositionRounds {
     const NAME: &'static str = "positions";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(EVERY).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.0.peers.starts.age_positions();
         if self.0.disk.refusal().is_some() {
-            return Stand::Waiting("the disk".into());
+            return RoundOutcome::Waiting("the disk".into());
         }
         self.0
             .keep_notes()
             .await
-            .map_or_else(|error| Stand::Failed(error.to_string()), |()| Stand::Done)
+            .map_or_else(|error| RoundOutcome::Failed(error.to_string()), |()| RoundOutcome::Done)
     }
 }

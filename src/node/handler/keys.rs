@@ -25,7 +25,7 @@ use starling_protocol::document::WriteKind;
 use starling_types::{KeyPath, Lifespan, NodeId, RequestId};
 
 /// The approximate limit for the records in the response to a batch.
-const MOST_RECORD_BYTES: usize = 1 << 20;
+const MAX_RECORD_BYTES: usize = 1 << 20;
 
 /// The timeout of the local read that accompanies a turn, in case the disk hangs.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
@@ -187,7 +187,7 @@ impl Node {
         let numbers = places.iter().map(|place| self.replica.vnodes.purge_number(place.vnode));
         let numbers: Vec<_> = numbers.collect();
         let read =
-            self.replica.read_many(&terms.at, places, MOST_RECORD_BYTES, |it| Ok(Some(it))).await;
+            self.replica.read_many(&terms.at, places, MAX_RECORD_BYTES, |it| Ok(Some(it))).await;
         let reply = |(record, purge): (Option<_>, _)| {
             Ok(Answer::Record(record.ok_or(Refusal::TooLate)?, purge))
         };

@@ -54,8 +54,8 @@ impl Handler for Node {
         }
         match decode_with::<Gossip>(&message, self.runtime.release.messages) {
             Ok((gossip, aside)) => {
-                self.first_state.hear_call(&gossip.address);
-                self.cluster.epochs.hear_of(&gossip.stamp, &gossip.address);
+                self.first_state.note_caller(&gossip.address);
+                self.cluster.epochs.fetch_if_later(&gossip.stamp, &gossip.address);
                 if aside.sender.is_none_or(|sender| self.peers.starts.admit(sender, aside.mark)) {
                     self.peers.membership.receive(gossip);
                 }
@@ -126,7 +126,7 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
             | Answer::Keys(_)
             | Answer::Delivered(_))
     );
-    let strain = moves_data.then(|| runtime.clients.tell()).flatten();
+    let strain = moves_data.then(|| runtime.clients.report()).flatten();
     let strain = strain.map(|strain| (100.0 * strain).round() as u8);
     encode_with(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
         .or_else(|_| encode(&not_serving, version))
@@ -190,7 +190,7 @@ impl Node {
             return Err(Refusal::OtherStart);
         }
         if let Some(time_ms) = aside.time_ms
-            && let Some(drift) = self.runtime.hear_time(time_ms, envelope.from.as_str())
+            && let Some(drift) = self.runtime.adopt_time(time_ms, envelope.from.as_str())
         {
             self.runtime.metrics.clock_drift(&envelope.from, drift.ahead_ms);
         }
@@ -285,7 +285,7 @@ impl Node {
             Request::Hello(hello) => self.greetings.answer_hello(&envelope, hello).await,
             Request::Greet(greeting) => {
                 if let Some(address) = &greeting.report.address {
-                    self.first_state.hear_call(address.as_str());
+                    self.first_state.note_caller(address.as_str());
                 }
                 self.greetings.answer_greeting(&envelope, greeting).await
             }

@@ -24,7 +24,7 @@ use crate::replica::{KeptHint, Unchanged};
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_storage::schema::{hints_for, hints_for_vnode, parse_hint_key};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::NodeId;
@@ -66,14 +66,14 @@ struct HandoffRounds {
 
 impl Recurring for HandoffRounds {
     const NAME: &'static str = "handoff";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let woken = self.handoff.runtime.due.handing_off.notified();
         drop(tokio::time::timeout(LOOK_EVERY, woken).await);
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         let every = SWEEP_EVERY.min(self.handoff.runtime.settings.hints.max_age / 4);
         let is_sweep = self.swept.is_none_or(|at| at.elapsed() >= every);
         if is_sweep {
@@ -84,8 +84,8 @@ impl Recurring for HandoffRounds {
         let names =
             waiting.iter().map(|target| target.as_ref().map_or("any replica", NodeId::as_str));
         match waiting.is_empty() {
-            true => Stand::Done,
-            false => Stand::Waiting(names.collect::<Vec<_>>().join(", ")),
+            true => RoundOutcome::Done,
+            false => RoundOutcome::Waiting(names.collect::<Vec<_>>().join(", ")),
         }
     }
 }
@@ -308,7 +308,7 @@ impl Handoff {
             let may_go =
                 !hint.is_counted || self.runtime.instruments.has(PlantedBug::CountedHintDropped);
             if !may_go || self.runtime.time().age_ms(hint.since_ms) <= max_age_ms {
-                self.hint_store.date_anew(&kept, hint).await;
+                self.hint_store.replace_date(&kept, hint).await;
                 continue;
             }
             old.push(kept);

@@ -75,7 +75,7 @@ impl Latency {
 const READS_PER_HEDGE: u64 = 20;
 
 /// The maximum number of hedges that can be saved up.
-const MOST_HEDGES: u64 = 100;
+const MAX_HEDGES: u64 = 100;
 
 /// Limits hedging to one read in twenty.
 #[derive(Debug, Default)]
@@ -87,7 +87,7 @@ pub struct HedgeBudget {
 impl HedgeBudget {
     /// Credits one read.
     pub fn earn(&self) {
-        let earned = |credit: u64| Some((credit + 1).min(MOST_HEDGES * READS_PER_HEDGE));
+        let earned = |credit: u64| Some((credit + 1).min(MAX_HEDGES * READS_PER_HEDGE));
         let _ = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
@@ -120,6 +120,6 @@ mod tests {
         (0..40).for_each(|_| budget.earn());
         assert_eq!((0..40).filter(|_| budget.spend()).count(), 2);
         (0..1_000_000).for_each(|_| budget.earn());
-        assert_eq!((0..1_000).filter(|_| budget.spend()).count() as u64, MOST_HEDGES);
+        assert_eq!((0..1_000).filter(|_| budget.spend()).count() as u64, MAX_HEDGES);
     }
 }

@@ -41,9 +41,9 @@ pub struct Peer {
     pub latency: Latency,
     /// Held while a cluster state is sent to the peer or fetched from it. If many requests hit an epoch mismatch at
     /// once, only the first does that work. Holds the last state sent.
-    pub told: tokio::sync::Mutex<Option<StateStamp>>,
+    pub sent_state: tokio::sync::Mutex<Option<StateStamp>>,
     /// How many times a state was sent to the peer.
-    pub told_times: AtomicU64,
+    pub state_sends: AtomicU64,
     state: AtomicU8,
     /// The peer will never run again.
     is_gone: bool,
@@ -446,8 +446,8 @@ impl Peer {
             listed,
             incarnation: node.incarnation,
             latency: Latency::default(),
-            told: tokio::sync::Mutex::default(),
-            told_times: AtomicU64::new(0),
+            sent_state: tokio::sync::Mutex::default(),
+            state_sends: AtomicU64::new(0),
             state: AtomicU8::new(0),
             is_gone,
         }))

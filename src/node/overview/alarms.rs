@@ -28,14 +28,14 @@ const KINDS: [&str; 14] = [
 
 /// How long an alarm stays in the status. The period starts when a status request first sees the alarm, so that it
 /// can't expire unseen.
-const TOLD_FOR: Duration = Duration::from_secs(60 * 60);
+const REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
 
 type Reported = BTreeMap<&'static str, (u64, Instant)>;
 
 #[derive(Debug, Default)]
 pub struct Alarms {
     /// How often each kind was raised, and until when that is reported.
-    told: Mutex<Reported>,
+    reported: Mutex<Reported>,
 }
 
 impl Alarms {
@@ -50,27 +50,27 @@ impl Alarms {
 
     /// The kinds that were raised lately.
     pub fn lately(&self, metrics: &Metrics) -> Vec<String> {
-        still_reported(&mut self.told.lock(), metrics)
+        still_reported(&mut self.reported.lock(), metrics)
     }
 
     /// Returns the kinds that were raised lately. They are no longer reported, until they are raised again.
     pub fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
-        let mut told = self.told.lock();
-        let kinds = still_reported(&mut told, metrics);
-        told.values_mut().for_each(|(_, until)| *until = Instant::now());
+        let mut reported = self.reported.lock();
+        let kinds = still_reported(&mut reported, metrics);
+        reported.values_mut().for_each(|(_, until)| *until = Instant::now());
         kinds
     }
 }
 
-fn still_reported(told: &mut Reported, metrics: &Metrics) -> Vec<String> {
+fn still_reported(reported: &mut Reported, metrics: &Metrics) -> Vec<String> {
     let now = Instant::now();
     for kind in KINDS {
         let count = metrics.alarms(kind);
-        if count > told.get(kind).map_or(0, |(before, _)| *before) {
-            told.insert(kind, (count, now + TOLD_FOR));
+        if count > reported.get(kind).map_or(0, |(before, _)| *before) {
+            reported.insert(kind, (count, now + REPORTED_FOR));
         }
     }
-    let recent = told.iter().filter(|(_, (_, until))| now < *until);
+    let recent = reported.iter().filter(|(_, (_, until))| now < *until);
     recent.map(|(kind, _)| (*kind).to_owned()).collect()
 }
 
@@ -90,7 +90,7 @@ mod tests {
         for _ in 0..2 {
             metrics.alarm("wrong-tree");
             assert_eq!(alarms.lately(&metrics), ["wrong-tree"]);
-            tokio::time::advance(TOLD_FOR).await;
+            tokio::time::advance(REPORTED_FOR).await;
             assert!(alarms.lately(&metrics).is_empty());
         }
     }

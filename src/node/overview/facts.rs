@@ -35,13 +35,13 @@ const SLOW_SYNC_MS: u64 = 250;
 const JUST_STARTED: Duration = Duration::from_secs(10);
 
 /// The maximum number of other nodes to which a verdict refers the operator.
-const MOST_OTHERS: usize = 4;
+const MAX_OTHERS: usize = 4;
 
 /// The inputs from which the facts are gathered.
 pub(super) struct Look<'a> {
     pub(super) layout: &'a Arc<Layout>,
     pub(super) view: &'a ClusterView,
-    pub(super) said: &'a BTreeMap<NodeId, ReportedStatus>,
+    pub(super) reported: &'a BTreeMap<NodeId, ReportedStatus>,
     pub(super) copies: &'a Copies,
     pub(super) groups: &'a [ReportedGroup<'a>],
     /// Why this node's view of its peers is not reliable yet.
@@ -61,8 +61,8 @@ impl Look<'_> {
 
     /// The statuses of the live nodes.
     fn statuses(&self) -> impl Iterator<Item = (&NodeId, &Status)> {
-        let up = self.said.iter().filter(|(id, _)| !self.is_down(id));
-        up.map(|(id, said)| (id, &*said.status))
+        let up = self.reported.iter().filter(|(id, _)| !self.is_down(id));
+        up.map(|(id, reported)| (id, &*reported.status))
     }
 
     fn those(&self, is_so: impl Fn(&Status) -> bool) -> Vec<NodeId> {
@@ -87,7 +87,7 @@ impl Look<'_> {
         let mut others: Vec<_> =
             others.filter_map(|node| Some((node, node.http.as_ref()?))).collect();
         others.sort_by_key(|(node, _)| node.state != NodeState::Up);
-        others.truncate(MOST_OTHERS);
+        others.truncate(MAX_OTHERS);
         others.into_iter().map(|(node, http)| format!("{} ({http})", node.id)).collect()
     }
 
@@ -185,8 +185,8 @@ impl Look<'_> {
     /// makes a running node look down.
     fn certificates(&self, now_ms: u64) -> Vec<(NodeId, i64)> {
         let now = (now_ms / 1_000).cast_signed();
-        let ends = self.said.iter().filter_map(|(id, said)| {
-            let left = said.status.certificates_end?.saturating_sub(now);
+        let ends = self.reported.iter().filter_map(|(id, reported)| {
+            let left = reported.status.certificates_end?.saturating_sub(now);
             (left < SOON_SECONDS).then(|| (id.clone(), left))
         });
         ends.collect()
@@ -195,25 +195,30 @@ impl Look<'_> {
     /// Pairs of nodes in which one can't reach the other. Excludes a node that nobody reaches: it will soon count as
     /// down.
     fn dead_links(&self) -> Vec<(NodeId, NodeId)> {
-        let fresh =
-            || self.said.iter().filter(|(id, said)| said.at.elapsed() < FRESH && !self.is_down(id));
+        let fresh = || {
+            self.reported
+                .iter()
+                .filter(|(id, reported)| reported.at.elapsed() < FRESH && !self.is_down(id))
+        };
         let is_reached = |id: &NodeId| {
-            fresh().any(|(other, said)| other != id && !said.status.unreached.contains(id))
+            fresh().any(|(other, reported)| other != id && !reported.status.unreached.contains(id))
         };
         let is_up =
             |id: &NodeId| self.layout.peer(id).is_some_and(|it| it.state() == NodeState::Up);
         let mut links = BTreeSet::new();
-        for (id, said) in fresh() {
-            let others = said.status.unreached.iter().filter(|it| is_up(it) && is_reached(it));
+        for (id, reported) in fresh() {
+            let others = reported.status.unreached.iter().filter(|it| is_up(it) && is_reached(it));
             links.extend(others.map(|other| (id.min(other).clone(), id.max(other).clone())));
         }
         links.into_iter().collect()
     }
 
     fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
-        let fresh = self.said.iter().filter(|(_, said)| said.at.elapsed() < FRESH);
+        let fresh = self.reported.iter().filter(|(_, reported)| reported.at.elapsed() < FRESH);
         clocks::wrong(
-            fresh.filter_map(|(id, said)| Some((id.clone(), said.clock_ahead_ms?))).collect(),
+            fresh
+                .filter_map(|(id, reported)| Some((id.clone(), reported.clock_ahead_ms?)))
+                .collect(),
         )
     }
 
@@ -259,9 +264,10 @@ impl Overview {
             candidates.into_iter().partition(|id: &NodeId| state.node(id).is_some());
         // A candidate with a member's name is usually that member after a disk loss. But if the member still sends its
         // status, the candidate is a second node with the same name.
-        let (namesakes, emptied): (Vec<NodeId>, Vec<NodeId>) = emptied
-            .into_iter()
-            .partition(|id| look.said.get(id).is_some_and(|said| said.at.elapsed() < FRESH));
+        let (namesakes, emptied): (Vec<NodeId>, Vec<NodeId>) =
+            emptied.into_iter().partition(|id| {
+                look.reported.get(id).is_some_and(|reported| reported.at.elapsed() < FRESH)
+            });
         let lost = state.nodes.iter().filter(|node| node.role == Role::Lost);
         let lost = lost.filter(|_| state.transition.is_none());
         let raised = look.statuses().filter(|(_, status)| !status.alarms.is_empty());
@@ -342,8 +348,9 @@ impl Overview {
         let peers = look.nodes().into_iter().filter_map(|node| look.peer(node));
         let up = peers
             .filter(|peer| peer.state() == NodeState::Up && self.in_its_state(peer) > JUST_STARTED);
-        let has_spoken =
-            |id: &NodeId| look.said.contains_key(id) || starting.iter().any(|(node, _)| node == id);
+        let has_spoken = |id: &NodeId| {
+            look.reported.contains_key(id) || starting.iter().any(|(node, _)| node == id)
+        };
         up.map(|peer| peer.id.clone()).filter(|id| !has_spoken(id)).collect()
     }
 

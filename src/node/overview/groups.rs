@@ -24,26 +24,26 @@ pub(super) struct ReportedGroup<'a> {
 /// All exact buckets.
 pub(super) fn reported<'a>(
     layout: &'a Layout,
-    said: &'a BTreeMap<NodeId, ReportedStatus>,
+    reported: &'a BTreeMap<NodeId, ReportedStatus>,
 ) -> Vec<ReportedGroup<'a>> {
-    let group = |(bucket, group)| ReportedGroup::new(layout, said, bucket, group);
+    let group = |(bucket, group)| ReportedGroup::new(layout, reported, bucket, group);
     layout.state.features.exact_buckets().map(group).collect()
 }
 
 impl<'a> ReportedGroup<'a> {
     fn new(
         layout: &'a Layout,
-        said: &'a BTreeMap<NodeId, ReportedStatus>,
+        reported: &'a BTreeMap<NodeId, ReportedStatus>,
         bucket: &'a Bucket,
         group: &ExactGroup,
     ) -> Self {
         let is_up = |id: &NodeId| layout.peer(id).is_some_and(|peer| layout.is_up(peer));
-        let report_of = |said: &'a ReportedStatus| {
-            let mut all = said.status.members.iter();
+        let report_of = |reported: &'a ReportedStatus| {
+            let mut all = reported.status.members.iter();
             all.find(|it| it.bucket == *bucket && it.generation == group.generation)
         };
         let mut reports: BTreeMap<_, _> =
-            said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
+            reported.iter().filter_map(|(id, reported)| Some((id, report_of(reported)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
         // If no member with data has reported, assume that the ring's replicas are the voters. If the group was
         // recovered from one node's copy and that node is now down, add it too: it may have failed before any other
@@ -61,11 +61,11 @@ impl<'a> ReportedGroup<'a> {
             GroupMembers { voters, ..GroupMembers::default() }
         });
         reports.retain(|id, _| is_up(id));
-        let trouble_of = |said: &ReportedStatus| {
-            said.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1)
+        let trouble_of = |reported: &ReportedStatus| {
+            reported.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1)
         };
-        let up = said.iter().filter(|(id, _)| is_up(id));
-        let troubles = up.filter_map(|(id, said)| Some((id, trouble_of(said)?))).collect();
+        let up = reported.iter().filter(|(id, _)| is_up(id));
+        let troubles = up.filter_map(|(id, reported)| Some((id, trouble_of(reported)?))).collect();
         Self { layout, bucket, members, reports, troubles }
     }
 

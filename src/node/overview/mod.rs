@@ -65,7 +65,7 @@ pub struct Overview {
     reached: Counted,
     own: Mutex<Option<(Instant, Status)>>,
     /// The latest status of each other node.
-    said: Mutex<BTreeMap<NodeId, ReportedStatus>>,
+    reported: Mutex<BTreeMap<NodeId, ReportedStatus>>,
     /// When the nodes were last polled. Locked during a poll, so that concurrent callers share its results.
     asked: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -106,7 +106,7 @@ impl Overview {
             copies: Counted::default(),
             reached: Counted::default(),
             own: Mutex::default(),
-            said: Mutex::default(),
+            reported: Mutex::default(),
             asked: tokio::sync::Mutex::default(),
             repair: Arc::clone(repair),
             transfer: Arc::clone(transfer),
@@ -141,11 +141,11 @@ impl Overview {
         }
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
-        let mut said = self.said.lock();
+        let mut reported = self.reported.lock();
         // Discard old "starting" statuses, because such a node may have died since.
-        said.retain(|id, said| said.still_counts(id, layout));
-        said.extend(answers.into_iter().flatten());
-        drop(said);
+        reported.retain(|id, reported| reported.still_counts(id, layout));
+        reported.extend(answers.into_iter().flatten());
+        drop(reported);
         *asked = Some(Instant::now());
     }
 
@@ -169,26 +169,27 @@ impl Overview {
 
     /// The nodes that run and do not serve yet.
     fn starting(&self) -> Vec<(NodeId, StartStage)> {
-        let said = self.said.lock();
-        said.iter()
-            .filter_map(|(id, said)| Some((id.clone(), said.status.starting.clone()?)))
+        let reported = self.reported.lock();
+        reported
+            .iter()
+            .filter_map(|(id, reported)| Some((id.clone(), reported.status.starting.clone()?)))
             .collect()
     }
 
     /// The latest status that each node reported while serving, including this node's.
     fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
-        let mut all = self.said.lock().clone();
-        all.retain(|id, said| said.still_counts(id, layout));
+        let mut all = self.reported.lock().clone();
+        all.retain(|id, reported| reported.still_counts(id, layout));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());
-            let said = ReportedStatus {
+            let reported = ReportedStatus {
                 incarnation,
                 at,
                 status: Arc::new(status),
                 clock_ahead_ms: Some(0),
             };
-            all.insert(me.id.clone(), said);
+            all.insert(me.id.clone(), reported);
         }
         all
     }

@@ -17,7 +17,7 @@ use starling_peer::messages::{
 use starling_types::{ERAS_SINCE, NodeId};
 
 /// The maximum number of lost keys whose hashes are listed.
-const MOST_NAMED: usize = 100;
+const MAX_NAMED: usize = 100;
 
 /// A link counts as dead after this time without a response.
 const DEAD_LINK_AFTER: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ impl Overview {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let cached = self.own.lock().clone().filter(|(at, _)| at.elapsed() < MEMORY);
         let (_, status) = cached.unwrap_or_else(|| {
-            let fresh = (Instant::now(), self.look_at_this(&layout));
+            let fresh = (Instant::now(), self.build_status(&layout));
             *self.own.lock() = Some(fresh.clone());
             fresh
         });
@@ -54,12 +54,12 @@ impl Overview {
         kinds
     }
 
-    fn look_at_this(&self, layout: &Layout) -> Status {
+    fn build_status(&self, layout: &Layout) -> Status {
         let store = &self.disk.store;
         let metrics = &self.runtime.metrics;
-        let damaged = self.transfer.mending.unmended();
-        let lost: Vec<_> = damaged.iter().filter(|unmended| unmended.is_lost).collect();
-        let named = lost.iter().take(MOST_NAMED);
+        let damaged = self.transfer.refill.unrepaired();
+        let lost: Vec<_> = damaged.iter().filter(|unrepaired| unrepaired.is_lost).collect();
+        let named = lost.iter().take(MAX_NAMED);
         let lately = self.runtime.tally.lately();
         let statistics = store.statistics();
         let may_tell = layout.state.features.level() >= ERAS_SINCE;
@@ -71,7 +71,7 @@ impl Overview {
             incomplete: VnodeSet::new(self.replica.vnodes.incomplete()),
             damaged_keys: damaged.len() as u64,
             lost_keys: lost.len() as u64,
-            lost: named.map(|unmended| xxh3_64(unmended.place.key())).collect(),
+            lost: named.map(|unrepaired| xxh3_64(unrepaired.place.key())).collect(),
             alarms: self.alarms.lately(metrics),
             requests: self.runtime.tally.totals(),
             is_overloaded: lately.is_overloaded,

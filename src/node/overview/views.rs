@@ -27,15 +27,23 @@ impl Overview {
         self.ask_all(&self.layout.serving()?).await;
         let mut view = self.topology.cluster_view()?;
         let layout = self.layout.serving()?;
-        let said = self.all_reported(&layout);
-        let incomplete = said.iter().map(|(id, said)| (id.clone(), said.status.incomplete.clone()));
-        let refusing = said.iter().filter(|(_, said)| said.status.refuses_writes.is_some());
+        let reported = self.all_reported(&layout);
+        let incomplete =
+            reported.iter().map(|(id, reported)| (id.clone(), reported.status.incomplete.clone()));
+        let refusing =
+            reported.iter().filter(|(_, reported)| reported.status.refuses_writes.is_some());
         let refusing = refusing.map(|(id, _)| id.clone()).collect();
         let lacking = Lacking { incomplete: incomplete.collect(), refusing };
         let copies = self.copies.of(&layout, lacking);
-        let groups = &groups::reported(&layout, &said);
-        let look =
-            Look { layout: &layout, view: &view, said: &said, copies: &copies, groups, unready };
+        let groups = &groups::reported(&layout, &reported);
+        let look = Look {
+            layout: &layout,
+            view: &view,
+            reported: &reported,
+            copies: &copies,
+            groups,
+            unready,
+        };
         let facts = self.facts(&look);
         view.verdict = Some(verdict(&facts));
         for node in &mut view.nodes {
@@ -46,15 +54,17 @@ impl Overview {
                 || facts.dead_links.iter().any(|(one, other)| ![one, other].contains(&&node.id));
             let is_listed = is_live(&layout, node);
             node.may_stop = !is_listed || !is_needed;
-            let said = said.get(&node.id).filter(|_| is_listed);
-            node.tls = said.and_then(|said| said.status.tls);
-            node.auth = said.map(|said| said.status.auth.clone()).filter(|auth| !auth.is_empty());
-            node.status = said.map(|said| StatusView {
+            let reported = reported.get(&node.id).filter(|_| is_listed);
+            node.tls = reported.and_then(|reported| reported.status.tls);
+            node.auth = reported
+                .map(|reported| reported.status.auth.clone())
+                .filter(|auth| !auth.is_empty());
+            node.status = reported.map(|reported| StatusView {
                 clock_ahead_ms: of_node(&facts.wrong_clocks, &node.id),
                 slow_sync_ms: of_node(&facts.slow_disks, &node.id),
                 behind_in: behind_in(groups, &node.id),
-                unreached: said.status.unreached.clone(),
-                ..status_view(said)
+                unreached: reported.status.unreached.clone(),
+                ..status_view(reported)
             });
         }
         let mut tables = copies.tables.iter().cloned();
@@ -70,11 +80,11 @@ impl Overview {
     pub async fn repair_view(&self, own: RepairView) -> Result<RepairView, OperationError> {
         let layout = self.layout.serving()?;
         self.ask_all(&layout).await;
-        let nodes = self.all_reported(&layout).into_iter().map(|(node, said)| NodeRepairView {
+        let nodes = self.all_reported(&layout).into_iter().map(|(node, reported)| NodeRepairView {
             node,
-            age_seconds: said.at.elapsed().as_secs(),
-            hints: said.status.hints.iter().cloned().map(hints_view).collect(),
-            pairs: said.status.comparisons.iter().cloned().map(pair_view).collect(),
+            age_seconds: reported.at.elapsed().as_secs(),
+            hints: reported.status.hints.iter().cloned().map(hints_view).collect(),
+            pairs: reported.status.comparisons.iter().cloned().map(pair_view).collect(),
         });
         Ok(RepairView { nodes: nodes.collect(), ..own })
     }
@@ -95,8 +105,8 @@ impl Overview {
             return Ok(None);
         }
         let all = self.all_reported(&layout);
-        let view = |said: &ReportedStatus| {
-            let tasks = said.status.tasks.iter().cloned().map(task_view).collect();
+        let view = |reported: &ReportedStatus| {
+            let tasks = reported.status.tasks.iter().cloned().map(task_view).collect();
             TasksView { node: node.clone(), tasks }
         };
         Ok(all.get(node).map(view))
@@ -127,13 +137,13 @@ fn of_node<T: Copy>(all: &[(NodeId, T)], id: &NodeId) -> Option<T> {
     all.iter().find(|(node, _)| node == id).map(|(_, value)| *value)
 }
 
-fn status_view(said: &ReportedStatus) -> StatusView {
-    let status = &*said.status;
+fn status_view(reported: &ReportedStatus) -> StatusView {
+    let status = &*reported.status;
     let Requests { reads, writes, refused, failed } = status.requests;
     let ms = |us: Option<u32>| us.map(|us| f64::from(us) / 1_000.0);
     let [read_p50, read_p99, write_p50, write_p99] = status.latencies_us.map(ms);
     StatusView {
-        age_seconds: said.at.elapsed().as_secs(),
+        age_seconds: reported.at.elapsed().as_secs(),
         started: rfc3339(status.started_ms),
         disk_bytes: status.disk_bytes,
         free_bytes: status.free_bytes,

@@ -195,8 +195,8 @@ impl Peers {
         match reply {
             // Boxed, since few calls need it: it would make the futures of all operations larger.
             Err(PeerFailure::Refused(Refusal::Unlearnt)) => {
-                let is_told = Box::pin(self.teach(peer, deadline)).await;
-                if is_told && may_repeat {
+                let has_adopted = Box::pin(self.send_state(peer, deadline)).await;
+                if has_adopted && may_repeat {
                     reply = self.send(&peer.address(), Some(*at), &outgoing).await;
                 }
             }
@@ -227,22 +227,24 @@ impl Peers {
     }
 
     /// Sends this node's cluster state to a peer. Returns whether the peer adopted it.
-    async fn teach(&self, peer: &Peer, deadline: Instant) -> bool {
-        let times = peer.told_times.load(Ordering::Relaxed);
-        let Ok(mut told) = timeout_at(deadline, peer.told.lock()).await else { return false };
+    async fn send_state(&self, peer: &Peer, deadline: Instant) -> bool {
+        let times = peer.state_sends.load(Ordering::Relaxed);
+        let Ok(mut sent_state) = timeout_at(deadline, peer.sent_state.lock()).await else {
+            return false;
+        };
         let Some(layout) = self.layout.get() else { return false };
-        if peer.told_times.load(Ordering::Relaxed) != times && *told == Some(layout.stamp) {
+        if peer.state_sends.load(Ordering::Relaxed) != times && *sent_state == Some(layout.stamp) {
             return true;
         }
         let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
         let learn = Request::Learn(Box::new(layout.state.clone()));
         let answer = self.call_address(&peer.address(), Outgoing::control(learn, deadline)).await;
-        let is_told = matches!(answer, Ok(Answer::Learnt));
-        if is_told {
-            *told = Some(layout.stamp);
-            peer.told_times.fetch_add(1, Ordering::Relaxed);
+        let has_adopted = matches!(answer, Ok(Answer::Learnt));
+        if has_adopted {
+            *sent_state = Some(layout.stamp);
+            peer.state_sends.fetch_add(1, Ordering::Relaxed);
         }
-        is_told
+        has_adopted
     }
 
     /// Adopts the state of a peer that is ahead.
@@ -252,7 +254,7 @@ impl Peers {
         biased;
         // This node has learnt a later state in another way.
         _ = epochs.wait_for(|present| *present != Some(*at)) => return,
-        one = timeout_at(deadline, peer.told.lock()) => one};
+        one = timeout_at(deadline, peer.sent_state.lock()) => one};
         if !self.layout.is_past(at) {
             let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
             if let Some(learner) = self.learner() {
@@ -363,10 +365,10 @@ impl Peers {
             }
             Ok((Ok(answer), aside)) => {
                 if let Some(time_ms) = aside.time_ms {
-                    self.runtime.hear_time(time_ms, address.as_str());
+                    self.runtime.adopt_time(time_ms, address.as_str());
                 }
                 if let Some(percent) = aside.strain {
-                    self.runtime.clients.hear(f64::from(percent) / 100.0);
+                    self.runtime.clients.record_peer(f64::from(percent) / 100.0);
                 }
                 Ok(answer)
             }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
 use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::NodeState;
 use starling_peer::messages::{Aside, Gossip, encode_with};
 use starling_peer::{Condition, Lane, PeerAddress, Transport, Written};
@@ -95,15 +95,15 @@ pub struct Changed {
 pub struct Membership {
     inbox: mpsc::Sender<Gossip>,
     outlet: Mutex<Option<mpsc::Receiver<Gossip>>>,
-    told: Mutex<BTreeMap<NodeId, Announcement>>,
+    announcements: Mutex<BTreeMap<NodeId, Announcement>>,
     changed: Mutex<BTreeMap<(NodeId, DataIncarnation), Changed>>,
 }
 
 impl Membership {
     pub fn new() -> Self {
         let (inbox, outlet) = mpsc::channel(INBOX);
-        let (told, changed) = (Mutex::default(), Mutex::default());
-        Self { inbox, outlet: Mutex::new(Some(outlet)), told, changed }
+        let (announcements, changed) = (Mutex::default(), Mutex::default());
+        Self { inbox, outlet: Mutex::new(Some(outlet)), announcements, changed }
     }
 
     /// Takes a SWIM message from a peer.
@@ -113,8 +113,8 @@ impl Membership {
     }
 
     /// A node's announcement, if one has arrived.
-    pub fn told(&self, node: &NodeId) -> Option<Announcement> {
-        self.told.lock().get(node).cloned()
+    pub fn announcement_of(&self, node: &NodeId) -> Option<Announcement> {
+        self.announcements.lock().get(node).cloned()
     }
 
     /// When a peer's state last changed; `None` if not since this node started.
@@ -228,7 +228,7 @@ impl Peers {
 
 impl Recurring for Swim {
     const NAME: &'static str = "membership";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let timer = self.due.peek().map(|Reverse((at, _))| *at);
@@ -246,7 +246,7 @@ impl Recurring for Swim {
         };
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         match self.event.take() {
             Some(Event::Timer) => self.fire(),
             Some(Event::Message(gossip)) => self.take(&gossip),
@@ -258,7 +258,7 @@ impl Recurring for Swim {
             None => {}
         }
         self.publish();
-        Stand::Done
+        RoundOutcome::Done
     }
 
     /// Tells the others that this node leaves.
@@ -402,7 +402,7 @@ impl Swim {
             .iter_membership_state()
             .map(|member| (member.id().addr(), (member.state(), member.id())))
             .collect();
-        let mut told = self.peers.membership.told.lock();
+        let mut announcements = self.peers.membership.announcements.lock();
         for peer in self.current().others() {
             let member = members.get(&(peer.id.clone(), peer.incarnation));
             let state = match member {
@@ -418,8 +418,8 @@ impl Swim {
                     http: swimmer.http.clone(),
                     software: swimmer.software.clone(),
                 };
-                if told.get(&peer.id) != Some(&tells) {
-                    told.insert(peer.id.clone(), tells);
+                if announcements.get(&peer.id) != Some(&tells) {
+                    announcements.insert(peer.id.clone(), tells);
                 }
             }
             if state == NodeState::Up && self.is_out_of_reach(peer) {

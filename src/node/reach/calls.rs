@@ -19,7 +19,7 @@ use starling_storage::BoxFuture;
 use starling_types::{KeyPath, ReplicationFactor};
 
 /// The size limit of one message, so that it does not block other messages for long.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 /// A longer request goes in a message of its own.
 const LONGEST_PACKED: usize = 65 << 10;
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Calls<T> {
         let has_room = |message: &Message<T>| {
             Arc::ptr_eq(&message.peer, peer)
                 && message.packing == packing
-                && message.bytes + bytes <= MOST_BYTES
+                && message.bytes + bytes <= MAX_BYTES
         };
         let at = self.unsent.iter().position(has_room).unwrap_or_else(|| {
             let (peer, tags, requests) = (Arc::clone(peer), Vec::new(), Vec::new());

@@ -88,7 +88,7 @@ impl Reach {
     fn number(&self, source: RecordSource, to: VnodeId, records: &mut Records) {
         let purge = self.replica.vnodes.purge_number(to);
         match source {
-            RecordSource::Hint => self.replica.hints.note_told(to, purge),
+            RecordSource::Hint => self.replica.hints.note_sent(to, purge),
             RecordSource::Replica(from) if from != to => {}
             RecordSource::Replica(_) | RecordSource::Unpurged => return,
         }

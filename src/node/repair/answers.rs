@@ -68,7 +68,7 @@ impl Repair {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         // If two nodes compare with each other at once, the one whose name sorts first continues.
         let is_doing_it = self.proofs.is_comparing_with(from) && self.runtime.settings.id < *from;
-        if is_doing_it || self.is_brought_hints(from) {
+        if is_doing_it || self.is_receiving_hints(from) {
             return Err(Refusal::Later);
         }
         let shared = layout.shared_vnodes(from);

@@ -97,8 +97,9 @@ impl Doubts {
             }
             match doubt.space {
                 Space::Records if has_indexes => {
-                    self.runtime
-                        .say("comparing the records of a damaged data file with their digests");
+                    self.runtime.set_start_reason(
+                        "comparing the records of a damaged data file with their digests",
+                    );
                     for vnode in of_it {
                         if let Err(error) = self.compare_with_indexes(vnode, doubt).await {
                             tracing::error!(%vnode, %error, "comparing failed; the next start tries again");
@@ -205,8 +206,8 @@ impl Edit for Doubted {
 
     fn next(self, now: &Stored) -> Result<Next, Refusal> {
         Ok(match now.health {
-            Health::WrongIndexes(TreeEntry::Absent) => Next::Remove,
-            Health::WrongIndexes(_) => Next::Quarantine,
+            Health::WrongTreeEntry(TreeEntry::Absent) => Next::Remove,
+            Health::WrongTreeEntry(_) => Next::Quarantine,
             _ => Next::Keep,
         })
     }

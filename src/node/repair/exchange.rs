@@ -27,7 +27,7 @@ use crate::repair::Repair;
 use crate::repair::parcel::Parcel;
 use crate::runtime::Phase;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::LeafIndex;
@@ -71,7 +71,7 @@ pub(super) struct Comparing(pub(super) Arc<Repair>);
 
 impl Recurring for Comparing {
     const NAME: &'static str = "anti-entropy";
-    const GIVES_WAY: bool = true;
+    const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
         let next = self.0.next_comparison();
@@ -84,8 +84,8 @@ impl Recurring for Comparing {
         self.0.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
-        self.0.compare_with_all(report).await.map_or(Stand::Done, Stand::Failed)
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
+        self.0.compare_with_all(report).await.map_or(RoundOutcome::Done, RoundOutcome::Failed)
     }
 }
 
@@ -116,7 +116,7 @@ impl Repair {
             // comparison that arrives meanwhile.
             self.proofs
                 .plan(&peer.id, Instant::now() + jittered(interval, self.runtime.random.u64()));
-            if self.is_brought_hints(&peer.id) {
+            if self.is_receiving_hints(&peer.id) {
                 self.proofs.plan(&peer.id, Instant::now() + LATER);
                 continue;
             }
@@ -140,7 +140,7 @@ impl Repair {
 
     /// Whether hints are being delivered to a node that has just returned. A comparison should wait, because the hints
     /// repair most differences. Turns false after one repair interval, in case the delivery keeps failing.
-    pub(super) fn is_brought_hints(&self, node: &NodeId) -> bool {
+    pub(super) fn is_receiving_hints(&self, node: &NodeId) -> bool {
         let interval = self.runtime.settings.repair.interval;
         self.replica.hints.has_for(node) && self.proofs.was_requested_within(node, interval)
     }
@@ -170,7 +170,7 @@ impl Repair {
                 Ok(done) => self.proofs.proven(&peer.id, &done, begun),
                 Err(error) => failure = Some(error),
             }
-            if exchange.has_given_way {
+            if exchange.has_yielded {
                 self.proofs.plan(&peer.id, Instant::now() + LATER);
                 break;
             }
@@ -194,7 +194,7 @@ struct Exchange<'a> {
     moved: Moved,
     begun: Instant,
     /// The exchange stopped early, to let a comparison with another peer run.
-    has_given_way: bool,
+    has_yielded: bool,
 }
 
 /// The traffic of an exchange.
@@ -216,11 +216,11 @@ impl<'a> Exchange<'a> {
     fn new(repair: &'a Arc<Repair>, layout: &Layout, peer: &'a Arc<Peer>) -> Self {
         let pace = Pace::new(&repair.runtime, repair.runtime.settings.repair.max_bytes_per_second);
         let (moved, begun) = (Moved::default(), Instant::now());
-        Self { repair, at: layout.stamp, peer, pace, moved, begun, has_given_way: false }
+        Self { repair, at: layout.stamp, peer, pace, moved, begun, has_yielded: false }
     }
 
     /// Whether this has taken long, and a comparison with another peer is due.
-    fn is_to_give_way(&self) -> bool {
+    fn should_yield(&self) -> bool {
         let layout = self.repair.layout.get().expect("only a serving node compares");
         let mut others = layout.others().filter(|other| other.is_up() && other.id != self.peer.id);
         self.begun.elapsed() > TURN && others.any(|other| self.repair.proofs.is_due(&other.id))
@@ -270,8 +270,8 @@ impl<'a> Exchange<'a> {
                 }
             }
             self.pace.rest(bytes).await;
-            if !left.is_empty() && self.is_to_give_way() {
-                self.has_given_way = true;
+            if !left.is_empty() && self.should_yield() {
+                self.has_yielded = true;
                 break;
             }
         }

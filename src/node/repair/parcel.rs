@@ -71,7 +71,7 @@ impl<'a> Parcel<'a> {
             let most = left.len().min(LEAVES_AT_ONCE);
             let (count, lists) = self.list(&left.make_contiguous()[..most]).await;
             left.drain(..count);
-            let again = self.bring_together(lists).await?;
+            let again = self.exchange_leaves(lists).await?;
             rounds += usize::from(!again.is_empty());
             if rounds <= ROUNDS * vnodes.len() {
                 left.extend(again);
@@ -113,7 +113,7 @@ impl<'a> Parcel<'a> {
 
     /// Exchanges the differences in the leaves of one message. Returns the leaves that still differ, starting with
     /// those that got no space in the response.
-    async fn bring_together(
+    async fn exchange_leaves(
         &mut self,
         mut lists: Vec<KeysOfVnode>,
     ) -> Result<VecDeque<Leaf>, Failure> {

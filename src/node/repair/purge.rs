@@ -36,7 +36,7 @@ use crate::replica::tree_entry::{Deleted, DeletedKind, TreeEntry};
 use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Request};
 use starling_storage::schema::{Noted, dated, dated_until, parse_noted_key, undated};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
@@ -105,14 +105,14 @@ pub(super) struct Purging(pub(super) Arc<Repair>);
 
 impl Recurring for Purging {
     const NAME: &'static str = "purging";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let grace = self.0.runtime.settings.gc_grace;
         sleep((grace / 4).clamp(Duration::from_millis(250), LOOK_EVERY)).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         let layout = self.0.layout.get().expect("only a serving node purges");
         let down = layout.others().find(|peer| !peer.is_up());
         let purged = match down {
@@ -123,10 +123,12 @@ impl Recurring for Purging {
         let deleted = self.0.replica.trees.deleted();
         self.0.runtime.metrics.deleted_keys(deleted.tombstones, deleted.husks);
         match purged {
-            Ok(()) => down.map_or(Stand::Done, |peer| Stand::Waiting(peer.id.to_string())),
+            Ok(()) => {
+                down.map_or(RoundOutcome::Done, |peer| RoundOutcome::Waiting(peer.id.to_string()))
+            }
             Err(error) => {
                 tracing::error!(%error, "the deleted keys can't be read");
-                Stand::Failed(error.to_string())
+                RoundOutcome::Failed(error.to_string())
             }
         }
     }
@@ -164,7 +166,7 @@ impl Repair {
                 if *self.runtime.phase.borrow() != Phase::Serving {
                     return Ok(());
                 }
-                self.date_anew(vnode, std::mem::take(&mut candidates.misdated)).await;
+                self.replace_date(vnode, std::mem::take(&mut candidates.misdated)).await;
                 if candidates.len() == 0 {
                     continue;
                 }

@@ -103,12 +103,12 @@ impl Repair {
                 // Also refuse if a hint was sent under the new purge number: a delayed copy would be accepted after the
                 // purge. Check this after the search for hints. A hint is sent before it is removed, so one of the two
                 // checks then sees a hint that is being delivered.
-                let told = self
+                let sent_under = self
                     .replica
                     .hints
-                    .told_under(vnode)
+                    .sent_under(vnode)
                     .max(self.replica.vnodes.purge_before(vnode));
-                PurgeAnswer::Done(none && told < number)
+                PurgeAnswer::Done(none && sent_under < number)
             }
             order => {
                 self.layout.owned(vnode)?;
@@ -328,7 +328,7 @@ impl Repair {
     }
 
     /// Replaces implausible dates of deletions (see `local_time`). With such a date, a deletion would never age.
-    pub(super) async fn date_anew(
+    pub(super) async fn replace_date(
         self: &Arc<Self>,
         vnode: VnodeId,
         entries: Vec<(KeyPath, Bytes)>,
@@ -337,15 +337,15 @@ impl Repair {
         let Some(at) = layout.map(|layout| layout.stamp) else { return };
         let work = entries
             .into_iter()
-            .map(|(path, entry)| self.date_one_anew(at, Place::new(vnode, path), entry));
+            .map(|(path, entry)| self.replace_one_date(at, Place::new(vnode, path), entry));
         futures_util::stream::iter(work).buffer_unordered(CHANGES_AT_ONCE).collect::<()>().await;
     }
 
-    async fn date_one_anew(self: &Arc<Self>, at: StateStamp, place: Place, key: Bytes) {
+    async fn replace_one_date(self: &Arc<Self>, at: StateStamp, place: Place, key: Bytes) {
         let guard = self.replica.locks.lock(place.key()).await;
         if self.layout.refuse_stale(&at).is_err() {
             return;
         }
-        self.replica.trees.date_anew(&place, key, &guard).await;
+        self.replica.trees.replace_date(&place, key, &guard).await;
     }
 }

@@ -10,7 +10,7 @@ use crate::repair::indexed::{Indexed, read_page};
 use crate::replica::edit::{ChangeTerms, Health, Look};
 use crate::replica::trees::PAGE;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_storage::schema::{parse_tree_key, vnode_range};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::VnodeId;
@@ -42,7 +42,7 @@ pub(super) struct Scrubbing {
 
 impl Recurring for Scrubbing {
     const NAME: &'static str = "scrubbing";
-    const GIVES_WAY: bool = true;
+    const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
         let every = match self.repair.own_vnodes().len() as u32 {
@@ -52,7 +52,7 @@ impl Recurring for Scrubbing {
         tokio::time::sleep(every).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         let vnodes = self.repair.own_vnodes();
         let following = match self.last {
             Some(last) => vnodes.iter().position(|vnode| *vnode > last),
@@ -60,15 +60,15 @@ impl Recurring for Scrubbing {
             None => (self.repair.runtime.random.u64() as usize).checked_rem(vnodes.len()),
         };
         let place = following.unwrap_or_default();
-        let Some(vnode) = vnodes.get(place).copied() else { return Stand::Done };
+        let Some(vnode) = vnodes.get(place).copied() else { return RoundOutcome::Done };
         if following.is_none() {
             self.repair.replica.indexes.sweep_soon();
         }
         self.last = Some(vnode);
         report.at(format!("vnode {} of {}", place + 1, vnodes.len()));
         match self.repair.scrub(vnode).await {
-            Ok(()) => Stand::Done,
-            Err(error) => Stand::Failed(format!("vnode {vnode}: {error}")),
+            Ok(()) => RoundOutcome::Done,
+            Err(error) => RoundOutcome::Failed(format!("vnode {vnode}: {error}")),
         }
     }
 }
@@ -77,7 +77,7 @@ impl Scrubbed {
     fn count(&mut self, health: Health) {
         match health {
             Health::Damaged => self.corrupt += 1,
-            Health::WrongIndexes(_) => self.mismatched += 1,
+            Health::WrongTreeEntry(_) => self.mismatched += 1,
             Health::Sound | Health::Quarantined => {}
         }
     }
@@ -142,14 +142,14 @@ impl Repair {
         found: &mut Scrubbed,
     ) -> Result<(), ReadError> {
         if !self.disposal.drop_if_left_over(&record.place).await && !record.is_right() {
-            found.count(self.look_again(&record.place).await?);
+            found.count(self.recheck(&record.place).await?);
         }
         Ok(())
     }
 
     /// Rechecks a suspect record under its key's lock, and repairs it. The first check took no lock, so it may have
     /// raced with a write.
-    async fn look_again(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
+    async fn recheck(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
         let (replica, place) = (Arc::clone(&self.replica), place.clone());
         let looking = async move { replica.change(&place, Look, &ChangeTerms::verifying()).await };
         match self.runtime.tasks.in_foreground(looking).await {
@@ -183,7 +183,7 @@ impl Repair {
                         self.disk.store.scan(Space::Records, only, ScanLimit::ONE).await?.entries;
                     match there.first() {
                         Some((_, stored)) => bytes += stored.len() as u64,
-                        None => found.count(self.look_again(&place).await?),
+                        None => found.count(self.recheck(&place).await?),
                     }
                 }
                 pace.rest(bytes).await;

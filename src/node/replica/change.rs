@@ -267,7 +267,7 @@ impl Replica {
             let indexed = Box::pin(self.trees.tree_entry_in_indexes(place, Some(tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;
             if indexed != tree_entry {
-                health = Health::WrongIndexes(indexed);
+                health = Health::WrongTreeEntry(indexed);
             }
         }
         Ok(Stored { record, tree_entry, health, actor: None })

@@ -52,7 +52,7 @@ impl Replica {
         self.finish(&[queued], false, &outcome).await;
         outcome.map_err(|error| failed(error.to_string()))?;
         self.runtime.metrics.quarantined_keys(self.quarantine.count());
-        self.runtime.due.mend();
+        self.runtime.due.refill_now();
         Ok(())
     }
 

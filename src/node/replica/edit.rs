@@ -60,7 +60,7 @@ pub struct Stored {
 pub enum Health {
     Sound,
     /// The indexes don't match the record: they contain this tree entry. Detected only with [`ChangeTerms::verify`].
-    WrongIndexes(TreeEntry),
+    WrongTreeEntry(TreeEntry),
     /// The record was damaged earlier, and no other replica's record has replaced it yet.
     Quarantined,
     /// The record was found damaged just now: it is deleted, and its key is in quarantine.

@@ -176,7 +176,7 @@ impl HintStore {
         }
         // Record the purge number, then read the hints again. In this order, a concurrent purge either finds the hint,
         // or sees that its record was sent under this number.
-        self.replica.hints.note_told(set.vnode, purge);
+        self.replica.hints.note_sent(set.vnode, purge);
         Ok((self.replica.hints.kept_record(&set, path).await?, purge))
     }
 
@@ -286,7 +286,7 @@ impl HintStore {
     }
 
     /// Replaces a hint's date if it is implausible, unless the hint has changed since it was read.
-    pub async fn date_anew(&self, kept: &KeptHint, hint: Hint) {
+    pub async fn replace_date(&self, kept: &KeptHint, hint: Hint) {
         if self.replica.runtime.time().counts_from(hint.since_ms) == hint.since_ms {
             return;
         }

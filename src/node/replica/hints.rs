@@ -69,7 +69,7 @@ pub struct Hints {
     /// A batch with a hint has failed, so the hints have to be counted again.
     is_in_doubt: AtomicBool,
     /// For each vnode, the highest purge number under which this process has sent hinted records to peers.
-    told: Mutex<BTreeMap<VnodeId, PurgeNumber>>,
+    sent_under: Mutex<BTreeMap<VnodeId, PurgeNumber>>,
     /// Read-locked while a hint is written. Write-locked to wait until none is being written.
     pub writing: Arc<RwLock<()>>,
 }
@@ -95,7 +95,7 @@ impl Hints {
             disk: Arc::clone(disk),
             kept: Mutex::default(),
             is_in_doubt: AtomicBool::default(),
-            told: Mutex::default(),
+            sent_under: Mutex::default(),
             writing: Arc::default(),
         };
         hints.count_all().await?;
@@ -133,16 +133,16 @@ impl Hints {
     }
 
     /// Notes that a hinted record is about to be sent to others under a purge number.
-    pub fn note_told(&self, vnode: VnodeId, number: PurgeNumber) {
-        let mut told = self.told.lock();
-        let last = told.entry(vnode).or_default();
+    pub fn note_sent(&self, vnode: VnodeId, number: PurgeNumber) {
+        let mut sent_under = self.sent_under.lock();
+        let last = sent_under.entry(vnode).or_default();
         *last = number.max(*last);
     }
 
-    /// The highest purge number that [`Self::note_told`] has noted for a vnode.
-    pub fn told_under(&self, vnode: VnodeId) -> PurgeNumber {
-        let told = self.told.lock();
-        told.get(&vnode).copied().unwrap_or_default()
+    /// The highest purge number that [`Self::note_sent`] has noted for a vnode.
+    pub fn sent_under(&self, vnode: VnodeId) -> PurgeNumber {
+        let sent_under = self.sent_under.lock();
+        sent_under.get(&vnode).copied().unwrap_or_default()
     }
 
     /// Whether there are hints for a node, according to the in-memory counts.
@@ -307,7 +307,7 @@ impl Hints {
         }
         // Fsync, so that removed hints can't reappear after a power cut. The fsync must follow the scan, to cover every
         // removal that the scan saw.
-        let synced = self.disk.store.sync().await.inspect_err(|_| self.disk.look());
+        let synced = self.disk.store.sync().await.inspect_err(|_| self.disk.check());
         synced.map_err(|error| ReadError::Io {
             space: Space::Hints,
             cause: EngineError::new(&error),

@@ -19,7 +19,7 @@ use starling_types::{Bucket, Order, PartitionId, ReplicationFactor, VnodeId};
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// The search for a live value stops after this many deleted keys. The bucket is not empty either way.
-const MOST_LOOKED_AT: usize = 50_000;
+const MAX_LOOKED_AT: usize = 50_000;
 
 impl Replica {
     /// Summarizes this node's data of a bucket in the cluster state `at`; `None` if there is none. Checks the whole
@@ -36,7 +36,7 @@ impl Replica {
             held.has_hints |= !first.entries.is_empty();
         }
         held.has_values = self.quarantine.places().iter().any(|it| it.path.bucket == *bucket);
-        let has_records = !held.has_values && self.look_at_records(bucket, &mut held).await?;
+        let has_records = !held.has_values && self.scan_for_values(bucket, &mut held).await?;
         // The result is invalid if the cluster state changed during the scan.
         self.layout.refuse_stale(at)?;
         Ok((has_records || held.has_values || held.has_hints).then_some(held))
@@ -76,9 +76,9 @@ impl Replica {
     }
 
     /// Looks through the records of a bucket until it finds a value. Returns whether there is any record.
-    async fn look_at_records(&self, bucket: &Bucket, held: &mut Holdings) -> Result<bool, Refusal> {
+    async fn scan_for_values(&self, bucket: &Bucket, held: &mut Holdings) -> Result<bool, Refusal> {
         let (mut left, mut count) = (self.ranges_of(bucket).await?, 0);
-        while !left.is_empty() && !held.has_values && count < MOST_LOOKED_AT {
+        while !left.is_empty() && !held.has_values && count < MAX_LOOKED_AT {
             let page =
                 self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await;
             let page = page.map_err(|_| Refusal::StoreFailed)?;

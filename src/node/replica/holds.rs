@@ -18,7 +18,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 pub const HELD: &str = "a backup is making its checkpoints";
 
 /// The maximum number of concurrent holds.
-const MOST_HOLDS: usize = 64;
+const MAX_HOLDS: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 struct Hold {
@@ -48,7 +48,7 @@ impl Holds {
     pub async fn begin(&self, id: BackupId, at: StateStamp) -> bool {
         {
             let mut held = self.present();
-            if held.len() >= MOST_HOLDS && !held.contains_key(&id) {
+            if held.len() >= MAX_HOLDS && !held.contains_key(&id) {
                 return false;
             }
             held.entry(id).or_insert(Hold { until: Instant::now() + LONGEST, at });

@@ -54,7 +54,7 @@ use crate::replica::turns::Turns;
 use crate::replica::uncompared::Uncompared;
 use crate::replica::vnodes::{Retirement, Vnodes};
 use crate::runtime::Runtime;
-use crate::runtime::due::MendingDue;
+use crate::runtime::due::RefillDue;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::{Context, Record};
@@ -135,7 +135,7 @@ impl Replica {
 
     /// Checks whether a peer or client has seen dots of this vnode's actor that the vnode lacks. If so, the vnode has
     /// lost history or the context is forged, and the actor is retired (correctness, section 2, retirement 5).
-    pub(super) fn look_for_lost_history(
+    pub(super) fn check_for_lost_history(
         &self,
         place: &Place,
         here: &Record,
@@ -165,9 +165,9 @@ impl Replica {
             return Ok(());
         }
         // The guard triggers the repair even if the caller is cancelled here. The in-memory mark is set by then.
-        let mending = MendingDue(&self.runtime.due);
+        let refill = RefillDue(&self.runtime.due);
         let marked = self.vnodes.mark_incomplete([vnode]).await;
-        drop(mending);
+        drop(refill);
         marked.map_err(|error| {
             tracing::error!(%vnode, %error, "could not mark the vnode as incomplete on disk");
             Refusal::StoreFailed

@@ -19,7 +19,7 @@ use starling_types::VnodeId;
 
 /// The number of epochs for which roots are kept. A former holder that was down for more epochs has to compare its keys
 /// instead of its root.
-const MOST: usize = 4;
+const MAX_REMEMBERED: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct PastRoots(Mutex<EpochRoots>);
@@ -29,7 +29,7 @@ struct EpochRoots {
     /// The value of [`Vnodes::findings`] when the roots were noted.
     findings: u64,
     /// The newest first.
-    roots: BTreeMap<VnodeId, SmallVec<[u64; MOST]>>,
+    roots: BTreeMap<VnodeId, SmallVec<[u64; MAX_REMEMBERED]>>,
 }
 
 impl PastRoots {
@@ -52,7 +52,7 @@ impl PastRoots {
         for vnode in shared {
             if let Some(root) = trees.known_root(vnode) {
                 let roots = kept.roots.entry(vnode).or_default();
-                roots.truncate(MOST - 1);
+                roots.truncate(MAX_REMEMBERED - 1);
                 roots.insert(0, root);
             }
         }

@@ -65,7 +65,7 @@ impl Staged {
     /// The change of the record's tree entry, relative to the entry in the indexes.
     pub fn in_indexes(&self) -> TreeEntryChange {
         let before = match self.changed.health {
-            Health::WrongIndexes(indexed) => indexed,
+            Health::WrongTreeEntry(indexed) => indexed,
             _ => self.changed.before,
         };
         TreeEntryChange { before, after: self.changed.after }
@@ -86,7 +86,7 @@ impl Replica {
                 self.layout.refuse_closed(&place.path.bucket)?;
                 // Don't mark the vnode as incomplete: this context comes from a client, and can be forged in a cluster
                 // without a secret. The next record from a peer shows whether history is lost.
-                self.look_for_lost_history(place, &stored.record, seen);
+                self.check_for_lost_history(place, &stored.record, seen);
                 if self.vnodes.current(place.vnode).is_none() {
                     Box::pin(self.draw_minter(place)).await?;
                 }
@@ -106,7 +106,7 @@ impl Replica {
                     self.runtime.report_drift(from, drift);
                 }
                 let here = too_early.as_deref().unwrap_or(&stored.record);
-                if self.look_for_lost_history(place, here, incoming.context()) {
+                if self.check_for_lost_history(place, here, incoming.context()) {
                     Box::pin(self.mark_incomplete(place.vnode)).await?;
                 }
             }
@@ -128,7 +128,7 @@ impl Replica {
             Next::Write { new, seen } => self.stage_write(place, stored, (new, seen), terms),
             Next::Merge(received) => Ok(self.stage_merge(place, stored, received)),
             Next::Keep => {
-                if matches!(stored.health, Health::WrongIndexes(_)) {
+                if matches!(stored.health, Health::WrongTreeEntry(_)) {
                     self.runtime.metrics.alarm("wrong-tree");
                     // The hash tree did not match the records, so invalidate earlier comparisons and rebuild the tree.
                     self.vnodes.note_finding();

@@ -187,7 +187,7 @@ impl Trees {
 
     /// Counts the deleted records of a vnode again, after some were dropped. The vnode must not change
     /// meanwhile.
-    pub async fn count_deleted_anew(
+    pub async fn recount_deleted(
         &self,
         vnode: VnodeId,
         store: &dyn Store,
@@ -372,7 +372,7 @@ impl Trees {
     }
 
     /// Replaces the date in a deletion's index entry if the date is implausible.
-    pub async fn date_anew(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
+    pub async fn replace_date(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
         let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
         let Some(Ok(deleted)) = stored.map(|value| Deleted::decode(&value)) else { return };
         let since_ms = self.runtime.time().counts_from(deleted.since_ms);

@@ -78,7 +78,7 @@ struct Strain {
     /// When a peer last said that it serves clients.
     peer_served: Option<Instant>,
     /// The request count at the last report to a peer, and when that count was last seen to grow.
-    told: (u64, Option<Instant>),
+    last_report: (u64, Option<Instant>),
     /// The moving mean of the time that new foreground work waits. `None`, before the first measurement, counts as
     /// `CROWDED`.
     wait: Option<Duration>,
@@ -123,17 +123,17 @@ impl Clients {
     }
 
     /// The strain to report to a peer that does background work. `None` if no client was served lately.
-    pub fn tell(&self) -> Option<f64> {
+    pub fn report(&self) -> Option<f64> {
         let (own, begun) = (self.own_strain(), self.begun());
-        let told = &mut self.strain.lock().told;
-        if told.0 != begun {
-            *told = (begun, Some(Instant::now()));
+        let last_report = &mut self.strain.lock().last_report;
+        if last_report.0 != begun {
+            *last_report = (begun, Some(Instant::now()));
         }
-        told.1.is_some_and(is_recent).then_some(own)
+        last_report.1.is_some_and(is_recent).then_some(own)
     }
 
     /// Records the strain that a peer has reported.
-    pub fn hear(&self, theirs: f64) {
+    pub fn record_peer(&self, theirs: f64) {
         let mut strain = self.strain.lock();
         strain.peer_served = Some(Instant::now());
         if theirs >= strain.heard() {
@@ -145,7 +145,7 @@ impl Clients {
     /// such work is running: see [`FORGOTTEN_AFTER`].
     fn own_strain(&self) -> f64 {
         let mut strain = self.strain.lock();
-        strain.judge(&self.latencies);
+        strain.update_strain(&self.latencies);
         let beyond = strain.wait.unwrap_or(CROWDED).saturating_sub(FREE);
         strain.of_latency.max(beyond.div_duration_f64(CROWDED - FREE).min(1.0))
     }
@@ -180,7 +180,7 @@ impl Drop for Serving<'_> {
 
 impl Strain {
     /// Updates the strain from the latencies, once the current measurement window has ended.
-    fn judge(&mut self, latencies: &Latencies) {
+    fn update_strain(&mut self, latencies: &Latencies) {
         let (now, count) = (Instant::now(), latencies.count.load(Relaxed));
         let Some((begun, before)) = self.window.filter(|(at, _)| now - *at < FORGOTTEN_AFTER)
         else {
@@ -308,7 +308,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_greatest_strain_of_the_peers_counts_for_a_moment() {
         let clients = clients();
-        [0.5, 0.75, 0.0].into_iter().for_each(|theirs| clients.hear(theirs));
+        [0.5, 0.75, 0.0].into_iter().for_each(|theirs| clients.record_peer(theirs));
         assert_eq!((clients.strain(), clients.are_served()), (0.75, true));
         tokio::time::advance(HEARD_FOR).await;
         assert_eq!((clients.strain(), clients.are_served()), (0.0, false));
@@ -317,12 +317,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_reports_only_its_own_strain_and_only_while_it_serves_clients() {
         let clients = clients();
-        clients.hear(1.0);
-        assert_eq!(clients.tell(), None);
+        clients.record_peer(1.0);
+        assert_eq!(clients.report(), None);
         drop(clients.serve());
-        assert_eq!(clients.tell(), Some(0.0));
+        assert_eq!(clients.report(), Some(0.0));
         tokio::time::advance(HEARD_FOR).await;
-        assert_eq!(clients.tell(), None);
+        assert_eq!(clients.report(), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use starling_types::NodeId;
 #[derive(Debug, Default)]
 pub struct Due {
     /// A vnode has become incomplete, or a record was found damaged.
-    pub mending: Notify,
+    pub refill: Notify,
     /// A hint may be deliverable.
     pub handing_off: Notify,
     /// Replicas are to be compared.
@@ -21,18 +21,18 @@ pub struct Due {
 }
 
 /// A guard that triggers a repair when it is dropped.
-pub struct MendingDue<'a>(pub &'a Due);
+pub struct RefillDue<'a>(pub &'a Due);
 
-impl Drop for MendingDue<'_> {
+impl Drop for RefillDue<'_> {
     fn drop(&mut self) {
-        self.0.mend();
+        self.0.refill_now();
     }
 }
 
 impl Due {
     /// Triggers the repair of incomplete vnodes and damaged records.
-    pub fn mend(&self) {
-        self.mending.notify_one();
+    pub fn refill_now(&self) {
+        self.refill.notify_one();
     }
 
     /// Triggers hint delivery: a node may be back, or other nodes hold its keys now.
@@ -68,12 +68,12 @@ mod tests {
     #[test]
     fn a_cancelled_caller_still_triggers_the_repair() {
         let due = Due::default();
-        assert_eq!(due.mending.notified().now_or_never(), None);
+        assert_eq!(due.refill.notified().now_or_never(), None);
         let interrupted = async {
-            let _mending = MendingDue(&due);
+            let _refill = RefillDue(&due);
             std::future::pending::<()>().await;
         };
         assert_eq!(interrupted.now_or_never(), None);
-        assert_eq!(due.mending.notified().now_or_never(), Some(()));
+        assert_eq!(due.refill.notified().now_or_never(), Some(()));
     }
 }

@@ -17,7 +17,7 @@ use crate::runtime::seams::Clock;
 
 /// How far local time may lag behind the wall clock, in ms. This is negligible for waits of minutes. Without the
 /// tolerance, every small forward adjustment of the clock would restart the waits.
-const MOST_BEHIND_MS: u64 = 10_000;
+const MAX_BEHIND_MS: u64 = 10_000;
 
 /// A node's local time, in ms since 1970 if its wall clock is right.
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ impl<'a> LocalTime<'a> {
         let passed = steady.saturating_sub(reading.steady);
         let now_ms = reading.wall_ms.saturating_add(passed.as_millis() as u64);
         let behind_ms = wall_ms.saturating_sub(now_ms);
-        if behind_ms <= MOST_BEHIND_MS {
+        if behind_ms <= MAX_BEHIND_MS {
             return (now_ms, reading.counts_from_ms);
         }
         tracing::warn!(

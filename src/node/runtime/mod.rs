@@ -40,7 +40,7 @@ use self::tasks::Tasks;
 use self::watched::Watched;
 
 /// The minimum interval between warnings that a peer's clock is ahead.
-const TELL_OF_DRIFT_EVERY: Duration = Duration::from_secs(60);
+const DRIFT_WARNING_EVERY: Duration = Duration::from_secs(60);
 
 /// The lowest supported network bandwidth between nodes, in bytes per second.
 const SLOWEST_LINE: u64 = 2 << 20;
@@ -91,7 +91,7 @@ pub struct Runtime {
     pub due: Due,
     hlc: Mutex<Hlc>,
     /// The time of the last warning that a peer's clock is ahead.
-    drift_told: Mutex<Option<Instant>>,
+    drift_warned: Mutex<Option<Instant>>,
     pulse: Pulse,
 }
 
@@ -122,7 +122,7 @@ impl Runtime {
             tally: Tally::default(),
             due: Due::default(),
             hlc: Mutex::new(Hlc::default()),
-            drift_told: Mutex::default(),
+            drift_warned: Mutex::default(),
             pulse: Pulse::new(),
         }
     }
@@ -196,7 +196,7 @@ impl Runtime {
     }
 
     /// Adopts the time that a peer has sent with a read. Returns the drift instead if that time is too far ahead.
-    pub fn hear_time(&self, theirs_ms: u64, from: &str) -> Option<Drift> {
+    pub fn adopt_time(&self, theirs_ms: u64, from: &str) -> Option<Drift> {
         let drift = self.adopt(HlcStamp::new(theirs_ms, 0))?;
         // Every read carries the time, so warnings would flood the log.
         tracing::debug!(from, %drift, "a peer's clock is ahead of this node's");
@@ -216,18 +216,18 @@ impl Runtime {
     /// Reports that a peer has sent a version whose stamp is too far ahead.
     pub fn report_drift(&self, from: &NodeId, drift: Drift) {
         // This can happen on every write, so the warning is rate-limited.
-        if self.is_drift_to_be_told() {
+        if self.is_drift_warning_due() {
             tracing::warn!(%from, %drift, "a version is stamped ahead of this node's clock");
         }
         self.metrics.clock_drift(from, drift.ahead_ms);
     }
 
     /// Whether a clock drift warning is due. If so, restarts the interval.
-    fn is_drift_to_be_told(&self) -> bool {
-        let mut told = self.drift_told.lock();
-        let is_due = told.is_none_or(|told| told.elapsed() >= TELL_OF_DRIFT_EVERY);
+    fn is_drift_warning_due(&self) -> bool {
+        let mut warned = self.drift_warned.lock();
+        let is_due = warned.is_none_or(|warned| warned.elapsed() >= DRIFT_WARNING_EVERY);
         if is_due {
-            *told = Some(Instant::now());
+            *warned = Some(Instant::now());
         }
         is_due
     }
@@ -238,7 +238,7 @@ impl Runtime {
     }
 
     /// Sets the reason why this node is not serving yet.
-    pub fn say(&self, why: &str) {
+    pub fn set_start_reason(&self, why: &str) {
         self.phase.change(|phase| {
             let next = Phase::Starting(why.into());
             let is_news = matches!(phase, Phase::Starting(_)) && *phase != next;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::runtime::Runtime;
 use crate::runtime::local_time::LastReading;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 
 /// The interval of the process's heartbeat.
 const BEAT: Duration = Duration::from_millis(100);
@@ -84,15 +84,15 @@ struct Beats(Arc<Runtime>);
 
 impl Recurring for Beats {
     const NAME: &'static str = "pause-detection";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(BEAT).await;
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.0.pulse.beat(self.0.clock.steady());
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 

@@ -7,7 +7,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 /// Beyond this number, the least recently used proof is forgotten.
-const MOST_PROOFS: usize = 65_536;
+const MAX_PROOFS: usize = 65_536;
 
 /// The result of a quorum read. It includes every write that was acknowledged at quorum before the read began.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl<T: Clone> RecentReads<T> {
         if proofs.get(&hash).is_none_or(|known| known.begun <= proof.begun) {
             proofs.put(hash, proof);
         }
-        if proofs.len() > MOST_PROOFS {
+        if proofs.len() > MAX_PROOFS {
             proofs.pop_lru();
         }
     }
@@ -72,11 +72,11 @@ mod tests {
     #[test]
     fn the_least_recently_used_proof_is_forgotten_first() {
         let reads = RecentReads::default();
-        for hash in 0..=MOST_PROOFS as u128 {
+        for hash in 0..=MAX_PROOFS as u128 {
             reads.remember(hash, ReadProof { result: (), begun: Duration::ZERO });
             assert!(reads.within(0, 1, Duration::ZERO).is_some());
         }
         assert_eq!(reads.within(1, 1, Duration::ZERO), None);
-        assert_eq!(reads.0.lock().len(), MOST_PROOFS);
+        assert_eq!(reads.0.lock().len(), MAX_PROOFS);
     }
 }

@@ -24,13 +24,13 @@ pub trait Recurring: Send + 'static {
     const NAME: &'static str;
 
     /// Whether the work runs on the low-priority background threads. Work that others wait for runs in the foreground.
-    const GIVES_WAY: bool;
+    const LOW_PRIORITY: bool;
 
     /// Resolves when the next round is due.
     fn due(&mut self) -> impl Future<Output = ()> + Send;
 
     /// Does one round. A shutdown waits for the round to finish.
-    fn round(&mut self, report: &Report) -> impl Future<Output = Stand> + Send;
+    fn round(&mut self, report: &Report) -> impl Future<Output = RoundOutcome> + Send;
 
     /// Called when the node stops.
     fn end(&mut self) {}
@@ -38,7 +38,7 @@ pub trait Recurring: Send + 'static {
 
 /// The outcome of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stand {
+pub enum RoundOutcome {
     /// Nothing is left to do for now.
     Done,
     /// The work is blocked. The text names what it waits for.
@@ -55,7 +55,7 @@ pub struct Report(Arc<Mutex<Status>>);
 struct Status {
     name: &'static str,
     /// `None` while a round runs.
-    stand: Option<Stand>,
+    outcome: Option<RoundOutcome>,
     since: Instant,
     /// The current step of the running round.
     at: Option<String>,
@@ -63,8 +63,9 @@ struct Status {
 
 impl Report {
     fn new(name: &'static str) -> Self {
-        let told = Status { name, stand: Some(Stand::Done), since: Instant::now(), at: None };
-        Self(Arc::new(Mutex::new(told)))
+        let status =
+            Status { name, outcome: Some(RoundOutcome::Done), since: Instant::now(), at: None };
+        Self(Arc::new(Mutex::new(status)))
     }
 
     /// Reports what the present round is doing.
@@ -73,25 +74,25 @@ impl Report {
     }
 
     fn begin(&self) {
-        let mut told = self.0.lock();
-        (told.stand, told.since, told.at) = (None, Instant::now(), None);
+        let mut status = self.0.lock();
+        (status.outcome, status.since, status.at) = (None, Instant::now(), None);
     }
 
-    fn end(&self, stand: Stand) {
-        let mut told = self.0.lock();
-        (told.stand, told.since, told.at) = (Some(stand), Instant::now(), None);
+    fn end(&self, outcome: RoundOutcome) {
+        let mut status = self.0.lock();
+        (status.outcome, status.since, status.at) = (Some(outcome), Instant::now(), None);
     }
 
     fn view(&self) -> TaskView {
-        let told = self.0.lock();
-        let (state, detail) = match &told.stand {
-            None => (TaskState::Running, told.at.clone()),
-            Some(Stand::Done) => (TaskState::Idle, None),
-            Some(Stand::Waiting(what)) => (TaskState::Waiting, Some(what.clone())),
-            Some(Stand::Failed(why)) => (TaskState::Failed, Some(why.clone())),
+        let status = self.0.lock();
+        let (state, detail) = match &status.outcome {
+            None => (TaskState::Running, status.at.clone()),
+            Some(RoundOutcome::Done) => (TaskState::Idle, None),
+            Some(RoundOutcome::Waiting(what)) => (TaskState::Waiting, Some(what.clone())),
+            Some(RoundOutcome::Failed(why)) => (TaskState::Failed, Some(why.clone())),
         };
-        let since_seconds = told.since.elapsed().as_secs_f64();
-        TaskView { name: told.name, state, since_seconds, detail }
+        let since_seconds = status.since.elapsed().as_secs_f64();
+        TaskView { name: status.name, state, since_seconds, detail }
     }
 }
 
@@ -116,7 +117,7 @@ impl Runtime {
     /// Repeats this work until the node stops or refuses to serve.
     pub fn run<W: Recurring>(self: &Arc<Self>, work: W) {
         let running = Arc::clone(self).run_rounds(work, self.reports.add(W::NAME));
-        match W::GIVES_WAY {
+        match W::LOW_PRIORITY {
             true => self.tasks.spawn_background(running),
             false => self.tasks.spawn_untracked(running),
         }
@@ -142,11 +143,11 @@ impl Runtime {
                 AssertUnwindSafe(work.round(&report)).catch_unwind().await
             };
             match self.tasks.track(round).await {
-                Ok(stand) => report.end(stand),
+                Ok(outcome) => report.end(outcome),
                 Err(_) => {
                     tracing::error!(task = W::NAME, "a task has panicked, and will be restarted");
                     self.metrics.alarm("task-panicked");
-                    report.end(Stand::Failed("it panicked; see the log".into()));
+                    report.end(RoundOutcome::Failed("it panicked; see the log".into()));
                     // A shutdown cuts this pause short.
                     drop(timeout(AFTER_PANIC, phase.wait_for(|phase| phase.is_over())).await);
                 }

@@ -18,7 +18,7 @@ use crate::runtime::process::{Process, Threads};
 use starling_telemetry::Scope;
 
 /// Larger futures are boxed before they are spawned. Otherwise each layer of the spawn would copy them.
-const MOST_BYTES_MOVED: usize = 512;
+const MAX_BYTES_MOVED: usize = 512;
 
 /// Spawns a node's tasks, and tracks those that a shutdown has to wait for.
 #[derive(Debug)]
@@ -38,11 +38,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        if size_of::<F>() > MOST_BYTES_MOVED {
-            self.begin(Box::pin(work))
-        } else {
-            self.begin(work)
-        }
+        if size_of::<F>() > MAX_BYTES_MOVED { self.begin(Box::pin(work)) } else { self.begin(work) }
     }
 
     fn begin<F>(&self, work: F) -> JoinHandle<F::Output>

@@ -203,7 +203,9 @@ impl Node {
     fn unheard<'a>(&self, layout: &'a Layout) -> Vec<&'a str> {
         let members = layout.others().filter(|peer| layout.state.node(&peer.id).is_some());
         let unheard = members
-            .filter(|peer| peer.is_up() && self.peers.membership.told(&peer.id).is_none())
+            .filter(|peer| {
+                peer.is_up() && self.peers.membership.announcement_of(&peer.id).is_none()
+            })
             .map(|peer| peer.id.as_str());
         unheard.collect()
     }

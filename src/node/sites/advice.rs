@@ -150,7 +150,7 @@ fn steps(
 mod tests {
     use super::*;
 
-    fn told(here: (u64, u64, bool), there: (u64, u64, bool)) -> String {
+    fn advice_for(here: (u64, u64, bool), there: (u64, u64, bool)) -> String {
         let [here, there] = [here, there].map(|(keys, copied, has_exchanged)| Holdings {
             count: Some(KeyCount { keys, copied }),
             has_exchanged: Some(has_exchanged),
@@ -192,7 +192,7 @@ mod tests {
             ),
             ((1, 0, true), (1, 0, true), "A drop does not make either site new"),
         ] {
-            assert!(told(here, there).contains(expected), "{}", told(here, there));
+            assert!(advice_for(here, there).contains(expected), "{}", advice_for(here, there));
         }
     }
 }

@@ -23,7 +23,7 @@ use starling_protocol::cluster::site_history::split_era;
 impl Sharing {
     /// The damaged keys of shared buckets that no local replica can replace.
     pub(super) fn lost_places(&self) -> Vec<Place> {
-        let lost = self.mending.unmended().into_iter().filter(|unmended| unmended.is_lost);
+        let lost = self.refill.unrepaired().into_iter().filter(|unrepaired| unrepaired.is_lost);
         lost.map(|it| it.place)
             .filter(|place| self.parts.layout.is_shared(&place.path.bucket))
             .collect()
@@ -48,7 +48,7 @@ impl Sharing {
                 }
             }
         }
-        self.parts.runtime.due.mend();
+        self.parts.runtime.due.refill_now();
     }
 
     async fn heal_from(

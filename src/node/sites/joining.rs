@@ -28,10 +28,10 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an operator's request waits for a site, at all its URLs together.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-const MOST_URLS: usize = 32;
+const MAX_URLS: usize = 32;
 
 /// The size limit of a site's address. Every update of the cluster state carries all addresses.
-const MOST_ADDRESS_BYTES: usize = 32 << 10;
+const MAX_ADDRESS_BYTES: usize = 32 << 10;
 
 impl Sharing {
     /// Finds out which cluster an address leads to. One URL has to respond, and all that respond have to agree.
@@ -257,11 +257,11 @@ impl Sharing {
 }
 
 fn check_size(SiteAddress { urls, ca, token }: &SiteAddress) -> Result<(), String> {
-    if !(1..=MOST_URLS).contains(&urls.len()) {
-        return Err(format!("a site has 1 to {MOST_URLS} URLs"));
+    if !(1..=MAX_URLS).contains(&urls.len()) {
+        return Err(format!("a site has 1 to {MAX_URLS} URLs"));
     }
-    if urls.iter().chain(ca).chain(token).map(String::len).sum::<usize>() > MOST_ADDRESS_BYTES {
-        let kib = MOST_ADDRESS_BYTES >> 10;
+    if urls.iter().chain(ca).chain(token).map(String::len).sum::<usize>() > MAX_ADDRESS_BYTES {
+        let kib = MAX_ADDRESS_BYTES >> 10;
         return Err(format!(
             "urls, ca and token have at most {kib} KiB together; send only the site's own certificate authority"
         ));

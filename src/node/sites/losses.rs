@@ -63,7 +63,7 @@ impl Sharing {
             let Err(error) = self.topology.report_loss(backing == Backing::None).await else {
                 return;
             };
-            runtime.say(&format!("the data directory is an older copy, so the pulls from other sites have to start over: {error}"));
+            runtime.set_start_reason(&format!("the data directory is an older copy, so the pulls from other sites have to start over: {error}"));
             sleep(RETRY_AFTER).await;
         }
     }

@@ -44,7 +44,7 @@ use crate::links::Links;
 use crate::parts::CoreParts;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
-use crate::transfer::{Mending, Transfer};
+use crate::transfer::{Refill, Transfer};
 use starling_peer::messages::{Answer, Request, Status};
 use starling_types::NodeId;
 
@@ -59,7 +59,7 @@ pub struct Sharing {
     coordinator: Arc<Coordinator>,
     changes: Arc<Changes>,
     topology: Arc<Topology>,
-    mending: Arc<Mending>,
+    refill: Arc<Refill>,
     fetched: FetchCounts,
     /// This node may have lost pulled records, and the pulls have not started over yet.
     has_unreported_loss: AtomicBool,
@@ -80,7 +80,7 @@ impl Sharing {
             coordinator: Arc::clone(coordinator),
             changes: Arc::clone(changes),
             topology: Arc::clone(&cluster.topology),
-            mending: Arc::clone(&transfer.mending),
+            refill: Arc::clone(&transfer.refill),
             fetched: FetchCounts::default(),
             has_unreported_loss: AtomicBool::new(false),
         }

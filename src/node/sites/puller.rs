@@ -34,7 +34,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 const RETRY_GAP_AFTER: Duration = Duration::from_secs(2);
 
 /// How many consecutive times purges may force a fetch to be repeated. After that, the keys are a gap.
-const MOST_REFETCHES: u32 = 8;
+const MAX_REFETCHES: u32 = 8;
 
 /// The records of the leading keys of a fetch.
 #[derive(Default)]
@@ -248,7 +248,7 @@ impl Puller {
             }
             match self.merge(layout, paths, records, &mut numbers).await {
                 Ok(()) => refetches = 0,
-                Err(PulledMergeError::Overtaken(again)) if refetches < MOST_REFETCHES => {
+                Err(PulledMergeError::Overtaken(again)) if refetches < MAX_REFETCHES => {
                     lacking.extend(again);
                     refetches += 1;
                 }

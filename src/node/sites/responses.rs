@@ -32,7 +32,7 @@ const CHANGES_WAIT: Duration = Duration::from_secs(1);
 
 /// While this site's pull works off a lag of more than this, it does not let other sites purge. A purge would force the
 /// pull to start over.
-const MOST_BEHIND_MS: u64 = 60 * 60 * 1_000;
+const MAX_BEHIND_MS: u64 = 60 * 60 * 1_000;
 
 impl Sharing {
     pub async fn answer(
@@ -215,7 +215,7 @@ impl Sharing {
         };
         // A stuck pull holds up no purge, because a full site needs purges in order to take records again.
         if !all_notes(|note| {
-            note.trouble.is_some() || !note.is_copying() && note.behind_ms < Some(MOST_BEHIND_MS)
+            note.trouble.is_some() || !note.is_copying() && note.behind_ms < Some(MAX_BEHIND_MS)
         }) {
             return held;
         }

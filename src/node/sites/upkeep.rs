@@ -13,7 +13,7 @@ use super::Sharing;
 use super::puller::Puller;
 use crate::layout::Layout;
 use crate::links::NoticedRollback;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::pull::PullId;
 use starling_types::{NodeId, SITE_HISTORY_SINCE};
@@ -35,7 +35,7 @@ pub(super) struct SiteUpkeep {
 
 impl Recurring for SiteUpkeep {
     const NAME: &'static str = "sites";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         tokio::select! {
@@ -45,9 +45,9 @@ impl Recurring for SiteUpkeep {
         }
     }
 
-    async fn round(&mut self, _: &Report) -> Stand {
+    async fn round(&mut self, _: &Report) -> RoundOutcome {
         let sharing = Arc::clone(&self.sharing);
-        let Some(layout) = sharing.parts.layout.get() else { return Stand::Done };
+        let Some(layout) = sharing.parts.layout.get() else { return RoundOutcome::Done };
         let pulls: BTreeSet<PullId> =
             sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
         (self.seen, self.has_pulls) = (Some(layout.stamp), !pulls.is_empty());
@@ -55,7 +55,7 @@ impl Recurring for SiteUpkeep {
         notes.retain(&pulls);
         if !self.has_pulls {
             sharing.links.rollback.forget();
-            return Stand::Done;
+            return RoundOutcome::Done;
         }
         self.rounds += 1;
         self.store_halt(&layout).await;
@@ -63,7 +63,7 @@ impl Recurring for SiteUpkeep {
         self.follow(&layout, pulls).await;
         notes.store(&layout).await;
         self.heal(&layout);
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 

@@ -147,7 +147,7 @@ async fn damage_found_while_a_node_is_suspended_is_repaired_when_it_resumes() {
     let (vnode, _) = node.place_of(&key).expect("it serves");
     node.runtime.suspend("waiting for others");
     node.replica.mark_incomplete(vnode).await.expect("it is kept");
-    node.runtime.due.mend();
+    node.runtime.due.refill_now();
     // Comparisons are due meanwhile, too.
     tokio::time::sleep(3 * node.runtime.settings.repair.interval).await;
     assert!(node.replica.vnodes.is_incomplete(vnode));
@@ -379,7 +379,7 @@ async fn a_sole_survivor_that_lacks_data_goes_on_with_what_it_has() {
     let node = &world.member(1).node;
     let (vnode, _) = node.place_of(&key).expect("it serves");
     node.replica.mark_incomplete(vnode).await.expect("it is kept");
-    node.runtime.due.mend();
+    node.runtime.due.refill_now();
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(node.replica.vnodes.is_incomplete(vnode), "the others may come back");
     let alone = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };

@@ -468,7 +468,7 @@ async fn a_repair_waits_for_a_replica_without_fetching_from_the_others_again() {
         let node = &world.member(1).node;
         let (vnode, _) = node.place_of(&key).expect("it serves");
         node.replica.mark_incomplete(vnode).await.expect("it is kept");
-        node.runtime.due.mend();
+        node.runtime.due.refill_now();
         tokio::time::sleep(Duration::from_secs(5)).await;
         // The live replica's data has been merged by now. Delete a record: a second fetch would bring it back.
         let mut batch = Batch::default();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::layout::CurrentLayout;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::runtime::watched::Watched;
 use starling_protocol::cluster::StateStamp;
 
@@ -38,7 +38,7 @@ impl<W> EpochRounds<W> {
 
 impl<W: EpochWork> Recurring for EpochRounds<W> {
     const NAME: &'static str = W::NAME;
-    const GIVES_WAY: bool = true;
+    const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
         if let Some(seen) = self.seen {
@@ -51,11 +51,11 @@ impl<W: EpochWork> Recurring for EpochRounds<W> {
         self.seen = Some(*self.present.borrow());
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         // Set first, so that the work is retried after a panic.
         self.is_unfinished = true;
         let left = self.work.work(report).await;
         self.is_unfinished = left.is_some();
-        left.map_or(Stand::Done, Stand::Waiting)
+        left.map_or(RoundOutcome::Done, RoundOutcome::Waiting)
     }
 }

@@ -85,7 +85,7 @@ impl Handover {
                 }
                 let release = match bucket {
                     None => {
-                        self.bring_vnode(&layout, *vnode).await.map(|held| brought.extend(held))
+                        self.hand_over_vnode(&layout, *vnode).await.map(|held| brought.extend(held))
                     }
                     Some(bucket) => self.release_bucket(&layout, *vnode, bucket).await,
                 };
@@ -129,7 +129,7 @@ impl Handover {
             tracing::info!(vnodes = vnodes.len(), "dropped handed-over vnodes");
         }
         let synced = self.disk.store.sync().await;
-        Ok(synced.inspect_err(|_| self.disk.look())?)
+        Ok(synced.inspect_err(|_| self.disk.check())?)
     }
 
     /// Whether a simulation delays the handover. A prompt handover would fill the gaps in new replicas, and so hide
@@ -181,7 +181,7 @@ impl Handover {
 
     /// Sends the current replicas their missing records of a vnode. Returns the vnode if it has to be dropped, or
     /// `None` if it is gone already.
-    async fn bring_vnode(
+    async fn hand_over_vnode(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
@@ -189,7 +189,7 @@ impl Handover {
         if self.holds_nothing(vnode, None).await? {
             return Ok(None);
         }
-        self.bring_what_is_lacking(layout, vnode, None).await?;
+        self.send_missing_records(layout, vnode, None).await?;
         Ok(Some(vnode))
     }
 
@@ -203,7 +203,7 @@ impl Handover {
         if self.holds_nothing(vnode, Some(bucket)).await? {
             return self.drop_quarantined(layout, vnode, bucket).await;
         }
-        self.bring_what_is_lacking(layout, vnode, Some(bucket)).await?;
+        self.send_missing_records(layout, vnode, Some(bucket)).await?;
         // Retire the actor. The records show which dots it has minted. Without them, it could mint the same dots again
         // if the keys move back here.
         if !self.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
@@ -238,7 +238,7 @@ impl Handover {
     }
 
     /// Sends every current replica the records of a vnode that it lacks.
-    async fn bring_what_is_lacking(
+    async fn send_missing_records(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
@@ -267,7 +267,7 @@ impl Handover {
                     anyhow::bail!("{} is down", down.id);
                 }
                 for peer in holders {
-                    bytes += self.bring_to(layout, (vnode, to), &entries, &peer).await?;
+                    bytes += self.send_missing_to(layout, (vnode, to), &entries, &peer).await?;
                 }
             }
             pace.rest(bytes).await;
@@ -278,7 +278,7 @@ impl Handover {
         }
     }
 
-    async fn bring_to(
+    async fn send_missing_to(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         (from, to): (VnodeId, VnodeId),

@@ -1,14 +1,14 @@
 //! Moves data between nodes in a transition, and restores data that a node has lost.
 //!
 //! `source` sends this node's records, `receive` and `reconcile` fetch its new vnodes, `handover` drops its former
-//! vnodes, and `mending` fetches missing data.
+//! vnodes, and `refill` fetches missing data.
 
 mod epochs;
 mod handover;
 pub mod incoming;
-mod mending;
 mod receive;
 mod reconcile;
+mod refill;
 
 pub mod roles;
 mod source;
@@ -37,18 +37,18 @@ pub struct Source {
 }
 
 /// Refills incomplete vnodes, and replaces damaged records.
-pub struct Mending {
+pub struct Refill {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
     reach: Reach,
     /// The damaged records that could not be replaced at the last try.
-    unmended: Mutex<Vec<Unmended>>,
+    unrepaired: Mutex<Vec<Unrepaired>>,
 }
 
 /// A damaged record that could not be replaced.
 #[derive(Clone, Debug)]
-pub struct Unmended {
+pub struct Unrepaired {
     pub place: Place,
     /// All replicas were asked, and none has an intact record.
     pub is_lost: bool,
@@ -76,7 +76,7 @@ pub struct Transfer {
     disposal: Disposal,
     pub source: Arc<Source>,
     reach: Reach,
-    pub mending: Arc<Mending>,
+    pub refill: Arc<Refill>,
     pub release: Arc<Handover>,
     pub incoming: Incoming,
 }
@@ -92,12 +92,12 @@ impl Transfer {
             replica: Arc::clone(&replica),
         });
         let reach = Reach::new(parts);
-        let mending = Arc::new(Mending {
+        let refill = Arc::new(Refill {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
             replica: Arc::clone(&replica),
             reach: reach.clone(),
-            unmended: Mutex::default(),
+            unrepaired: Mutex::default(),
         });
         let release = Arc::new(Handover {
             runtime: Arc::clone(&runtime),
@@ -118,7 +118,7 @@ impl Transfer {
             replica,
             source,
             reach,
-            mending,
+            refill,
             release,
             incoming,
         })

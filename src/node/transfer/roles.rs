@@ -83,7 +83,7 @@ impl Transfer {
             self.disposal.commit_drops(batch, &dropped, syncing).await?;
         }
         for vnode in emptied {
-            self.replica.trees.count_deleted_anew(vnode, &*self.disk.store).await?;
+            self.replica.trees.recount_deleted(vnode, &*self.disk.store).await?;
         }
         self.incoming.keep(transition);
         for (vnode, taken) in fresh {

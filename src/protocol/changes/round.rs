@@ -172,16 +172,16 @@ impl FeedRound {
         page.is_undecided = page.is_stuck
             && self.has_majority
             && !self.coverage().has_majority(|disk| !stopped.contains(&disk));
-        let mut told = BTreeSet::new();
+        let mut delivered = BTreeSet::new();
         for (disk, entry) in self.entries(position) {
             if stopped.contains(&disk) {
                 continue;
             }
             match self.fate_of(disk, entry, position, (prefix, wanted)) {
                 EntryFate::Passed => continue,
-                EntryFate::Told if told.contains(&entry.key) => continue,
-                EntryFate::Told if told.len() < limit => {
-                    told.insert(&entry.key);
+                EntryFate::Told if delivered.contains(&entry.key) => continue,
+                EntryFate::Told if delivered.len() < limit => {
+                    delivered.insert(&entry.key);
                     page.keys.push(entry.key.clone());
                     continue;
                 }

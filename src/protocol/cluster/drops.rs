@@ -22,7 +22,7 @@ use starling_types::{Bucket, DROPS_SINCE};
 pub(super) const DROPS: u32 = 23;
 
 /// How many dropped buckets the cluster state remembers.
-const MOST_NAMES: usize = 1_000;
+const MAX_NAMES: usize = 1_000;
 
 /// The drops of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl Drops {
     fn finish(&mut self, bucket: &Bucket) {
         (self.finished, self.running) = (self.finished + 1, None);
         self.names.entry(bucket.clone()).or_default().number = self.finished;
-        if self.names.len() > MOST_NAMES
+        if self.names.len() > MAX_NAMES
             && let Some((oldest, &name)) = self.names.iter().min_by_key(|(_, name)| name.number)
         {
             let revision = self.forgotten.revision.max(name.revision);
@@ -257,13 +257,13 @@ mod tests {
         };
         let mut state = dropped(&dropped(&made_exact(&ready(), "b"), "b", 77), "b", 0);
         assert_eq!(least(&state), 77);
-        for name in 0..MOST_NAMES {
+        for name in 0..MAX_NAMES {
             assert!(state.features.drops().since(0).is_some());
             state = dropped(&state, &format!("other-{name}"), 0);
         }
         let drops = state.features.drops();
         assert_eq!((drops.since(1), least(&state)), (None, 77));
-        assert_eq!(drops.since(2).map(|names| names.len()), Some(MOST_NAMES));
+        assert_eq!(drops.since(2).map(|names| names.len()), Some(MAX_NAMES));
         assert_eq!(drops.since(drops.finished() - 1), Some(vec![&bucket("other-999")]));
     }
 }

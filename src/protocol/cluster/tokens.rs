@@ -31,7 +31,7 @@ const MAX_TOKENS: usize = 1_000;
 const EXPIRED_FOR_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// Two valid tokens may share a name, to allow rotation.
-const MOST_OF_ONE_NAME: usize = 2;
+const MAX_OF_ONE_NAME: usize = 2;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
@@ -362,7 +362,7 @@ impl Tokens {
         if self.entries.values().any(|other| is_over(other)) {
             self.change(|entries| entries.retain(|_, other| !is_over(other)));
         }
-        let most = if level >= RENEWAL_SINCE { MOST_OF_ONE_NAME } else { 1 };
+        let most = if level >= RENEWAL_SINCE { MAX_OF_ONE_NAME } else { 1 };
         if let Holder::Named(name) = &entry.holder
             && self.entries.values().filter(|other| other.holder == entry.holder).count() >= most
         {

@@ -16,7 +16,7 @@ const REMEMBERED_ERAS: usize = 8;
 
 /// How many past eras are remembered while a member is out of contact. When that member returns, a divergence between
 /// it and the leader can be detected only if both remember a common era.
-const MOST_ERAS: usize = 1_000;
+const MAX_ERAS: usize = 1_000;
 
 /// The command that begins an era.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl EraHead {
     /// Ends the present era at a revision, and begins the next one.
     pub(super) fn begin(&mut self, era: NewEra, revision: u64) {
         self.ended.push((self.salt, revision));
-        let kept = if era.has_all_members { REMEMBERED_ERAS } else { MOST_ERAS };
+        let kept = if era.has_all_members { REMEMBERED_ERAS } else { MAX_ERAS };
         self.ended.drain(..self.ended.len().saturating_sub(kept));
         (self.salt, self.most_receipt_bytes) = (era.salt, era.most_receipt_bytes);
     }

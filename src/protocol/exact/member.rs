@@ -231,7 +231,7 @@ impl GroupMember {
         let is_between = self.raw.raft.heartbeat_elapsed() == HEARTBEAT_TICKS / 2;
         if self.quiet_ticks > SLEEP_TICKS && is_between && self.may_send_to_sleep() {
             self.send_summary();
-            self.tell_all(&PacketBody::Sleep(self.log().last()));
+            self.send_to_all(&PacketBody::Sleep(self.log().last()));
             self.fall_asleep();
         } else if self.leads().is_some() && self.ticks.is_multiple_of(SUMMARY_TICKS) {
             self.send_summary();
@@ -247,7 +247,7 @@ impl GroupMember {
         let shared = matched.min().unwrap_or_default();
         // Send no summary before the first era, because some member may still run a release that can't decode it.
         if state.era.is_some() {
-            self.tell_all(&PacketBody::Summary(state.trail(), shared));
+            self.send_to_all(&PacketBody::Summary(state.trail(), shared));
         }
         self.purge(LogLimit::NONE, shared);
     }
@@ -306,19 +306,19 @@ impl GroupMember {
             && raft.prs().iter().all(|(_, it)| it.matched == last || !it.recent_active)
     }
 
-    fn tell(&mut self, to: MemberId, body: PacketBody) {
+    fn send_to(&mut self, to: MemberId, body: PacketBody) {
         self.effects.push(MemberEffect::Send(Packet { from: self.id, to, body }, 0..0));
     }
 
-    fn tell_all(&mut self, body: &PacketBody) {
+    fn send_to_all(&mut self, body: &PacketBody) {
         let (others, id) = (self.log().state().members.all(), self.id);
-        others.into_iter().filter(|to| *to != id).for_each(|to| self.tell(to, body.clone()));
+        others.into_iter().filter(|to| *to != id).for_each(|to| self.send_to(to, body.clone()));
     }
 
     /// Wakes the group, so that all members tick again.
     pub fn wake(&mut self) {
         if self.is_asleep && !self.differs {
-            self.tell_all(&PacketBody::Wake);
+            self.send_to_all(&PacketBody::Wake);
         }
         self.wake_alone();
     }
@@ -344,7 +344,7 @@ impl GroupMember {
                 if self.leader() == Some(from) && self.log().last() == last && self.is_idle() {
                     self.fall_asleep();
                 } else {
-                    self.tell(from, PacketBody::Wake);
+                    self.send_to(from, PacketBody::Wake);
                 }
             }
             PacketBody::Raft(message) => {

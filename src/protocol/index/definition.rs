@@ -10,13 +10,13 @@ use starling_types::{FeatureLevel, IndexName, LONG_INTEGERS_SINCE};
 pub const MOST_INDEXES: usize = 8;
 
 /// The maximum number of fields per index.
-pub(super) const MOST_FIELDS: usize = 4;
+pub(super) const MAX_FIELDS: usize = 4;
 
 /// The longest JSON Pointer, in bytes.
-const MOST_POINTER_BYTES: usize = 256;
+const MAX_POINTER_BYTES: usize = 256;
 
 /// The maximum number of segments in a JSON Pointer. Each segment reparses a part of the value.
-const MOST_STEPS: usize = 32;
+const MAX_STEPS: usize = 32;
 
 /// Identifies one declaration. A redeclared index gets a new id, so its old rows are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,8 +79,8 @@ impl IndexDefinition {
     /// # Errors
     /// A message that says what is wrong.
     pub fn new(pointers: &[impl AsRef<str>], is_unique: bool) -> Result<Self, String> {
-        if !(1..=MOST_FIELDS).contains(&pointers.len()) {
-            return Err(format!("it needs 1 to {MOST_FIELDS} fields, such as [\"/status\"]"));
+        if !(1..=MAX_FIELDS).contains(&pointers.len()) {
+            return Err(format!("it needs 1 to {MAX_FIELDS} fields, such as [\"/status\"]"));
         }
         let fields = pointers.iter().map(|pointer| steps_of(pointer.as_ref()));
         Ok(Self {
@@ -118,9 +118,9 @@ impl IndexDefinition {
 /// Parses a JSON Pointer (RFC 6901).
 fn steps_of(pointer: &str) -> Result<Vec<String>, String> {
     let mut parts = pointer.split('/');
-    if pointer.len() > MOST_POINTER_BYTES || parts.clone().count() > 1 + MOST_STEPS {
+    if pointer.len() > MAX_POINTER_BYTES || parts.clone().count() > 1 + MAX_STEPS {
         return Err(format!(
-            "a field is a JSON Pointer of at most {MOST_POINTER_BYTES} bytes and {MOST_STEPS} levels"
+            "a field is a JSON Pointer of at most {MAX_POINTER_BYTES} bytes and {MAX_STEPS} levels"
         ));
     }
     if parts.next() != Some("") {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::IndexDefinition;
-use super::definition::MOST_FIELDS;
+use super::definition::MAX_FIELDS;
 use super::fields::elements;
 use super::number::{NumberRules, is_long_integer};
 use super::term::{FIRST_BYTES, SORTED_BYTES, Scalar, write_start_of_string};
@@ -154,10 +154,10 @@ fn above(position: &[u8]) -> Bytes {
 fn parse_equal(json: &[u8]) -> Result<Vec<Scalar<'_>>, String> {
     let wrong = "equal is a JSON array of strings, numbers, booleans or null, such as [\"paid\"]";
     let json = std::str::from_utf8(json).map_err(|_| wrong)?;
-    let (first, has_more) = elements(json, MOST_FIELDS).ok_or(wrong)?;
+    let (first, has_more) = elements(json, MAX_FIELDS).ok_or(wrong)?;
     if has_more {
         return Err(format!(
-            "equal has too many elements: an index has at most {MOST_FIELDS} fields"
+            "equal has too many elements: an index has at most {MAX_FIELDS} fields"
         ));
     }
     first.into_iter().map(Scalar::of).collect::<Option<_>>().ok_or_else(|| wrong.into())

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::definition::MOST_FIELDS;
-use super::term::{MOST_ELEMENTS, PositionEnd, SORTED_BYTES};
+use super::definition::MAX_FIELDS;
+use super::term::{MAX_ELEMENTS, PositionEnd, SORTED_BYTES};
 use super::{DeclaredIndex, IndexDefinition, IndexId, Term, ValueTerms};
 use crate::causality::{EXPIRED_AT_ONCE_MS, Record, Shown, Value, Version};
 use crate::view::{ReadPolicy, RecordView};
@@ -87,9 +87,9 @@ impl RecordTerms {
 /// an array, so the guess is high.
 pub fn guess_row_bytes(key: &Key, json: &[u8]) -> usize {
     let has_array = json.contains(&b'[');
-    let term_bytes = if has_array { json.len().min(MOST_FIELDS * SORTED_BYTES) } else { 0 };
+    let term_bytes = if has_array { json.len().min(MAX_FIELDS * SORTED_BYTES) } else { 0 };
     // A zero byte takes two bytes in a position.
-    MOST_ELEMENTS * (ROW_OVERHEAD + 2 * key.as_bytes().len() + term_bytes)
+    MAX_ELEMENTS * (ROW_OVERHEAD + 2 * key.as_bytes().len() + term_bytes)
 }
 
 /// The rows of one record.

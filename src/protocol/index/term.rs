@@ -26,7 +26,7 @@ use starling_types::Key;
 pub(super) const SORTED_BYTES: usize = 256;
 
 /// The maximum number of terms per value and index.
-pub(super) const MOST_ELEMENTS: usize = 256;
+pub(super) const MAX_ELEMENTS: usize = 256;
 
 const END_OF_TERM: u8 = 0;
 const NULL: u8 = 1;
@@ -231,7 +231,7 @@ fn terms_of(fields: &[Option<&str>], rules: NumberRules) -> (Vec<Term>, bool) {
         return (Vec::from_iter(term_of(&scalars)), false);
     };
     let (mut first, is_cut) =
-        fields[array].and_then(|json| elements(json, MOST_ELEMENTS)).unwrap_or_default();
+        fields[array].and_then(|json| elements(json, MAX_ELEMENTS)).unwrap_or_default();
     first.extend(first.is_empty().then_some("null"));
     let with_element = |element| {
         scalars[array] = encoded(Some(element));

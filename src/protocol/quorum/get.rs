@@ -263,7 +263,7 @@ impl<D: Mergeable> Get<D> {
     /// merged state to a replica that has not responded.
     pub fn hedge(&mut self) -> Vec<GetCommand> {
         if self.settled.is_some() {
-            return self.mend_spare().into_iter().collect();
+            return self.spare_repair().into_iter().collect();
         }
         // If no full record has arrived yet, the slow replica may be the one that was asked for it. In that case, ask
         // the additional replica for its full record instead of a digest.
@@ -310,7 +310,7 @@ impl<D: Mergeable> Get<D> {
                 return commands;
             }
         }
-        self.mend()
+        self.required_repairs()
     }
 
     /// Gathers responses until each quorum has enough in the merged state.
@@ -370,7 +370,7 @@ impl<D: Mergeable> Get<D> {
     }
 
     /// Issues the repairs that the response has to wait for.
-    fn mend(&mut self) -> Vec<GetCommand> {
+    fn required_repairs(&mut self) -> Vec<GetCommand> {
         let is_quorum = |quorum: &Quorum| quorum.required >= majority(quorum.members.count());
         let blocking = self.plan.repair == RepairMode::Blocking;
         let is_waited_for = blocking && self.plan.groups.iter().all(is_quorum);
@@ -420,7 +420,7 @@ impl<D: Mergeable> Get<D> {
         Some(GetCommand::Ask(spare, want))
     }
 
-    fn mend_spare(&mut self) -> Option<GetCommand> {
+    fn spare_repair(&mut self) -> Option<GetCommand> {
         if self.done || !self.heard.contains(&Heard::Repairing) {
             return None;
         }

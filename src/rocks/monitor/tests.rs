@@ -25,13 +25,13 @@ fn a_log_larger_than_the_free_space_does_not_prevent_reopening() {
     let (dir, monitor) = refusing(1 << 10, None);
     let log = File::create(dir.path().join("000004.log")).expect("a file");
     log.set_len(monitor.free_bytes() * 2).expect("a file may have holes");
-    assert!(monitor.must_be_opened_anew().is_some());
+    assert!(monitor.reason_to_reopen().is_some());
 }
 
 #[test]
 fn a_store_is_not_reopened_without_space_for_its_unflushed_data() {
     let (_dir, monitor) = refusing(u64::MAX / 2, None);
-    assert!(monitor.must_be_opened_anew().is_none());
+    assert!(monitor.reason_to_reopen().is_none());
 }
 
 #[test]
@@ -39,6 +39,6 @@ fn a_damaged_file_is_replaced_once_there_is_space_to_salvage_it() {
     for (new_bytes, helps) in [(1 << 10, true), (u64::MAX / 2, false)] {
         let (_dir, monitor) = refusing(new_bytes, Some(7));
         monitor.state.lock().sound_trials = 0;
-        assert_eq!(monitor.must_be_opened_anew().is_some(), helps, "{new_bytes}");
+        assert_eq!(monitor.reason_to_reopen().is_some(), helps, "{new_bytes}");
     }
 }

@@ -31,7 +31,7 @@ use starling_types::BackupId;
 const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
 
 /// The maximum number of checkpoints. Beyond it, a new checkpoint replaces the least recently used one.
-const MOST_CHECKPOINTS: usize = 4;
+const MAX_CHECKPOINTS: usize = 4;
 
 struct KeptCheckpoint {
     tables: Vec<SavedTable>,
@@ -97,7 +97,7 @@ impl NodeCheckpoints {
             let kept = self.kept.lock();
             (kept.len(), kept.iter().min_by_key(|(_, kept)| kept.used).map(|(id, _)| *id))
         };
-        if let Some(oldest) = oldest.filter(|_| count >= MOST_CHECKPOINTS) {
+        if let Some(oldest) = oldest.filter(|_| count >= MAX_CHECKPOINTS) {
             self.discard(oldest).await;
         }
         let kept = match self.link_files(id).await {

@@ -23,10 +23,10 @@ use starling_protocol::causality::{Content, Context, Intent, MOST_RECEIPTS, Valu
 use starling_types::{Level, Lifespan};
 
 /// Each edit of a key needs a bit of a positive `i64`.
-const MOST_EDITS: usize = 63;
+const MAX_EDITS: usize = 63;
 
 /// The key has to keep the receipts of all its writes.
-const MOST_REMOVALS: usize = MOST_RECEIPTS - MOST_EDITS;
+const MAX_REMOVALS: usize = MOST_RECEIPTS - MAX_EDITS;
 
 /// A token from a write's response, with the edits that its holder has seen.
 struct HeldToken {
@@ -78,7 +78,7 @@ impl Shared {
         let number = {
             let mut stories = self.stories.lock();
             let edits = &mut stories.entry(key).or_default().conditions.edits;
-            if edits.len() == MOST_EDITS {
+            if edits.len() == MAX_EDITS {
                 return Vec::new();
             }
             edits.push(None);
@@ -110,7 +110,7 @@ impl Shared {
         {
             let mut stories = self.stories.lock();
             let removals = &mut stories.entry(key).or_default().conditions.removals;
-            if removals.len() == MOST_REMOVALS {
+            if removals.len() == MAX_REMOVALS {
                 return Vec::new();
             }
             removals.insert(seed, Removal { begun: Instant::now(), seen: held.seen });

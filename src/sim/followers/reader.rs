@@ -23,7 +23,7 @@ pub type ShownDots = Vec<(Dot, bool)>;
 
 /// The state of a key, as a reader received it.
 #[derive(Clone, Debug)]
-pub struct ToldKey {
+pub struct ReceivedKey {
     pub key: Key,
     pub shown: ShownDots,
     pub context: Context,
@@ -33,8 +33,8 @@ pub struct ToldKey {
 
 /// A page, as a client receives it.
 #[derive(Debug)]
-struct ToldPage {
-    keys: Vec<ToldKey>,
+struct ReceivedPage {
+    keys: Vec<ReceivedKey>,
     next: String,
     reset: bool,
     caught_up: bool,
@@ -75,7 +75,7 @@ pub struct BucketCopy {
     pages: u64,
     pub resets: usize,
     /// Every key state that the reader received, in order.
-    pub told: Vec<ToldKey>,
+    pub received: Vec<ReceivedKey>,
 }
 
 pub fn dots_of(shown: &Shown) -> ShownDots {
@@ -116,7 +116,7 @@ pub async fn through<T: Send + 'static, F: Future<Output = Option<T>> + Send + '
     in_process(&running, work(running.serving()?)).await?
 }
 
-fn told_of(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Option<ToldKey> {
+fn received_state(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Option<ReceivedKey> {
     let (key, token, shown) = match change {
         KeyChange::Written(listed) => (&listed.key, &listed.context, &listed.shown),
         KeyChange::Deleted { key, context } => (key, context, &Shown::Nothing { deleted: true }),
@@ -124,7 +124,7 @@ fn told_of(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Option<Told
     let context =
         node.open_context(token, &KeyPath { bucket: bucket.clone(), key: key.clone() }).ok()?;
     let expires = versions_of(shown).iter().any(|version| version.expires_ms().is_some());
-    Some(ToldKey { key: key.clone(), shown: dots_of(shown), context, expires })
+    Some(ReceivedKey { key: key.clone(), shown: dots_of(shown), context, expires })
 }
 
 impl BucketCopy {
@@ -132,7 +132,7 @@ impl BucketCopy {
     pub fn new(world: &Arc<World>, bucket: Bucket) -> Self {
         let bookmark = Bookmark { since: Since::Beginning, reset_at: None };
         let (world, keys) = (Arc::clone(world), BTreeMap::new());
-        Self { world, bucket, bookmark, keys, pages: 0, resets: 0, told: Vec::new() }
+        Self { world, bucket, bookmark, keys, pages: 0, resets: 0, received: Vec::new() }
     }
 
     /// Starts over with `since=now`, and then lists the keys. On failure, returns false and leaves the reader
@@ -153,14 +153,17 @@ impl BucketCopy {
                 terms: quorum_terms(),
             };
             let page = node.list(list).await.ok().filter(|page| page.next.is_none())?;
-            let told =
-                |listed: ListedKey| told_of(&node, &bucket, &KeyChange::Written(Box::new(listed)));
-            page.keys.into_iter().map(told).collect::<Option<Vec<_>>>()
+            let received = |listed: ListedKey| {
+                received_state(&node, &bucket, &KeyChange::Written(Box::new(listed)))
+            };
+            page.keys.into_iter().map(received).collect::<Option<Vec<_>>>()
         });
         let Some(listed) = listed.await else { return false };
         // Treat expiring values as unknown. A replica with a fast clock may have put the expiry into the change feed
         // before the reader's starting position, so the reader would never see it.
-        let known = |told: ToldKey| (told.key, ((!told.expires).then_some(told.shown), self.pages));
+        let known = |received: ReceivedKey| {
+            (received.key, ((!received.expires).then_some(received.shown), self.pages))
+        };
         self.keys = listed.into_iter().map(known).collect();
         self.bookmark =
             Bookmark { since: Since::Position(pages.swap_remove(0).next), reset_at: None };
@@ -194,7 +197,7 @@ impl BucketCopy {
         format!("{:?}", self.keys.get(key).map(|(held, _)| held))
     }
 
-    async fn fetch(&self, node: usize, since: Since, manner: Manner) -> Option<Vec<ToldPage>> {
+    async fn fetch(&self, node: usize, since: Since, manner: Manner) -> Option<Vec<ReceivedPage>> {
         let (bucket, Manner { limit, wait, timeout, pages }) = (self.bucket.clone(), manner);
         through(&self.world, node, |node| async move {
             let (prefix, request_id) = (Bytes::new(), quorum_terms().request_id);
@@ -207,27 +210,32 @@ impl BucketCopy {
                 timeout,
                 request_id,
             };
-            let (mut follower, mut told) = (node.follow(follow).ok()?, Vec::new());
-            while told.len() < pages
+            let (mut follower, mut received) = (node.follow(follow).ok()?, Vec::new());
+            while received.len() < pages
                 && let Ok(page) = follower.next(&patience(wait)).await
             {
-                let keys = page.changes.iter().map(|change| told_of(&node, &bucket, change));
+                let keys = page.changes.iter().map(|change| received_state(&node, &bucket, change));
                 let keys = keys.collect::<Option<_>>()?;
-                told.push(ToldPage {
+                received.push(ReceivedPage {
                     keys,
                     next: page.next,
                     reset: page.reset,
                     caught_up: page.caught_up,
                 });
             }
-            (!told.is_empty()).then_some(told)
+            (!received.is_empty()).then_some(received)
         })
         .await
     }
 
-    fn take(&mut self, node: usize, ToldPage { keys, next, reset, caught_up }: ToldPage) -> bool {
+    fn take(
+        &mut self,
+        node: usize,
+        ReceivedPage { keys, next, reset, caught_up }: ReceivedPage,
+    ) -> bool {
         if reset || !keys.is_empty() {
-            let shown: Vec<_> = keys.iter().map(|told| (&told.key, &told.shown)).collect();
+            let shown: Vec<_> =
+                keys.iter().map(|received| (&received.key, &received.shown)).collect();
             let text = format!(
                 "{} <- node-{}: reset {reset}, caught up {caught_up}, {shown:?}",
                 self.bucket,
@@ -239,9 +247,9 @@ impl BucketCopy {
         if reset {
             (self.bookmark.reset_at, self.resets) = (Some(self.pages), self.resets + 1);
         }
-        for told in keys {
-            self.keys.insert(told.key.clone(), (Some(told.shown.clone()), self.pages));
-            self.told.push(told);
+        for received in keys {
+            self.keys.insert(received.key.clone(), (Some(received.shown.clone()), self.pages));
+            self.received.push(received);
         }
         if let Some(reset_at) = self.bookmark.reset_at.take_if(|_| caught_up) {
             self.keys.retain(|_, (_, came)| *came >= reset_at);

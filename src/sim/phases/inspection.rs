@@ -12,7 +12,7 @@ use starling_storage::{Cached, Space, Store};
 use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// Explains why the replicas have not converged. Returns an empty string if they have.
-pub(super) async fn what_is_open(world: &World) -> String {
+pub(super) async fn why_unconverged(world: &World) -> String {
     for (number, node) in serving(world) {
         let incomplete = node.incomplete_vnodes();
         let open =
@@ -96,7 +96,7 @@ pub(super) fn is_there(world: &World, id: &NodeId) -> bool {
 
 /// Whether some node's copy of the vnode is still incomplete. The checks skip such a vnode, because its repair may need
 /// a replica that is permanently gone.
-pub(super) fn is_beyond_mending(world: &World, vnode: VnodeId) -> bool {
+pub(super) fn is_beyond_repair(world: &World, vnode: VnodeId) -> bool {
     serving(world).any(|(_, node)| {
         node.incomplete_vnodes().iter().any(|(incomplete, _)| *incomplete == vnode)
     })
@@ -131,7 +131,7 @@ pub(crate) fn last_state(world: &World) -> Vec<KeyEvidence> {
         let place = nodes.first().and_then(|(_, node)| node.place_of(&path));
         let finals = nodes.iter().filter_map(|(number, _)| {
             let (vnode, replicas) = place.as_ref()?;
-            let counts = replicas.contains(&node_id(*number)) && !is_beyond_mending(world, *vnode);
+            let counts = replicas.contains(&node_id(*number)) && !is_beyond_repair(world, *vnode);
             counts.then_some(())?;
             let running = world.machines[*number].running()?;
             let stored =

@@ -48,12 +48,12 @@ pub fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
         return None;
     }
     let (purged, mut last) = (world.observer.purged(), BTreeMap::<&Key, &Context>::new());
-    copy.told.iter().find_map(|told| {
-        let before = last.insert(&told.key, &told.context)?;
-        let path = KeyPath { bucket: copy.bucket.clone(), key: told.key.clone() };
+    copy.received.iter().find_map(|received| {
+        let before = last.insert(&received.key, &received.context)?;
+        let path = KeyPath { bucket: copy.bucket.clone(), key: received.key.clone() };
         let mut seen = purged.get(&path).cloned().unwrap_or_default();
-        seen.join(&told.context);
+        seen.join(&received.context);
         (!seen.covers(before))
-            .then(|| format!("{path:?} went back from {before:?} to {:?}", told.context))
+            .then(|| format!("{path:?} went back from {before:?} to {:?}", received.context))
     })
 }

@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 /// How many bytes of lines may wait for the disk. Further lines are lost.
-const MOST_WAITING_BYTES: usize = 16 << 20;
+const MAX_WAITING_BYTES: usize = 16 << 20;
 
 /// How long the thread gathers lines after each write. Waking the thread for every line would cost more than writing
 /// the line.
@@ -52,7 +52,7 @@ impl AuditSink {
 
     pub(super) fn push(&self, line: &[u8]) {
         let mut state = self.0.state.lock();
-        if state.waiting.len() + line.len() > MOST_WAITING_BYTES {
+        if state.waiting.len() + line.len() > MAX_WAITING_BYTES {
             state.lost_lines += 1;
             return;
         }
@@ -191,7 +191,7 @@ mod tests {
     async fn lines_that_find_no_room_are_counted_as_lost() {
         let sink = AuditSink::open(Some("/dev/full".into())).expect("opened");
         sink.push(b"for a full disk\n");
-        sink.push(&vec![b'x'; MOST_WAITING_BYTES + 1]);
+        sink.push(&vec![b'x'; MAX_WAITING_BYTES + 1]);
         sink.close(PATIENCE).await;
         assert_eq!(sink.counts(), [("written", 0), ("lost", 2)]);
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::outbox::MOST_WAITING;
+use super::outbox::MAX_WAITING;
 
 /// How many characters of a collector's message are logged.
 const LONGEST_MESSAGE: usize = 500;
@@ -67,7 +67,7 @@ impl Answers {
     /// Logs only the first of consecutive failures.
     fn failed(&self, reason: impl Display) {
         if !self.is_failing.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%reason, "the collector accepts no traces; up to {MOST_WAITING} spans wait for it");
+            tracing::warn!(%reason, "the collector accepts no traces; up to {MAX_WAITING} spans wait for it");
         }
     }
 

@@ -25,10 +25,10 @@ use starling_tls::trust;
 use starling_types::NodeId;
 
 /// How many spans may wait; more are dropped.
-pub(super) const MOST_WAITING: usize = 16_384;
+pub(super) const MAX_WAITING: usize = 16_384;
 
 /// How many spans go in one request.
-const MOST_AT_ONCE: usize = 512;
+const MAX_AT_ONCE: usize = 512;
 
 /// How long a span waits for others to fill its batch.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ impl Outbox {
             .build()?;
         let resource = resource(settings, node);
         exporter.set_resource(&resource);
-        let (spans, waiting) = mpsc::channel(MOST_WAITING);
+        let (spans, waiting) = mpsc::channel(MAX_WAITING);
         let spans = ArcSwapOption::from_pointee(spans);
         let queue = Arc::new(Queue { spans, fates: Fates::default() });
         let sender = Sender { waiting, exporter, queue: Arc::clone(&queue), answers };
@@ -214,11 +214,11 @@ impl Sender {
 
     /// The next batch of spans. Empty once the queue is closed and drained.
     async fn gather(&mut self) -> Vec<SpanData> {
-        let mut batch = Vec::with_capacity(MOST_AT_ONCE);
-        let mut came = self.waiting.recv_many(&mut batch, MOST_AT_ONCE).await;
+        let mut batch = Vec::with_capacity(MAX_AT_ONCE);
+        let mut came = self.waiting.recv_many(&mut batch, MAX_AT_ONCE).await;
         let until = Instant::now() + GATHERING;
-        while came > 0 && batch.len() < MOST_AT_ONCE {
-            let room = MOST_AT_ONCE - batch.len();
+        while came > 0 && batch.len() < MAX_AT_ONCE {
+            let room = MAX_AT_ONCE - batch.len();
             let more = timeout_at(until, self.waiting.recv_many(&mut batch, room)).await;
             came = more.unwrap_or_default();
         }

@@ -14,7 +14,7 @@ use prost::Message as _;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
-use super::outbox::MOST_WAITING;
+use super::outbox::MAX_WAITING;
 use super::{Outbox, Tracer};
 use crate::Scope;
 use starling_config::TraceSettings;
@@ -81,7 +81,7 @@ async fn work_for_a_traced_request_continues_its_trace() {
 async fn spans_beyond_the_queue_are_dropped_and_counted() {
     let (tracer, outbox, _silent) = tracer(1.0).await;
     // The loop never yields, so the sender task can't drain the queue.
-    for _ in 0..MOST_WAITING + 7 {
+    for _ in 0..MAX_WAITING + 7 {
         drop(tracer.begin_request("/", &Headers::new()));
     }
     assert_eq!(count(&outbox, "dropped"), 7.0);

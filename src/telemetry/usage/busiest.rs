@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::AddAssign;
 
 /// How many names are counted at once.
-pub(super) const MOST_NAMES: usize = 512;
+pub(super) const MAX_NAMES: usize = 512;
 
 /// Eviction spares the names with the most bytes, even if they have few requests. This is how many it spares.
 const KEPT_FOR_BYTES: usize = 100;
@@ -56,7 +56,7 @@ impl<Name> Default for Busiest<Name> {
 
 impl<Name: Clone + Ord> Busiest<Name> {
     pub(super) fn add(&mut self, hash: u64, name: impl FnOnce() -> Name, traffic: Traffic) {
-        if self.0.len() >= MOST_NAMES && !self.0.contains_key(&hash) {
+        if self.0.len() >= MAX_NAMES && !self.0.contains_key(&hash) {
             self.shrink();
         }
         self.0.entry(hash).or_insert_with(|| (name(), Traffic::default())).1 += traffic;
@@ -66,8 +66,8 @@ impl<Name: Clone + Ord> Busiest<Name> {
     fn shrink(&mut self) {
         let (mut requests, mut bytes): (Vec<u64>, Vec<u64>) =
             self.0.values().map(|(_, it)| (it.requests(), it.bytes())).unzip();
-        let median = *requests.select_nth_unstable(MOST_NAMES / 2).1;
-        let few_bytes = *bytes.select_nth_unstable(MOST_NAMES - KEPT_FOR_BYTES - 1).1;
+        let median = *requests.select_nth_unstable(MAX_NAMES / 2).1;
+        let few_bytes = *bytes.select_nth_unstable(MAX_NAMES - KEPT_FOR_BYTES - 1).1;
         self.0.retain(|_, (_, it)| it.requests() > median || it.bytes() > few_bytes);
     }
 

@@ -40,7 +40,7 @@ const MANY_SIBLINGS: usize = 10;
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
 /// The size of each ranking in `Top`: it lists this many names by requests, plus this many by bytes.
-const MOST_LISTED: usize = 100;
+const MAX_LISTED: usize = 100;
 
 /// The kind of a client's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,9 +186,9 @@ impl Usage {
         siblings.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         Top {
             covers: (now - first_period(now)).max(Duration::from_secs(1)),
-            buckets: Busiest::top(tables.periods.iter().map(|period| &period.buckets), MOST_LISTED),
-            keys: Busiest::top(tables.periods.iter().map(|period| &period.keys), MOST_LISTED),
-            tokens: Busiest::top(tables.periods.iter().map(|period| &period.tokens), MOST_LISTED),
+            buckets: Busiest::top(tables.periods.iter().map(|period| &period.buckets), MAX_LISTED),
+            keys: Busiest::top(tables.periods.iter().map(|period| &period.keys), MAX_LISTED),
+            tokens: Busiest::top(tables.periods.iter().map(|period| &period.tokens), MAX_LISTED),
             siblings,
         }
     }
@@ -257,7 +257,7 @@ impl UsageTables {
 
     fn list_siblings(&mut self, hash: u64, key: ManySiblings) {
         self.siblings.insert(hash, key);
-        if self.siblings.len() > MOST_LISTED {
+        if self.siblings.len() > MAX_LISTED {
             let fewest = self.siblings.iter().min_by_key(|(_, it)| it.count).map(|(hash, _)| *hash);
             self.siblings.retain(|hash, _| Some(*hash) != fewest);
         }

@@ -24,7 +24,7 @@ fn requests(usage: &Usage) -> BTreeMap<String, f64> {
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_is_counted_exactly_among_many_others_and_for_one_minute() {
     let usage = Usage::default();
-    for i in 0..40 * busiest::MOST_NAMES {
+    for i in 0..40 * busiest::MAX_NAMES {
         use_key(&usage, ("b", &format!("cold-{i}")), 1);
         if i % 64 == 0 {
             use_key(&usage, ("b", "hot"), 1);
@@ -34,7 +34,7 @@ async fn a_hot_key_is_counted_exactly_among_many_others_and_for_one_minute() {
     let Top { covers, buckets, keys, .. } = usage.top();
     assert_eq!(covers, Duration::from_secs(40));
     assert_eq!((keys[0].0.key.as_bytes(), keys[0].1.writes), (&b"hot"[..], 320));
-    assert_eq!((keys.len(), buckets[0].1.written_bytes), (MOST_LISTED, 208_000));
+    assert_eq!((keys.len(), buckets[0].1.written_bytes), (MAX_LISTED, 208_000));
     advance(MINUTE).await;
     assert!(usage.top().keys.is_empty());
 }
@@ -55,10 +55,10 @@ async fn further_buckets_share_a_series_until_an_idle_one_makes_room() {
 #[tokio::test(start_paused = true)]
 async fn a_key_is_listed_while_it_has_many_siblings() {
     let usage = Usage::default();
-    (0..2 * MOST_LISTED).for_each(|i| use_key(&usage, ("b", &format!("k{i}")), MANY_SIBLINGS));
+    (0..2 * MAX_LISTED).for_each(|i| use_key(&usage, ("b", &format!("k{i}")), MANY_SIBLINGS));
     use_key(&usage, ("b", "cart"), 40);
     let listed = usage.top().siblings;
-    assert_eq!((listed.len(), listed[0].1), (MOST_LISTED, 40));
+    assert_eq!((listed.len(), listed[0].1), (MAX_LISTED, 40));
     use_key(&usage, ("b", "cart"), 1);
     assert_eq!(usage.top().siblings[0].1, MANY_SIBLINGS);
     advance(SIBLINGS_LISTED_FOR).await;
@@ -72,12 +72,12 @@ async fn one_large_request_is_listed_among_many_small_ones() {
         (Bucket::new("films").expect("valid"), Key::new("k".to_owned()).expect("valid"));
     let (kind, bytes, token) = (UseKind::Read, 1 << 20, Some("cinema"));
     usage.count(&KeyUse { kind, bucket: &bucket, key: Some(&key), bytes, siblings: None, token });
-    for i in 0..10 * busiest::MOST_NAMES {
+    for i in 0..10 * busiest::MAX_NAMES {
         (0..2 + i % 5).for_each(|_| use_key(&usage, (&format!("b{i}"), "k"), 1));
     }
     let Top { buckets, keys, tokens, .. } = usage.top();
     let traffic = Traffic { reads: 1, read_bytes: bytes, ..Traffic::default() };
-    assert_eq!(buckets[MOST_LISTED..], [(bucket.clone(), traffic)]);
-    assert_eq!(keys[MOST_LISTED..], [(KeyPath { bucket, key }, traffic)]);
+    assert_eq!(buckets[MAX_LISTED..], [(bucket.clone(), traffic)]);
+    assert_eq!(keys[MAX_LISTED..], [(KeyPath { bucket, key }, traffic)]);
     assert_eq!(tokens, [("cinema".to_owned(), traffic)]);
 }

@@ -11,7 +11,7 @@ const HEADER: &str = "starling-session";
 
 /// The client abandons a session after this many failures in a row. If the session has seen a write that was then lost
 /// with a disk, its requests would keep failing.
-const MOST_FAILURES: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 
 pub(super) struct OpenSession {
     id: u64,
@@ -92,7 +92,7 @@ impl Client<'_> {
         } else {
             session.failures += 1;
         }
-        if session.failures < MOST_FAILURES {
+        if session.failures < MAX_FAILURES {
             self.sessions.insert(self.session_name(key).into(), session);
         }
     }

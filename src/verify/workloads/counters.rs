@@ -25,7 +25,7 @@ const KEYS: u64 = 2;
 
 /// A key keeps only 128 receipts to detect duplicates. Each retried write uses up one, and the active senders need the
 /// rest. So if a key has more retried writes than this, the check tolerates increments that were counted twice.
-const MOST_REPEATED: usize = 64;
+const MAX_REPEATED: usize = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -105,7 +105,7 @@ impl<'a> KeyEdits<'a> {
             removed.for_each(|element| removes.entry(element).or_default().push(write));
         }
         let repeated = writes().filter(|it| it.operation.may_have_written() && !is_sent_once(it));
-        Self { adds, removes, counts_once: repeated.count() <= MOST_REPEATED }
+        Self { adds, removes, counts_once: repeated.count() <= MAX_REPEATED }
     }
 
     /// Finds a part of a read that the edits don't explain. Also returns the edit that contradicts it, if any.

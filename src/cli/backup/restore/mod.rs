@@ -100,7 +100,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let backup = consent::choose(&target, args.backup.as_deref()).await?;
     let documents = BackupDocuments::read(&target, &backup, &args.part.without).await?;
     let (began, plan) = (Instant::now(), documents.plan.clone());
-    plan.tell_dropping();
+    plan.warn_of_drops();
     for gap in coverage::gaps(&plan) {
         tell!("starling: acknowledged writes may be missing: {gap}");
     }

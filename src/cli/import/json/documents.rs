@@ -32,13 +32,14 @@ fn part_of_key(fields: &Fields<'_>, key: &str) -> anyhow::Result<String> {
 }
 
 fn without_key(fields: &Fields<'_>, key: &str) -> WrongUsage {
-    let mut told = format!("there is no field {key:?}; there are {}", fields.names());
+    let mut message = format!("there is no field {key:?}; there are {}", fields.names());
     let is_list = |value: &RawValue| value.get().starts_with('[') && value.get().contains('{');
     // Many programs wrap their list of results in an object.
     if let Some((name, _)) = fields.0.iter().find(|(_, value)| is_list(value)) {
-        told += &format!(". If the objects are in {name}, take them out first: jq -c '.{name}[]'");
+        message +=
+            &format!(". If the objects are in {name}, take them out first: jq -c '.{name}[]'");
     }
-    WrongUsage(told)
+    WrongUsage(message)
 }
 
 #[cfg(test)]

@@ -53,8 +53,8 @@ pub(super) fn entry(text: &[u8]) -> anyhow::Result<Entry> {
         return Err(anyhow!("it is not a line of an export: {why}"));
     }
     let names = fields.names();
-    let told = format!("name the field with the keys: --key FIELD; there are {names}");
-    Err(WrongUsage(told).into())
+    let message = format!("name the field with the keys: --key FIELD; there are {names}");
+    Err(WrongUsage(message).into())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use super::fields::Fields;
 
 /// The maximum nesting depth of objects and arrays.
-const MOST_DEPTH: usize = 128;
+const MAX_DEPTH: usize = 128;
 
 /// The types of DynamoDB's attributes.
 const ATTRIBUTE_TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
@@ -126,7 +126,7 @@ impl Plain {
 
     fn go_deeper(&mut self) -> anyhow::Result<()> {
         self.depth += 1;
-        ensure!(self.depth <= MOST_DEPTH, "JSON is nested deeper than {MOST_DEPTH} levels");
+        ensure!(self.depth <= MAX_DEPTH, "JSON is nested deeper than {MAX_DEPTH} levels");
         Ok(())
     }
 }
@@ -224,7 +224,7 @@ mod tests {
     fn deeply_nested_json_is_rejected() {
         let deep = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
         let read = |text: &str| json(serde_json::from_str(text).expect("JSON"));
-        assert!(read(&deep(MOST_DEPTH - 1)).is_ok());
+        assert!(read(&deep(MAX_DEPTH - 1)).is_ok());
         assert!(read(&deep(100_000)).is_err());
     }
 }

@@ -172,8 +172,8 @@ impl Values {
         if error.is_eof() {
             return anyhow!("line {line}: the value that begins here does not end");
         }
-        let told = self.input.bare_word().unwrap_or_else(|| error.to_string());
-        let why = told.split(" at line ").next().unwrap_or(&told);
+        let message = self.input.bare_word().unwrap_or_else(|| error.to_string());
+        let why = message.split(" at line ").next().unwrap_or(&message);
         anyhow!("line {}: {why}", self.input.line)
     }
 }

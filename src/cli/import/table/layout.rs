@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 
 use super::footer::{FooterVerdict, Profile};
 use super::typed::{ColumnTypes, TableKind, TypedColumns};
-use super::{Header, MOST_SEARCHED, Row, Rows, short, trim};
+use super::{Header, MAX_SEARCHED, Row, Rows, short, trim};
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
 use crate::import::counted;
@@ -118,7 +118,7 @@ impl Layout {
             let row = row?;
             let rest = layout.all_rows.saturating_sub(number);
             let entry = layout.entry(&row).map_err(|error| {
-                if number == 0 || rest > MOST_SEARCHED {
+                if number == 0 || rest > MAX_SEARCHED {
                     return error;
                 }
                 anyhow!("{error}. If the table ends above it, use --skip-footer {rest}")
@@ -189,7 +189,7 @@ impl<'a> RowSurvey<'a> {
             }
             survey.rows += 1;
             survey.last.push_back(row);
-            if survey.last.len() > MOST_SEARCHED {
+            if survey.last.len() > MAX_SEARCHED {
                 survey.pass_row();
             }
         }

@@ -20,7 +20,7 @@ use crate::exit::WrongUsage;
 
 /// How many rows are searched at the start for the header, and at the end for a footer. Many tables have a title above
 /// the header, or totals below the data.
-const MOST_SEARCHED: usize = 20;
+const MAX_SEARCHED: usize = 20;
 
 /// A row as it is written.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl Header {
 
 /// The first rows, as far as they can be read.
 fn first_of(rows: Rows) -> Vec<Row> {
-    rows.map_while(Result::ok).take(MOST_SEARCHED).collect()
+    rows.map_while(Result::ok).take(MAX_SEARCHED).collect()
 }
 
 fn is_similar(one: &str, other: &str) -> bool {

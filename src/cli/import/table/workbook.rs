@@ -26,7 +26,7 @@ use crate::output::tell;
 const DIGITS: usize = 15;
 
 /// 2^53: up to here, an `f64` represents every integer exactly.
-const MOST_EXACT: f64 = 9_007_199_254_740_992.0;
+const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
 const SECONDS_OF_DAY: f64 = 86_400.0;
 
@@ -158,7 +158,7 @@ fn text(cell: &Data) -> String {
 }
 
 fn number_text(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() <= MOST_EXACT {
+    if number.fract() == 0.0 && number.abs() <= MAX_EXACT {
         return format!("{number:.0}");
     }
     let rounded = format!("{number:.*e}", DIGITS - 1);

@@ -21,7 +21,7 @@ const SAMPLE_BYTES: usize = 1 << 20;
 const COUNTRIES: [&[u8]; 3] = [b"pl", b"ru", b"jp"];
 
 /// How many encodings an error shows.
-const MOST_SHOWN: usize = 4;
+const MAX_SHOWN: usize = 4;
 
 /// Encoding statistics of a whole text.
 #[derive(Default)]
@@ -115,7 +115,7 @@ impl Survey {
                 readings.push((encoding.name(), reading));
             }
         }
-        let readings = readings.iter().take(MOST_SHOWN);
+        let readings = readings.iter().take(MAX_SHOWN);
         let readings: Vec<String> =
             readings.map(|(name, reading)| format!("{reading} ({name})")).collect();
         Err(WrongUsage(format!(

@@ -176,9 +176,10 @@ impl Failure {
     }
 
     /// Converts the failure to a response with a problem document.
-    pub fn into_answer(self, told: ErrorContext<'_>) -> Answer {
+    pub fn into_answer(self, error_context: ErrorContext<'_>) -> Answer {
         let about = self.code().about();
-        let body = serde_json::to_vec(&self.problem(told)).expect("no maps with odd keys in it");
+        let body =
+            serde_json::to_vec(&self.problem(error_context)).expect("no maps with odd keys in it");
         let cause = *self.0;
         let mut answer = Answer::new(Payload::from(body));
         *answer.status_mut() = about.status;
@@ -215,7 +216,7 @@ impl Failure {
     }
 
     /// The problem document.
-    pub fn problem<'a>(&'a self, told: ErrorContext<'a>) -> Problem<'a> {
+    pub fn problem<'a>(&'a self, error_context: ErrorContext<'a>) -> Problem<'a> {
         let cause = &*self.0;
         let about = cause.code.about();
         let replicas = cause.replicas.as_ref().map(|replicas| replicas.iter());
@@ -225,8 +226,8 @@ impl Failure {
             status: about.status.as_u16(),
             detail: (&cause.detail).into(),
             code: about.name.into(),
-            request_id: told.request_id.as_str().into(),
-            maybe_applied: told.is_write.then_some(cause.maybe_applied),
+            request_id: error_context.request_id.as_str().into(),
+            maybe_applied: error_context.is_write.then_some(cause.maybe_applied),
             required: cause.acks.map(|acks| acks.required),
             acknowledged: cause.acks.map(|acks| acks.got),
             replicas: replicas.map(|all| all.map(ReplicaView::from).collect()),

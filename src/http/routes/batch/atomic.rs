@@ -36,7 +36,7 @@ pub async fn run(
     let (mut prepared, mut begun) = (Vec::new(), Vec::new());
     let mut terms = requested.atomic_terms();
     for (index, operation) in operations.iter().enumerate() {
-        judge(requested, first, operation).map_err(with_place(index))?;
+        authorize(requested, first, operation).map_err(with_place(index))?;
     }
     requested.admit(operations)?;
     for (index, operation) in operations.iter().enumerate() {
@@ -136,7 +136,7 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
 }
 
 /// Checks that an operation is in the bucket of the first one, and that the caller may do it.
-fn judge(
+fn authorize(
     requested: &Requested<'_>,
     first: &Operation<'_>,
     operation: &Operation<'_>,
@@ -145,7 +145,7 @@ fn judge(
         let detail = "all operations of an atomic batch have to be in one exact bucket";
         return Err(Failure::new(Code::NotExact, detail));
     }
-    requested.judge(operation)
+    requested.authorize(operation)
 }
 
 /// Converts an operation into the node's type. `terms` has the options of the whole batch. Its session is replaced if

@@ -46,7 +46,7 @@ const LIMITED_READS_AT_ONCE: usize = 8;
 
 /// The maximum number of writes with an `idempotency_key` that a batch may send to one document. A document remembers
 /// only `MOST_RECEIPTS` idempotency keys, and half of those are left for other clients.
-const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
+const MAX_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 
 /// Carries out a batch.
 ///
@@ -95,9 +95,9 @@ fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure
         let count = counts.entry(name).or_default();
         *count += 1;
         let sender = operation.said.sender.as_deref();
-        let (what, advice) = if *count == MOST_WRITES_OF_A_DOCUMENT + 1 {
+        let (what, advice) = if *count == MAX_WRITES_OF_A_DOCUMENT + 1 {
             let what =
-                format!("more than {MOST_WRITES_OF_A_DOCUMENT} writes with an idempotency_key");
+                format!("more than {MAX_WRITES_OF_A_DOCUMENT} writes with an idempotency_key");
             (what, "Join them into one write, or send several batches")
         } else if sender.is_some_and(|sender| !senders.insert((name, sender))) {
             ("two writes with the same sender".into(), "Give each its own sender, or none")

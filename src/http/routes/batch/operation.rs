@@ -26,7 +26,7 @@ use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
 /// The most bytes of a value's type and encoding.
-const MOST_TYPE_BYTES: usize = 48 << 10;
+const MAX_TYPE_BYTES: usize = 48 << 10;
 
 /// The parsed parameters of a batch.
 pub struct Requested<'a> {
@@ -138,8 +138,9 @@ impl<'a> Requested<'a> {
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
             let _parsing = self.room_to_parse(operation).await;
-            let admitted =
-                self.judge(operation).and_then(|()| self.admit(std::slice::from_ref(operation)));
+            let admitted = self
+                .authorize(operation)
+                .and_then(|()| self.admit(std::slice::from_ref(operation)));
             let (expected, wanted) = match admitted.and_then(|()| expected_by(operation)) {
                 Ok(expected) => {
                     let wanted = self.wanted(operation, &expected, session);
@@ -208,15 +209,15 @@ impl<'a> Requested<'a> {
     }
 
     /// Checks the caller's rights for an operation.
-    pub(super) fn judge(&self, operation: &Operation<'_>) -> Result<(), Failure> {
+    pub(super) fn authorize(&self, operation: &Operation<'_>) -> Result<(), Failure> {
         let path = path(operation)?;
         let right = if operation.is_read() { Right::Read } else { Right::Write };
-        self.app.judge_operation(self.call, right, &path.bucket)?;
-        self.app.judge_keys(self.call, path.key.as_bytes())
+        self.app.authorize_operation(self.call, right, &path.bucket)?;
+        self.app.authorize_keys(self.call, path.key.as_bytes())
     }
 
     /// Checks and charges the token's and the bucket's limits for these operations as one unit. They must all be in one
-    /// bucket. Call this after [`Self::judge`], so that no stranger uses up a bucket's rates. Call it before
+    /// bucket. Call this after [`Self::authorize`], so that no stranger uses up a bucket's rates. Call it before
     /// [`Self::wanted`], so that invalid operations are paid for too.
     pub(super) fn admit(&self, operations: &[Operation<'_>]) -> Result<(), Failure> {
         let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
@@ -234,7 +235,7 @@ impl<'a> Requested<'a> {
         if operations.iter().any(stores) { limiter.check_quota(&bucket) } else { Ok(()) }
     }
 
-    /// Converts an operation that has passed [`Self::judge`] into a read or a write. If `session` is given, it replaces
+    /// Converts an operation that has passed [`Self::authorize`] into a read or a write. If `session` is given, it replaces
     /// the operation's session token.
     pub(super) fn wanted(
         &self,
@@ -242,9 +243,9 @@ impl<'a> Requested<'a> {
         expected: &Both<'_>,
         session: Option<&str>,
     ) -> Result<Wanted, Failure> {
-        let said = &operation.said;
-        let lifespan = lifespan(said)?;
-        if operation.is_read() && (said.idempotency_key.is_some() || said.sender.is_some()) {
+        let parsed = &operation.said;
+        let lifespan = lifespan(parsed)?;
+        if operation.is_read() && (parsed.idempotency_key.is_some() || parsed.sender.is_some()) {
             let detail = "idempotency_key and sender are for writes; leave them out of a GET";
             return Err(Failure::new(Code::InvalidRequest, detail));
         }
@@ -253,7 +254,7 @@ impl<'a> Requested<'a> {
         let terms = if operation.is_read() { reading } else { writing };
         let mut terms =
             terms.clone().expect("there are terms for each kind of operation in the batch");
-        if let Some(token) = session.or(said.session.as_deref()) {
+        if let Some(token) = session.or(parsed.session.as_deref()) {
             terms.freshness.session =
                 Some(kv::session(&*self.app.service, token, &path.bucket, Some(&path.key))?);
         }
@@ -262,7 +263,7 @@ impl<'a> Requested<'a> {
                 "the deadline had passed when it was this operation's turn; nothing was done";
             return Err(Failure::new(Code::Timeout, detail));
         }
-        let (method, content) = match said.method {
+        let (method, content) = match parsed.method {
             BatchMethod::Get => {
                 return Ok(Wanted::Read(Get { path, version: None, with_bodies: true, terms }));
             }
@@ -271,42 +272,42 @@ impl<'a> Requested<'a> {
             BatchMethod::Delete => (Method::DELETE, Content::Tombstone),
         };
         self.app.limiter.check_type(self.call, &path.bucket, &content)?;
-        let seen = kv::seen(self.app, said.context.as_deref(), &path)?;
+        let seen = kv::seen(self.app, parsed.context.as_deref(), &path)?;
         let conditions = preconditions::for_write(expected);
-        let sender = kv::sender("sender", said.sender.as_deref())?;
+        let sender = kv::sender("sender", parsed.sender.as_deref())?;
         let mutation = Mutation { path, content, seen, conditions };
         let mut write = Box::new(Write { sender, lifespan, ..Write::new(mutation, terms) });
-        if said.method == BatchMethod::Post {
+        if parsed.method == BatchMethod::Post {
             kv::make_edit(&mut write, operation.value.clone())?;
         }
         let sent = (&write.mutation.content, write.lifespan);
         let named = |key: &str| kv::named(("idempotency_key", key.as_bytes()), &method, sent);
-        write.intent = said.idempotency_key.as_deref().map(named).transpose()?;
+        write.intent = parsed.idempotency_key.as_deref().map(named).transpose()?;
         Ok(Wanted::Write(write))
     }
 
     fn value(&self, operation: &Operation<'_>) -> Result<Value, Failure> {
-        let Operation { said, value, .. } = operation;
+        let Operation { said: parsed, value, .. } = operation;
         let max_bytes = self.app.limits.max_value_bytes;
         if value.len() > max_bytes {
             return Err(body::too_large(max_bytes));
         }
-        let usual = match (&said.text, said.json) {
+        let usual = match (&parsed.text, parsed.json) {
             (Some(_), _) => Some(TEXT_TYPE),
             (None, Some(_)) => Some("application/json"),
             (None, None) => None,
         };
-        let content_type = said.content_type.as_deref().or(usual);
+        let content_type = parsed.content_type.as_deref().or(usual);
         let texts = [
             header_text("content_type", content_type)?,
-            header_text("content_encoding", said.content_encoding.as_deref())?,
+            header_text("content_encoding", parsed.content_encoding.as_deref())?,
         ];
-        if texts.iter().flatten().map(|text| text.len()).sum::<usize>() > MOST_TYPE_BYTES {
+        if texts.iter().flatten().map(|text| text.len()).sum::<usize>() > MAX_TYPE_BYTES {
             let detail = "content_type and content_encoding have at most 48 KiB together, as the headers of a request have";
             return Err(Failure::new(Code::HeadersTooLarge, detail));
         }
         let mut names = Vec::new();
-        for (name, text) in said.meta.iter().flatten() {
+        for (name, text) in parsed.meta.iter().flatten() {
             names.push((meta_name(name)?, header_text(name, Some(text))?.unwrap_or_default()));
         }
         let meta = names.iter().map(|(name, text)| (name.as_str(), *text)).collect();
@@ -316,14 +317,14 @@ impl<'a> Requested<'a> {
 
 /// Parses an operation's preconditions.
 pub(super) fn expected_by<'a>(operation: &'a Operation<'a>) -> Result<Both<'a>, Failure> {
-    let said = &operation.said;
-    preconditions::of_texts(said.if_match.as_deref(), said.if_none_match.as_deref())
+    let parsed = &operation.said;
+    preconditions::of_texts(parsed.if_match.as_deref(), parsed.if_none_match.as_deref())
 }
 
-fn lifespan(said: &BatchOperation<'_>) -> Result<Lifespan, Failure> {
-    match said.ttl.as_deref() {
+fn lifespan(parsed: &BatchOperation<'_>) -> Result<Lifespan, Failure> {
+    match parsed.ttl.as_deref() {
         None => Ok(Lifespan::default()),
-        Some(ttl) if matches!(said.method, BatchMethod::Put | BatchMethod::Post) => {
+        Some(ttl) if matches!(parsed.method, BatchMethod::Put | BatchMethod::Post) => {
             parameters::lifespan("ttl", ttl)
         }
         Some(_) => Err(parameters::ttl_of_no_put("ttl")),

@@ -243,7 +243,7 @@ fn put_found(
             revision: got.exact.map(|read| read.revision),
             bytes: value.body.len(),
             content_type: kv::type_of(value).into(),
-            content_encoding: kv::said(&value.content_encoding).map(Cow::from),
+            content_encoding: kv::non_empty(&value.content_encoding).map(Cow::from),
             meta: meta.collect(),
             value: String::new(),
         };

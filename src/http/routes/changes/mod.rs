@@ -37,7 +37,7 @@ pub async fn follow(
     let (mut follow, wait) = options::parse(app, call)?;
     call.timeout = follow.timeout;
     follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
-    app.judge_keys(call, &follow.prefix)?;
+    app.authorize_keys(call, &follow.prefix)?;
     let (meter, with_values) = (PageMeter::new(app, call, &follow.bucket), follow.with_values);
     let mut follower = app.service.follow(follow)?;
     let mut answer = if is_stream {

@@ -8,10 +8,10 @@ use starling_node::operation::ListAnswer;
 use starling_protocol::causality::{Value, Version};
 
 /// Longer values are not searched, because parsing them needs several times their size.
-const MOST_VALUE_BYTES: usize = 256 << 10;
+const MAX_VALUE_BYTES: usize = 256 << 10;
 
 /// How many elements of an array are searched for a field inside them.
-const MOST_ELEMENTS: usize = 8;
+const MAX_ELEMENTS: usize = 8;
 
 /// A page with values.
 pub(super) struct Sample(pub(super) ListAnswer);
@@ -22,7 +22,7 @@ impl Sample {
     }
 
     fn searched(&self) -> impl Iterator<Item = &str> {
-        self.values().filter(|value| value.body.len() <= MOST_VALUE_BYTES).filter_map(json_of)
+        self.values().filter(|value| value.body.len() <= MAX_VALUE_BYTES).filter_map(json_of)
     }
 
     /// The strings in a field of the values. An array gives its elements.
@@ -109,7 +109,7 @@ fn search(json: &str, steps: &[String]) -> Option<Meant> {
     if let Ok(at) = step.parse::<usize>() {
         return Some(below(&at.to_string(), search(elements.get(at)?, rest)?));
     }
-    let first = elements.into_iter().take(MOST_ELEMENTS).enumerate();
+    let first = elements.into_iter().take(MAX_ELEMENTS).enumerate();
     first.filter(|(_, json)| json.starts_with('{')).find_map(|(at, json)| {
         Some(below(&at.to_string(), Meant { is_in_array: true, ..search(json, steps)? }))
     })

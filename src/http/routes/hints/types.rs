@@ -12,7 +12,7 @@ use starling_node::operation::QueryParts;
 use starling_types::{IndexName, Order};
 
 /// The most variants of a query that are tried. Four numbers have this many.
-const MOST_VARIANTS: usize = 15;
+const MAX_VARIANTS: usize = 15;
 
 /// The JSON bounds of the strings that begin like a number.
 const NUMERIC_STRINGS: [&str; 2] = [r#""-""#, r#"":""#];
@@ -136,7 +136,7 @@ impl<'a> Conditions<'a> {
             }
         }
         all.sort_by_key(|variant| variant.changes.len());
-        all.into_iter().skip(1).take(MOST_VARIANTS).collect()
+        all.into_iter().skip(1).take(MAX_VARIANTS).collect()
     }
 
     fn other_range(&self) -> Option<OtherRange> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 
-use super::write::{done, heed_date, prepare, take_body, value_head};
+use super::write::{apply_unmodified_since, done, prepare, take_body, value_head};
 use crate::message::answer::{self, Answer};
 use crate::message::error::{Code, Failure};
 use crate::request::app::{App, Call};
@@ -36,7 +36,7 @@ pub async fn edit(
     make_edit(&mut write, source.clone())?;
     drop(parsing);
     take_body(app, call, &mut write, source.clone())?;
-    heed_date(app, &head.headers, &mut write).await?;
+    apply_unmodified_since(app, &head.headers, &mut write).await?;
     let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
     let wrote = usage::write(app, call, write).await;
     let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source, has_conditions))?;

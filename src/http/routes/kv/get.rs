@@ -280,14 +280,14 @@ fn put_date(headers: &mut HeaderMap, got: &GetAnswer) {
 
 /// Adds the stored type, encoding and metadata as headers. Skips invalid header values, which this API never stores.
 fn put_metadata(headers: &mut HeaderMap, value: &Value) {
-    let content_type = match said(&value.content_type) {
+    let content_type = match non_empty(&value.content_type) {
         None => Ok(HeaderValue::from_static(DEFAULT_TYPE)),
         Some(content_type) => HeaderValue::from_str(content_type),
     };
     if let Ok(content_type) = content_type {
         headers.insert(CONTENT_TYPE, content_type);
     }
-    if let Some(Ok(encoding)) = said(&value.content_encoding).map(HeaderValue::from_str) {
+    if let Some(Ok(encoding)) = non_empty(&value.content_encoding).map(HeaderValue::from_str) {
         headers.insert(CONTENT_ENCODING, encoding);
     }
     for (name, value) in value.shown_meta() {
@@ -299,6 +299,6 @@ fn put_metadata(headers: &mut HeaderMap, value: &Value) {
 }
 
 /// A value's type or encoding; an empty text counts as none.
-pub fn said(text: &Option<Text>) -> Option<&str> {
+pub fn non_empty(text: &Option<Text>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }

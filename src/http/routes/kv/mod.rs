@@ -17,7 +17,7 @@ use starling_node::operation::{Freshness, RequestOptions, Service, Session, Toke
 use starling_types::{Bucket, Key, Level};
 
 pub use edit::{edit, explain_edit, make_edit};
-pub use get::{get, not_found, said, unmodified};
+pub use get::{get, non_empty, not_found, unmodified};
 pub use idempotency::{intent_of_batch, named, sender};
 pub use siblings::{describe, put_into, type_of};
 pub use touch::touch;

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue};
 use memchr::memmem;
 use serde::Serialize;
 
-use super::get::{DEFAULT_TYPE, said};
+use super::get::{DEFAULT_TYPE, non_empty};
 use crate::message::accept;
 use crate::message::answer::{self, Answer, Payload, Piece};
 use crate::message::late::LateJson;
@@ -38,7 +38,9 @@ pub fn describe(version: &Version) -> Sibling {
         version: version.dot().to_string(),
         deleted: value.is_none(),
         content_type: value.map(|value| type_of(value).to_owned()),
-        content_encoding: value.and_then(|value| said(&value.content_encoding)).map(str::to_owned),
+        content_encoding: value
+            .and_then(|value| non_empty(&value.content_encoding))
+            .map(str::to_owned),
         meta: meta.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         modified: answer::rfc3339(version.stamp().wall_ms()),
         written: value.and_then(Value::written).map(ToString::to_string),
@@ -49,7 +51,7 @@ pub fn describe(version: &Version) -> Sibling {
 
 /// The type that a value is shown with.
 pub fn type_of(value: &Value) -> &str {
-    said(&value.content_type).unwrap_or(DEFAULT_TYPE)
+    non_empty(&value.content_type).unwrap_or(DEFAULT_TYPE)
 }
 
 /// The JSON form; the caller sets the status.
@@ -116,7 +118,7 @@ fn part_head(version: &Version) -> String {
     match version.value() {
         None => line("Starling-Deleted", "true"),
         Some(value) => {
-            if let Some(encoding) = said(&value.content_encoding) {
+            if let Some(encoding) = non_empty(&value.content_encoding) {
                 line("Content-Encoding", encoding);
             }
             for (name, value) in value.shown_meta() {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::before::{self, Wanted};
 use super::get::not_found;
 use super::idempotency::intent;
-use super::write::{done, heed_date, prepare};
+use super::write::{apply_unmodified_since, done, prepare};
 use crate::message::answer::Answer;
 use crate::message::error::{Code, Failure};
 use crate::message::parameters::RawParameters;
@@ -54,11 +54,11 @@ pub async fn touch(
     let date_s = preconditions::unmodified_since(&head.headers);
     let bucket = app.service.bucket(&write.mutation.path.bucket)?;
     if bucket.exact {
-        heed_date(app, &head.headers, &mut write).await?;
+        apply_unmodified_since(app, &head.headers, &mut write).await?;
         return touch_exact(app, call, write).await.map(done);
     }
     if bucket.documents {
-        heed_date(app, &head.headers, &mut write).await?;
+        apply_unmodified_since(app, &head.headers, &mut write).await?;
         return touch_document(app, call, write).await.map(done);
     }
     for tries in 1.. {

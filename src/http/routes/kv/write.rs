@@ -46,7 +46,7 @@ pub async fn put(
     // Read the body last, so that a request with invalid headers is rejected before the client sends its body.
     let bytes = body.read(app.limits.max_value_bytes).await?;
     take_body(app, call, &mut write, bytes)?;
-    heed_date(app, &head.headers, &mut write).await?;
+    apply_unmodified_since(app, &head.headers, &mut write).await?;
     Ok(done(usage::write(app, call, write).await?))
 }
 
@@ -82,7 +82,7 @@ pub async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut write = prepare(app, call, path, tombstone)?;
     let (head, content) = (call.head, &write.mutation.content);
     write.intent = intent(&head.headers, &head.method, content, write.lifespan)?;
-    heed_date(app, &head.headers, &mut write).await?;
+    apply_unmodified_since(app, &head.headers, &mut write).await?;
     Ok(done(usage::write(app, call, write).await?))
 }
 
@@ -105,7 +105,7 @@ pub(super) fn prepare(
 }
 
 /// Adds the condition that `If-Unmodified-Since` stands for.
-pub(super) async fn heed_date(
+pub(super) async fn apply_unmodified_since(
     app: &App,
     headers: &HeaderMap,
     write: &mut Write,

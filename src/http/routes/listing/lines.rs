@@ -147,14 +147,14 @@ impl Lines {
     }
 
     fn last_line(&self, failure: Option<&Failure>) -> Payload {
-        let told =
+        let error_context =
             ErrorContext { request_id: &self.listing.list.terms.request_id, is_write: false };
         let next = self.listing.list.cursor.clone().filter(|_| failure.is_some());
         let end = EndOfKeys {
             next,
             session: self.session.clone(),
             hint: self.hint.clone(),
-            error: failure.map(|failure| failure.problem(told)),
+            error: failure.map(|failure| failure.problem(error_context)),
         };
         let end = serde_json::to_string(&end).expect("it has string keys only");
         Payload::from(end + "\n")

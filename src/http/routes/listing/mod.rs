@@ -74,7 +74,7 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
     let (ListOptions { selection, limit, with_values, cursor }, is_unrepaired) =
         options.parse(bucket)?;
-    app.judge_keys(call, &selection.prefix)?;
+    app.authorize_keys(call, &selection.prefix)?;
     let mut terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
     terms.freshness.is_unrepaired = is_unrepaired;
     respond(

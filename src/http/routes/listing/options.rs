@@ -14,7 +14,7 @@ use starling_types::{Bucket, IndexName, Order};
 /// How many keys a page has if the client does not say.
 const DEFAULT_LIMIT: usize = 100;
 /// The maximum number of keys in a page.
-const MOST_KEYS: usize = 1_000;
+const MAX_KEYS: usize = 1_000;
 
 /// The names of each option: as a parameter and as a header.
 const NAMES: [[&str; 2]; 7] = [
@@ -177,8 +177,8 @@ fn decode(Given { name, text }: &Given<'_>) -> Result<Bytes, Failure> {
 fn parse_limit(Given { name, text }: &Given<'_>) -> Result<usize, Failure> {
     let is_number = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let limit = is_number.then(|| text.parse().ok()).flatten();
-    limit.filter(|limit| (1..=MOST_KEYS).contains(limit)).ok_or_else(|| {
-        let detail = format!("{name} is a whole number from 1 to {MOST_KEYS}");
+    limit.filter(|limit| (1..=MAX_KEYS).contains(limit)).ok_or_else(|| {
+        let detail = format!("{name} is a whole number from 1 to {MAX_KEYS}");
         Failure::new(Code::InvalidParameter, detail)
     })
 }

@@ -27,7 +27,7 @@ use crate::peers::calls::Outgoing;
 use crate::replica::{Disposal, former_of_this};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::Behind;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use crate::transfer::roles::RolesError;
 use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
@@ -43,12 +43,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 /// The purge numbers reported by the peers that have the same cluster state as this node.
-struct ToldPurges<'a> {
+struct ReportedPurges<'a> {
     layout: &'a Layout,
     by_node: BTreeMap<NodeId, PurgeNumbers>,
 }
 
-impl ToldPurges<'_> {
+impl ReportedPurges<'_> {
     /// The current and promised purge numbers of each of the vnode's other replicas; `None` for a replica that has not
     /// responded.
     fn of(&self, vnode: VnodeId) -> Vec<Option<(PurgeNumber, PurgeNumber)>> {
@@ -99,7 +99,7 @@ impl Restoration {
         let (runtime, past) = (&self.parts.runtime, &self.greetings.past);
         while !runtime.phase.borrow().is_over() {
             if are_too_many_behind(&self.greetings) {
-                runtime.say(TOO_MANY_BEHIND);
+                runtime.set_start_reason(TOO_MANY_BEHIND);
             } else if !matches!(past.behind(), Some(Behind::Found(_))) || self.try_to_sort().await?
             {
                 break;
@@ -131,9 +131,10 @@ impl Restoration {
     /// try again.
     async fn try_to_sort(&self) -> Result<bool, StartError> {
         let layout = self.parts.layout.get().expect("the layout is set before greetings begin");
-        let told = self.ask_all(&layout).await;
-        let is_sound =
-            |peer: &&Arc<Peer>| told.by_node.get(&peer.id).is_some_and(|told| !told.is_behind);
+        let purges = self.ask_all(&layout).await;
+        let is_sound = |peer: &&Arc<Peer>| {
+            purges.by_node.get(&peer.id).is_some_and(|purges| !purges.is_behind)
+        };
         let has_majority =
             voting_peers(&layout).filter(is_sound).count() > layout.state.voters().count() / 2;
         // Hold this lock so that the node can't adopt another cluster state meanwhile.
@@ -141,13 +142,13 @@ impl Restoration {
         if self.parts.layout.is_past(&layout.stamp) || self.parts.runtime.phase.borrow().is_over() {
             return Ok(false);
         }
-        if has_majority && self.sort(&told).await? {
+        if has_majority && self.sort(&purges).await? {
             let sorted = Some(Behind::Sorted(layout.stamp));
             self.greetings.past.change(|lineage| lineage.behind = sorted).await?;
             return Ok(true);
         }
         let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
-        self.parts.runtime.say(&format!(
+        self.parts.runtime.set_start_reason(&format!(
             "the data directory is an older copy, and has to receive the present data; waiting for {}. If all nodes run \
              on copies, start each with `--new-cluster NAME`",
             silent.collect::<Vec<_>>().join(", ")
@@ -157,7 +158,7 @@ impl Restoration {
 
     /// Fetches purge numbers from the peers that have recorded this node's current boot. If a peer has a newer cluster
     /// state, adopts that state.
-    async fn ask_all<'a>(&self, layout: &'a Layout) -> ToldPurges<'a> {
+    async fn ask_all<'a>(&self, layout: &'a Layout) -> ReportedPurges<'a> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let mut asked = Vec::new();
         for peer in layout.others().filter(|peer| self.greetings.has_greeted(&peer.id)) {
@@ -171,9 +172,9 @@ impl Restoration {
         }
         let mut by_node = BTreeMap::new();
         for (peer, answer) in join_all(asked).await {
-            let Ok(Answer::PurgeNumbers(told)) = answer else { continue };
-            match layout.stamp.standing_of(&told.stamp) {
-                Standing::Same => drop(by_node.insert(peer.id.clone(), *told)),
+            let Ok(Answer::PurgeNumbers(purges)) = answer else { continue };
+            match layout.stamp.standing_of(&purges.stamp) {
+                Standing::Same => drop(by_node.insert(peer.id.clone(), *purges)),
                 Standing::Ahead => {
                     Arc::clone(&self.epochs)
                         .learn_from(peer.address(), Instant::now() + ASK_TIMEOUT)
@@ -182,20 +183,21 @@ impl Restoration {
                 Standing::Behind | Standing::Foreign | Standing::Forked => {}
             }
         }
-        ToldPurges { layout, by_node }
+        ReportedPurges { layout, by_node }
     }
 
     /// Drops data that could resurrect purged keys, and marks all vnodes as incomplete. Returns false and changes
     /// nothing if the decision depends on a replica that has not responded.
-    async fn sort(&self, told: &ToldPurges<'_>) -> Result<bool, RolesError> {
+    async fn sort(&self, purges: &ReportedPurges<'_>) -> Result<bool, RolesError> {
         let CoreParts { runtime, disk, replica, .. } = &self.parts;
-        let (layout, vnodes) = (told.layout, &replica.vnodes);
+        let (layout, vnodes) = (purges.layout, &replica.vnodes);
         let held: BTreeSet<VnodeId> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
         let hints = hinted_vnodes(&*disk.store).await?;
         let mut overtaken = BTreeSet::new();
         for vnode in held.iter().chain(hints.iter().map(|(_, vnode)| vnode)) {
-            let Some(is_overtaken) = told.is_overtaken(*vnode, vnodes.purge_number(*vnode)) else {
+            let Some(is_overtaken) = purges.is_overtaken(*vnode, vnodes.purge_number(*vnode))
+            else {
                 return Ok(false);
             };
             if is_overtaken && !runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
@@ -224,10 +226,10 @@ impl Restoration {
             // The older directory has forgotten which purges this node agreed to. Those purges would then look as if
             // they ran without its consent, and raise a false alarm. So adopt the peers' highest promised purge number.
             let promised =
-                told.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
+                purges.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
             vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;
         }
-        runtime.due.mend();
+        runtime.due.refill_now();
         tracing::warn!(
             emptied = dropped.len(),
             "the data directory is an older copy: this node receives the present data from the others"
@@ -253,7 +255,7 @@ struct NextEpoch(Arc<Restoration>);
 
 impl Recurring for NextEpoch {
     const NAME: &'static str = "restoring";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         match self.0.greetings.past.behind() {
@@ -262,7 +264,7 @@ impl Recurring for NextEpoch {
         }
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let Restoration { parts, greetings, register, .. } = &*self.0;
         let behind = greetings.past.behind();
         let proposed = register.propose(|state| match abstains(behind, &state.stamp()) {
@@ -271,12 +273,14 @@ impl Recurring for NextEpoch {
         });
         drop(proposed.await);
         if abstains(behind, &parts.layout.get().expect("a node proposes in a layout").stamp) {
-            return Stand::Waiting("the other nodes to decide the next epoch".into());
+            return RoundOutcome::Waiting("the other nodes to decide the next epoch".into());
         }
         // Clear `behind` only if it is unchanged, because another rollback may have been detected meanwhile.
         let ended = greetings
             .past
             .change(|lineage| lineage.behind = lineage.behind.filter(|now| Some(*now) != behind));
-        ended.await.map_or_else(|error| Stand::Failed(error.to_string()), |()| Stand::Done)
+        ended
+            .await
+            .map_or_else(|error| RoundOutcome::Failed(error.to_string()), |()| RoundOutcome::Done)
     }
 }

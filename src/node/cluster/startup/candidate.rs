@@ -46,13 +46,13 @@ impl FirstState {
                 // The process is shutting down. Never return: the caller would assume that the node has joined.
                 std::future::pending::<()>().await;
             }
-            self.runtime.say(&why);
+            self.runtime.set_start_reason(&why);
             let mut addresses = self.peers.named_places().await;
             addresses.extend(self.callers.lock().iter().chain(&listed).cloned());
             addresses.remove(&self.runtime.settings.advertise_peer);
             let known = self.show_to(&addresses).await;
-            let told = self.epochs.take_offered();
-            let newest = known.into_iter().chain(told).max_by_key(|s| (s.recovery, s.epoch));
+            let offered = self.epochs.take_offered();
+            let newest = known.into_iter().chain(offered).max_by_key(|s| (s.recovery, s.epoch));
             if let Some(state) = newest {
                 let identity = &self.runtime.opened.identity;
                 if state.lists(&identity.node, identity.incarnation) {

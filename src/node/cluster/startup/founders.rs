@@ -31,23 +31,24 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of caller addresses to remember.
-const MOST_CALLERS: usize = 256;
+const MAX_CALLERS: usize = 256;
 
 /// The nodes that a survey has found, including this node.
 type Newcomers = BTreeMap<NodeId, Newcomer>;
 
 impl FirstState {
     /// Notes the address of a node that has called while this one has no cluster state.
-    pub fn hear_call(&self, address: &str) {
-        if self.layout.get().is_none() && self.callers.lock().len() < MOST_CALLERS {
+    pub fn note_caller(&self, address: &str) {
+        if self.layout.get().is_none() && self.callers.lock().len() < MAX_CALLERS {
             self.callers.lock().extend(PeerAddress::new(address));
         }
     }
 
     /// Listens for a cluster that lists this node's name. The members of a cluster call each down node once a second.
     pub async fn is_called_by_a_cluster(&self) -> bool {
-        self.runtime
-            .say("the data directory is empty; listening for a cluster that knows this node");
+        self.runtime.set_start_reason(
+            "the data directory is empty; listening for a cluster that knows this node",
+        );
         sleep(LISTEN_FOR).await;
         let deadline = Instant::now() + ASK_TIMEOUT;
         let callers = self.callers.lock().clone();
@@ -62,7 +63,7 @@ impl FirstState {
 
     /// Describes this node to a peer that is searching for founders.
     pub fn answer_survey(&self, caller: &PeerAddress) -> Reply {
-        self.hear_call(caller.as_str());
+        self.note_caller(caller.as_str());
         Ok(Answer::Newcomer(Box::new(self.newcomer())))
     }
 
@@ -101,7 +102,7 @@ impl FirstState {
         let mut found = Newcomers::new();
         for answer in join_all(asked).await {
             let Ok(Answer::Newcomer(newcomer)) = answer else { continue };
-            newcomer.callers.iter().for_each(|caller| self.hear_call(caller.as_str()));
+            newcomer.callers.iter().for_each(|caller| self.note_caller(caller.as_str()));
             found.insert(newcomer.founder.id.clone(), *newcomer);
         }
         found.insert(self.runtime.settings.id.clone(), self.newcomer());
@@ -128,7 +129,7 @@ impl FirstState {
             if founders.len() < expected {
                 let names: Vec<&str> = found.keys().map(NodeId::as_str).collect();
                 let names = names.join(", ");
-                self.runtime.say(&format!(
+                self.runtime.set_start_reason(&format!(
                     "forming the cluster takes {expected} nodes (expected_nodes); found {names}"
                 ));
             } else if founders.iter().any(|founder| founder.id == settings.id) {
@@ -138,7 +139,9 @@ impl FirstState {
                     return Ok(Some(state));
                 }
             } else {
-                self.runtime.say("other nodes form the cluster; this node joins it afterwards");
+                self.runtime.set_start_reason(
+                    "other nodes form the cluster; this node joins it afterwards",
+                );
             }
             sleep(ASK_EVERY).await;
         }
@@ -187,7 +190,7 @@ impl FirstState {
                     }
                 }
                 // Keep running, so that the other nodes can discover this folder and report the same error.
-                Err(refused) => self.runtime.say(&refused.to_string()),
+                Err(refused) => self.runtime.set_start_reason(&refused.to_string()),
             }
             sleep(ASK_EVERY).await;
         }
@@ -205,14 +208,14 @@ impl FirstState {
         }
         match self.go_on_forming().await {
             Err(StartError::Formation(FormationError::OtherTerms(node))) => {
-                self.runtime.say(&format!(
+                self.runtime.set_start_reason(&format!(
                     "{node} has chosen other founders or has other settings. If that lasts, give all nodes the same \
                      settings and flags"
                 ));
                 Ok(None)
             }
             Err(StartError::Formation(error @ FormationError::OtherPromise(_))) => {
-                self.runtime.say(&error.to_string());
+                self.runtime.set_start_reason(&error.to_string());
                 Ok(None)
             }
             // A cluster has formed meanwhile, or a different node now has a founder's address. The caller's next

@@ -28,7 +28,7 @@ use starling_types::{Key, KeyPath};
 const FIRST_AT_ONCE: usize = 16;
 
 /// The most keys that are read at once.
-const MOST_AT_ONCE: usize = 128;
+const MAX_AT_ONCE: usize = 128;
 
 /// The memory of a full page: the nodes' rows, the positions of the matches, and the small records.
 const PAGE_BYTES: usize = 3 * VALUE_BYTES;
@@ -132,7 +132,7 @@ impl Finding<'_> {
                 Ok(()) if matches.held_bytes < VALUE_BYTES && Instant::now() < until => {}
                 _ => break,
             }
-            at_once = (VALUE_BYTES / matches.largest_bytes.max(1)).clamp(1, MOST_AT_ONCE);
+            at_once = (VALUE_BYTES / matches.largest_bytes.max(1)).clamp(1, MAX_AT_ONCE);
         }
         Ok((matches, count))
     }

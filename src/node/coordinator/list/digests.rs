@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::MOST_PARTITIONS;
+use super::MAX_PARTITIONS;
 use super::pages::PageJob;
 use crate::coordinator::Coordinator;
 use crate::layout::Layout;
@@ -35,7 +35,7 @@ impl Coordinator {
         let mut listed = KeyDigests::new();
         // First finish the current partition, then read whole partitions. That takes two requests, because a request
         // has one key range.
-        for count in [u32::from(!at.start.is_empty()), MOST_PARTITIONS] {
+        for count in [u32::from(!at.start.is_empty()), MAX_PARTITIONS] {
             let job = PageJob {
                 bucket: bucket.clone(),
                 range: KeyRange::all().resume_at(at.start.clone()),

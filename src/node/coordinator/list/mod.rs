@@ -43,13 +43,13 @@ use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, Partiti
 const FIRST_PARTITIONS: u32 = 8;
 
 /// How many partitions are read at once at most.
-const MOST_PARTITIONS: u32 = 512;
+const MAX_PARTITIONS: u32 = 512;
 
 /// The maximum bytes that a replica reads per request.
 const READ_BYTES: u32 = 1 << 20;
 
 /// A page ends once it has scanned this many keys.
-const MOST_LOOKED_AT: usize = 16_384;
+const MAX_LOOKED_AT: usize = 16_384;
 
 /// A page ends once its keys and records take this much memory.
 pub(super) const VALUE_BYTES: usize = 2 << 20;
@@ -303,7 +303,7 @@ impl Coordinator {
 impl Paging<'_> {
     /// Whether the page ends here.
     fn is_full(&self) -> bool {
-        let took_long = || self.looked_at >= MOST_LOOKED_AT || Instant::now() >= self.until;
+        let took_long = || self.looked_at >= MAX_LOOKED_AT || Instant::now() >= self.until;
         self.keys.len() >= self.list.limit
             || self.value_bytes >= VALUE_BYTES
             || (self.has_moved && took_long())
@@ -337,7 +337,7 @@ impl Paging<'_> {
         let mut count = 1;
         if bound.is_none() {
             count = self.next_partitions.min(self.partitions.end - partition);
-            self.next_partitions = (4 * self.next_partitions).min(MOST_PARTITIONS);
+            self.next_partitions = (4 * self.next_partitions).min(MAX_PARTITIONS);
         }
         let job = self.job(layout, bound);
         let begun_ms = self.coordinator.runtime.shared_ms();

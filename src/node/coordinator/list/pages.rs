@@ -99,8 +99,8 @@ impl Coordinator {
         for set in sets {
             job.level.for_read(set.n())?;
             let groups = self.read_quorums(&set, job.level);
-            let told = Places::default();
-            match self.reading::<Pages>(job, Cow::Owned(set), groups, RepairMode::Off, told) {
+            let supplied = Places::default();
+            match self.reading::<Pages>(job, Cow::Owned(set), groups, RepairMode::Off, supplied) {
                 Ok(reading) => readings.push(reading),
                 Err(error) if readings.is_empty() => return Err(error),
                 Err(_) => break,

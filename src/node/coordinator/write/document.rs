@@ -66,8 +66,8 @@ impl WriteBundle {
         let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
         let (path, set) = (writing.path(), &writing.set);
         let quorums = coordinator.read_quorums(set, writing.level);
-        let (asked, told) = (Cow::Borrowed(set), Places::default());
-        let mut reading = coordinator.reading(path, asked, quorums, RepairMode::Off, told)?;
+        let (asked, supplied) = (Cow::Borrowed(set), Places::default());
+        let mut reading = coordinator.reading(path, asked, quorums, RepairMode::Off, supplied)?;
         reading.demand(self.demand_of(writing));
         let mut share = Growing::default();
         let terms = if writing.has_demand() { self.read_terms() } else { self.terms.clone() };
@@ -205,7 +205,7 @@ impl WriteEdit<'_> {
             return Ok(());
         }
         let (context, reached) =
-            self.told(&if is_live { Summary::from(here) } else { Summary::absent() });
+            self.rejection_details(&if is_live { Summary::from(here) } else { Summary::absent() });
         let (set, epoch) = (is_live.then_some(set), self.bundle.layout.state.epoch);
         Err(OperationError::PreconditionFailed { set, context, reached, epoch })
     }

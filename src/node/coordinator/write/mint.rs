@@ -424,7 +424,7 @@ impl<'a> WriteEdit<'a> {
             return Ok(());
         }
         let (set, (context, reached)) =
-            ((!versions.is_absent()).then_some(set), self.told(&versions));
+            ((!versions.is_absent()).then_some(set), self.rejection_details(&versions));
         Err(OperationError::PreconditionFailed { set, context, reached, epoch: layout.state.epoch })
     }
 
@@ -446,13 +446,13 @@ impl<'a> WriteEdit<'a> {
             return Ok(());
         }
         let (count, epoch) = (here.versions().len(), self.bundle.layout.state.epoch);
-        let (context, reached) = self.told(&Summary::from(here));
+        let (context, reached) = self.rejection_details(&Summary::from(here));
         Err(OperationError::TooManySiblings { count, context, reached, epoch })
     }
 
     /// The details for the error of a rejected write: the token of these versions, and the replicas that responded to
     /// the read.
-    pub fn told(&self, versions: &Summary) -> (String, Reached) {
+    pub fn rejection_details(&self, versions: &Summary) -> (String, Reached) {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);

@@ -76,7 +76,7 @@ impl Coordinator {
             Ok(layout) => layout,
             Err(refusal) => return vec![Err(refusal); writes.len()],
         };
-        let told = |outcome: WriteOutcome| match outcome {
+        let result_of = |outcome: WriteOutcome| match outcome {
             // The epoch changed before the mint. Tell the forwarding node to retry in the new epoch.
             Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
                 Err(Refusal::StaleEpoch)
@@ -87,7 +87,7 @@ impl Coordinator {
             }
             outcome => Ok(outcome),
         };
-        self.coordinate(&layout, writes, true).await.into_iter().map(told).collect()
+        self.coordinate(&layout, writes, true).await.into_iter().map(result_of).collect()
     }
 
     /// Starts a bundle, and waits for the outcome of each write. The outcomes arrive by the deadline, unless a disk

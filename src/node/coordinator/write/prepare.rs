@@ -67,7 +67,7 @@ impl WriteBundle {
             }
         }
         while asked > 0 {
-            asked -= self.hear_givers(&mut calls).await;
+            asked -= self.await_turns(&mut calls).await;
         }
         for index in 0..self.writes.len() {
             let writing = &self.writes[index];
@@ -113,7 +113,7 @@ impl WriteBundle {
 
     /// Handles one response, or skips the replicas that are no longer live. Returns how many writes have stopped
     /// waiting for a turn.
-    async fn hear_givers(&mut self, calls: &mut Option<TurnCalls>) -> usize {
+    async fn await_turns(&mut self, calls: &mut Option<TurnCalls>) -> usize {
         let open = calls.as_mut().expect("a replica was asked");
         let Some(((index, giver), answer)) = open.next_until(Instant::now() + LOOK_EVERY).await
         else {
@@ -203,23 +203,23 @@ impl WriteBundle {
         &self,
         writing: &'a Writing,
     ) -> Option<Result<Reading<'a, Summary>, OperationError>> {
-        let mut told = Places::default();
+        let mut supplied = Places::default();
         if let (Some(own), OwnRecord::Counted) = (writing.set.local, writing.own_record) {
-            told.insert(own);
+            supplied.insert(own);
         }
         if let (WriteTurn::Given(giver), Some(_)) = (&writing.turn, &writing.read)
             && !writing.has_demand()
         {
-            told.insert(*giver);
+            supplied.insert(*giver);
         }
         let quorums = self.coordinator.read_quorums(&writing.set, writing.level);
-        let is_met = |quorum: &Quorum| quorum.members.among(told).count() >= quorum.required;
+        let is_met = |quorum: &Quorum| quorum.members.among(supplied).count() >= quorum.required;
         if !needs_read(writing) || quorums.iter().all(is_met) {
             return None;
         }
         let set = writing.counted_set(&self.layout);
         let mut reading =
-            self.coordinator.reading(writing.path(), set, quorums, RepairMode::Off, told);
+            self.coordinator.reading(writing.path(), set, quorums, RepairMode::Off, supplied);
         reading.iter_mut().for_each(|reading| reading.demand(self.demand_of(writing)));
         Some(reading)
     }

@@ -105,9 +105,9 @@ impl WriteBundle {
         let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         let mut share = Growing::default();
         let found = loop {
-            let (asked, told) = (Cow::Borrowed(set), Places::default());
+            let (asked, supplied) = (Cow::Borrowed(set), Places::default());
             let mut reading =
-                coordinator.reading(writing.path(), asked, quorums.clone(), repair, told)?;
+                coordinator.reading(writing.path(), asked, quorums.clone(), repair, supplied)?;
             reading.demand(self.demand_of(writing));
             let found =
                 coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;

@@ -26,18 +26,18 @@ use starling_telemetry::{RunningStep, Scope};
 use starling_types::Level;
 
 /// The maximum number of writes in a round. A record has to keep the receipts of all of them.
-const MOST_WRITES: usize = MOST_RECEIPTS / 2;
+const MAX_WRITES: usize = MOST_RECEIPTS / 2;
 
 /// The largest value that joins a round. Even together with the value that it replaces, it is too small to need a
 /// memory reservation.
-const MOST_VALUE_BYTES: usize = SMALL_BYTES / 2;
+const MAX_VALUE_BYTES: usize = SMALL_BYTES / 2;
 
 /// The most memory that the edits of a round may take when they are parsed. A round checks the limits of its document
 /// only after its last edit.
-const MOST_PARSING_BYTES: usize = 8 << 20;
+const MAX_PARSING_BYTES: usize = 8 << 20;
 
 /// A write that has dropped out of this many rounds continues alone, so that other writes can't starve it.
-const MOST_LEFT_ROUNDS: u8 = 2;
+const MAX_LEFT_ROUNDS: u8 = 2;
 
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -92,10 +92,10 @@ impl Round for WriteRound {
 
     fn takes(&self, bundle: &WriteBundle) -> bool {
         let theirs = bundle.terms.deadline;
-        self.followers.len() + 1 < MOST_WRITES
+        self.followers.len() + 1 < MAX_WRITES
             && theirs.max(self.deadline) - theirs.min(self.deadline) <= self.leeway
             && bundle.round_kind() == self.kind
-            && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MOST_PARSING_BYTES
+            && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MAX_PARSING_BYTES
     }
 
     fn add(&mut self, bundle: WriteBundle) {
@@ -113,13 +113,13 @@ impl WriteBundle {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
         let is_large =
-            mutation.content.value().is_some_and(|it| it.memory_bytes() > MOST_VALUE_BYTES);
+            mutation.content.value().is_some_and(|it| it.memory_bytes() > MAX_VALUE_BYTES);
         // Of a document's writes, only edits without a context may join. A round creates a single version, so the
         // context returned to a PUT would also cover writes that its client has not seen.
         let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
         // Conditional writes don't join: their error could expose an earlier write of the round that is not durable
         // yet.
-        if writing.left_rounds >= MOST_LEFT_ROUNDS
+        if writing.left_rounds >= MAX_LEFT_ROUNDS
             || is_large
             || writing.has_demand()
             || !mutation.conditions.is_empty()

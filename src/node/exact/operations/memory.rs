@@ -14,7 +14,7 @@ use starling_protocol::operation::{ExactFailure, OperationError};
 const SMALL_ROW_BYTES: usize = 1 << 20;
 
 /// The members refuse a transaction with more bytes of old and new rows together.
-const MOST_CHANGED_BYTES: usize = 2 * MOST_ROW_BYTES as usize;
+const MAX_CHANGED_BYTES: usize = 2 * MOST_ROW_BYTES as usize;
 
 impl BucketCall<'_> {
     /// Reads keys. If there is no memory for the values, drops them, waits for memory, and reads again.
@@ -62,7 +62,7 @@ impl BucketCall<'_> {
             KeyAction::Touch(_) | KeyAction::Delete => guess_row_bytes(key, &[]),
         };
         let writes = operations.iter().filter(|_| indexes > 0);
-        let bytes = (indexes * writes.map(of_one_index).sum::<usize>()).min(MOST_CHANGED_BYTES);
+        let bytes = (indexes * writes.map(of_one_index).sum::<usize>()).min(MAX_CHANGED_BYTES);
         if bytes <= SMALL_ROW_BYTES {
             return Ok(None);
         }

@@ -133,7 +133,7 @@ pub fn too_few_copies(facts: &Facts) -> Option<Finding> {
 }
 
 pub fn unsettled(facts: &Facts) -> Option<Finding> {
-    let is_told = |bucket: &Bucket| {
+    let is_reported = |bucket: &Bucket| {
         let has_worse = |it: &GroupFacts| it.is_disputed() || it.lacks_copies || !it.has_majority;
         facts.groups.iter().any(|it| it.bucket == *bucket && has_worse(it))
     };
@@ -144,12 +144,15 @@ pub fn unsettled(facts: &Facts) -> Option<Finding> {
                 && !facts.groups.iter().any(|it| it.bucket == *bucket && it.is_cut_apart)
                 && waiting_for_nodes(facts).all(|it| it.bucket != *bucket)
         }
-        ExactTrouble::Joining | ExactTrouble::Changing | ExactTrouble::Leaving => !is_told(bucket),
+        ExactTrouble::Joining | ExactTrouble::Changing | ExactTrouble::Leaving => {
+            !is_reported(bucket)
+        }
     };
     let (bucket, trouble) = match facts.exact.iter().find(is_open) {
         Some((bucket, trouble)) => (bucket, trouble.to_string()),
         None => {
-            let group = facts.groups.iter().find(|it| it.is_catching_up && !is_told(&it.bucket))?;
+            let group =
+                facts.groups.iter().find(|it| it.is_catching_up && !is_reported(&it.bucket))?;
             (&group.bucket, "a member is catching up".into())
         }
     };

@@ -188,8 +188,8 @@ pub fn alarm(facts: &Facts) -> Option<Finding> {
     let nodes: Vec<NodeId> = facts.alarms.iter().map(|(node, _)| node.clone()).collect();
     let an = if nodes.len() == 1 { "an alarm" } else { "alarms" };
     let act = format!("{} raised {an}.", list(&nodes, "and"));
-    let said = facts.alarms.iter().map(|(node, kinds)| format!("{node}: {}.", kinds.join(", ")));
-    let why = said.collect::<Vec<_>>().join(" ");
+    let lines = facts.alarms.iter().map(|(node, kinds)| format!("{node}: {}.", kinds.join(", ")));
+    let why = lines.collect::<Vec<_>>().join(" ");
     let read = "The node's log says what happened.";
     let finding = Finding::new(Severity::Warn, "alarm", "Data may be at risk.", act);
     let done = "Acknowledge the alarm. Otherwise it is shown for an hour.";

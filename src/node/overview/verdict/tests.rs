@@ -54,9 +54,9 @@ fn without_quorum(nodes: u32, away: impl IntoIterator<Item = u32>, rescuers: &[u
 
 #[test]
 fn all_is_well() {
-    let said = check(&well(3), Severity::Ok, "healthy", "All data is safe. Nothing to do.");
-    assert_eq!(said.why, "Every partition has all its 3 copies, on 3 nodes.");
-    assert!(said.advice.is_empty() && said.also.is_empty());
+    let view = check(&well(3), Severity::Ok, "healthy", "All data is safe. Nothing to do.");
+    assert_eq!(view.why, "Every partition has all its 3 copies, on 3 nodes.");
+    assert!(view.advice.is_empty() && view.also.is_empty());
 }
 
 #[test]
@@ -64,8 +64,8 @@ fn the_verdict_gives_a_command_that_removes_lost_nodes() {
     for emptied in [Vec::new(), ids([2, 3])] {
         let facts = Facts { given_up: ids([2, 3]), emptied, ..without_quorum(3, [], &[]) };
         let sentence = "Data is at risk. Replace the nodes that are lost.";
-        let said = check(&facts, Severity::Bad, "no-quorum", sentence);
-        let commands = Vec::from_iter(said.advice.iter().map(|it| it.command.as_deref()));
+        let view = check(&facts, Severity::Bad, "no-quorum", sentence);
+        let commands = Vec::from_iter(view.advice.iter().map(|it| it.command.as_deref()));
         assert_eq!(commands, [Some("starling cluster apply --accept-loss --yes --wait")]);
     }
 }
@@ -74,25 +74,25 @@ fn the_verdict_gives_a_command_that_removes_lost_nodes() {
 fn nodes_that_lost_their_disks_are_replaced_by_one_command() {
     let facts = Facts { emptied: ids([1, 2]), ..without_quorum(5, [], &[]) };
     let sentence = "Data is at risk. Refill node-1 and node-2 from the other nodes.";
-    let said = check(&facts, Severity::Bad, "no-quorum", sentence);
+    let view = check(&facts, Severity::Bad, "no-quorum", sentence);
     let places = "--replace node-1=node-1 --replace node-2=node-2";
     let command = format!("starling cluster apply {places} --accept-loss --yes");
-    assert_eq!(said.advice[0].command.as_deref(), Some(&*command));
-    assert!(said.also.is_empty(), "{said:?}");
+    assert_eq!(view.advice[0].command.as_deref(), Some(&*command));
+    assert!(view.also.is_empty(), "{view:?}");
     let facts = Facts { emptied: ids([1, 2]), ..well(5) };
-    let said = verdict(&facts);
+    let view = verdict(&facts);
     let sentence =
         "All data is safe. Give node-1 and node-2 back their places: their disks were lost.";
-    assert_eq!(said.sentence, sentence);
+    assert_eq!(view.sentence, sentence);
     let command = format!("starling cluster apply {places} --yes");
-    assert_eq!(said.advice[0].command.as_deref(), Some(&*command));
+    assert_eq!(view.advice[0].command.as_deref(), Some(&*command));
 }
 
 #[test]
 fn a_node_that_rejects_context_tokens_of_another_is_reported() {
     let [one, other] = [1, 3].map(|i| ids([i]).remove(0));
-    let said = verdict(&Facts { at_odds: Some((one, other)), ..well(3) });
-    assert!(said.also[0].starts_with("node-3 refuses the contexts that clients have from node-1"));
+    let view = verdict(&Facts { at_odds: Some((one, other)), ..well(3) });
+    assert!(view.also[0].starts_with("node-3 refuses the contexts that clients have from node-1"));
 }
 
 #[test]
@@ -100,18 +100,18 @@ fn a_starting_node_gives_an_unknown_verdict() {
     let unready = Some("waiting to hear from node-2".into());
     let facts = Facts { unready, suspects: ids([2]), ..well(3) };
     let sentence = "Not known. node-1 is starting: open another node.";
-    let said = check(&facts, Severity::Unknown, "not-ready", sentence);
-    assert_eq!(said.advice[0].text, "node-2 (host:7070), node-3 (host:7070).");
-    assert!(said.also.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Unknown, "not-ready", sentence);
+    assert_eq!(view.advice[0].text, "node-2 (host:7070), node-3 (host:7070).");
+    assert!(view.also.is_empty(), "{view:?}");
 }
 
 #[test]
 fn a_node_that_sees_no_majority_may_be_cut_off_itself() {
     let facts = without_quorum(5, [2, 3, 4, 5], &[]);
     let sentence = "Data can't be reached. node-1 sees 1 of 5 nodes: is it cut off?";
-    let said = check(&facts, Severity::Bad, "cut-off", sentence);
-    assert!(said.advice[0].text.contains("repair the network of node-1"), "{said:?}");
-    assert!(said.also.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Bad, "cut-off", sentence);
+    assert!(view.advice[0].text.contains("repair the network of node-1"), "{view:?}");
+    assert!(view.also.is_empty(), "{view:?}");
     let sentence = "Data can't be reached. node-1 sees 1 of 3 nodes: is it cut off?";
     check(&without_quorum(3, [2, 3], &[2, 3]), Severity::Bad, "cut-off", sentence);
 }
@@ -120,11 +120,11 @@ fn a_node_that_sees_no_majority_may_be_cut_off_itself() {
 fn data_without_a_quorum_is_at_risk() {
     let code = "no-quorum";
     let sentence = "Data is at risk. Start node-2 or node-4 now.";
-    let said = check(&without_quorum(5, [2, 4], &[2, 4]), Severity::Bad, code, sentence);
-    assert!(said.why.contains("29 % of the partitions"), "{said:?}");
-    assert!(said.why.contains("node-4 has been down for 3 min."), "{said:?}");
-    let commands = said.advice.iter().filter(|advice| advice.command.is_some());
-    assert_eq!(commands.count(), 0, "never rebuild or replace first: {said:?}");
+    let view = check(&without_quorum(5, [2, 4], &[2, 4]), Severity::Bad, code, sentence);
+    assert!(view.why.contains("29 % of the partitions"), "{view:?}");
+    assert!(view.why.contains("node-4 has been down for 3 min."), "{view:?}");
+    let commands = view.advice.iter().filter(|advice| advice.command.is_some());
+    assert_eq!(commands.count(), 0, "never rebuild or replace first: {view:?}");
     // No single node restores all quorums.
     let sentence = "Data is at risk. Start node-2, node-4 and node-5 now.";
     check(&without_quorum(9, [2, 4, 5], &[]), Severity::Bad, code, sentence);
@@ -140,8 +140,8 @@ fn a_transition_that_blocks_writes_is_reported() {
     let mut facts = Facts { change: Some(stuck), ..well(1) };
     facts.copies.blocked = 7;
     let sentence = "Writes are refused. The transition waits for node-2: start it, or abort.";
-    let said = check(&facts, Severity::Bad, "writes-blocked", sentence);
-    assert_eq!(said.advice[0].command.as_deref(), Some("starling cluster abort"));
+    let view = check(&facts, Severity::Bad, "writes-blocked", sentence);
+    assert_eq!(view.advice[0].command.as_deref(), Some("starling cluster abort"));
 }
 
 #[test]
@@ -153,16 +153,16 @@ fn damaged_keys_without_another_copy_are_at_risk() {
     check(&facts, Severity::Ok, "healthy", "All data is safe. Nothing to do.");
     let facts = Facts { down: down([3]), ..facts };
     let sentence = "Data is at risk. 1 key is damaged: start node-3.";
-    let said = check(&facts, Severity::Bad, "damaged-keys", sentence);
-    assert!(said.advice[0].text.contains("node-3"), "{said:?}");
+    let view = check(&facts, Severity::Bad, "damaged-keys", sentence);
+    assert!(view.advice[0].text.contains("node-3"), "{view:?}");
 }
 
 #[test]
 fn an_alarm_refers_the_operator_to_the_log() {
     let alarms = vec![(ids([3]).remove(0), vec!["corrupt-record".into(), "wrong-tree".into()])];
     let sentence = "Data may be at risk. node-3 raised an alarm.";
-    let said = check(&Facts { alarms, ..well(3) }, Severity::Warn, "alarm", sentence);
-    assert_eq!(said.why, "node-3: corrupt-record, wrong-tree.");
+    let view = check(&Facts { alarms, ..well(3) }, Severity::Warn, "alarm", sentence);
+    assert_eq!(view.why, "node-3: corrupt-record, wrong-tree.");
 }
 
 #[test]
@@ -175,8 +175,8 @@ fn a_disk_that_takes_no_writes_is_named() {
     let mut facts = Facts { full: ids([2, 3]), ..well(3) };
     facts.copies.unwritable = 1_024;
     let sentence = "Writes are refused. Free the disks of node-2 and node-3.";
-    let said = check(&facts, Severity::Bad, code, sentence);
-    assert!(said.why.contains("1024 partitions") && said.also.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Bad, code, sentence);
+    assert!(view.why.contains("1024 partitions") && view.also.is_empty(), "{view:?}");
 }
 
 #[test]
@@ -184,14 +184,14 @@ fn a_restart_is_advised_for_a_down_node() {
     let mut facts = Facts { down: down([4]), ..well(5) };
     facts.copies.fewest = (2, 3);
     let sentence = "All data is safe. Start node-4 again.";
-    let said = check(&facts, Severity::Warn, "node-down", sentence);
-    assert!(said.why.contains("at least 2 of its 3 copies"), "{said:?}");
+    let view = check(&facts, Severity::Warn, "node-down", sentence);
+    assert!(view.why.contains("at least 2 of its 3 copies"), "{view:?}");
     let replace = "starling cluster apply --replace node-4=NEW --dead node-4 --yes";
-    assert_eq!(said.advice[2].command.as_deref(), Some(replace));
+    assert_eq!(view.advice[2].command.as_deref(), Some(replace));
     // The transition waits for that node as well.
     let stuck = Change { waits_for: ids([4]), ..change([6]) };
-    let said = verdict(&Facts { change: Some(stuck), ..facts });
-    assert_eq!(said.also, ["The transition waits for node-4."]);
+    let view = verdict(&Facts { change: Some(stuck), ..facts });
+    assert_eq!(view.also, ["The transition waits for node-4."]);
 }
 
 #[test]
@@ -199,8 +199,8 @@ fn a_second_node_of_the_same_name_is_no_reason_to_replace_the_first() {
     let sentence =
         "All data is safe. A second node calls itself node-1: start it with an --id of its own.";
     let facts = Facts { namesakes: ids([1]), ..well(3) };
-    let said = check(&facts, Severity::Warn, "same-name", sentence);
-    assert!(said.advice.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Warn, "same-name", sentence);
+    assert!(view.advice.is_empty(), "{view:?}");
 }
 
 #[test]
@@ -218,10 +218,10 @@ fn no_restart_is_advised_for_a_running_node() {
 #[test]
 fn replacement_is_advised_for_a_lost_node() {
     let sentence = "All data is safe. Give node-4 back its place: its disk was lost.";
-    let said =
+    let view =
         check(&Facts { emptied: ids([4]), ..well(5) }, Severity::Warn, "node-lost", sentence);
     let command = "starling cluster apply --replace node-4=node-4 --yes";
-    assert_eq!(said.advice[0].command.as_deref(), Some(command));
+    assert_eq!(view.advice[0].command.as_deref(), Some(command));
     let sentence = "All data is safe. Remove node-4 and node-5: they are lost.";
     check(&Facts { given_up: ids([4, 5]), ..well(3) }, Severity::Warn, "node-lost", sentence);
 }
@@ -235,9 +235,9 @@ fn a_stuck_transition_names_the_blocking_node() {
     {
         stuck.is_ending = is_ending;
         let facts = Facts { change: Some(stuck.clone()), ..well(5) };
-        let said = check(&facts, Severity::Warn, "change-stuck", sentence);
-        assert_eq!(said.advice[1].command.as_deref(), Some(command));
-        assert!(said.also.is_empty(), "{said:?}");
+        let view = check(&facts, Severity::Warn, "change-stuck", sentence);
+        assert_eq!(view.advice[1].command.as_deref(), Some(command));
+        assert!(view.also.is_empty(), "{view:?}");
     }
 }
 
@@ -246,9 +246,9 @@ fn no_other_node_may_stop_while_one_is_refilled() {
     let mut facts = Facts { filling: ids([4]), change: Some(change([4])), ..well(5) };
     facts.copies.fewest = (2, 3);
     let sentence = "All data is safe. node-4 is being filled: stop no other node.";
-    let said = check(&facts, Severity::Warn, "node-filling", sentence);
-    assert!(said.why.contains("12 of 256 partitions"), "{said:?}");
-    assert!(said.also.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Warn, "node-filling", sentence);
+    assert!(view.why.contains("12 of 256 partitions"), "{view:?}");
+    assert!(view.also.is_empty(), "{view:?}");
 }
 
 #[test]
@@ -256,10 +256,10 @@ fn a_running_transition_needs_no_action() {
     let code = "change-running";
     let facts = Facts { change: Some(change([6])), ..well(5) };
     let sentence = "All data is safe. node-6 is joining, nothing to do.";
-    let said = check(&facts, Severity::Info, code, sentence);
+    let view = check(&facts, Severity::Info, code, sentence);
     assert!(
-        said.why.contains("12 of 256 partitions are copied (3.0 MB), about 9 s to go."),
-        "{said:?}"
+        view.why.contains("12 of 256 partitions are copied (3.0 MB), about 9 s to go."),
+        "{view:?}"
     );
     let leaving = Change { leaving: ids([2, 3]), ..change([]) };
     let facts = Facts { change: Some(leaving), ..well(5) };
@@ -284,8 +284,8 @@ fn too_few_copies_are_reported_together_with_any_other_finding() {
     check(&facts, Severity::Warn, "too-few-nodes", sentence);
     facts = Facts { nodes_lacking: 1, change: Some(change([2])), ..facts };
     let sentence = "Too few copies. node-2 is joining, nothing to do.";
-    let said = check(&facts, Severity::Info, "change-running", sentence);
-    assert_eq!(said.also, ["Add 1 more node."]);
+    let view = check(&facts, Severity::Info, "change-running", sentence);
+    assert_eq!(view.also, ["Add 1 more node."]);
 }
 
 #[test]
@@ -294,8 +294,8 @@ fn nodes_that_do_not_compare_may_differ() {
     let uncompared = vec![pair(1, 3), pair(2, 3)];
     let sentence = "Copies may differ. node-1 can't compare with node-3.";
     let facts = Facts { uncompared, ..well(3) };
-    let said = check(&facts, Severity::Warn, "not-compared", sentence);
-    assert!(said.why.ends_with("The same applies to 1 more pair."), "{said:?}");
+    let view = check(&facts, Severity::Warn, "not-compared", sentence);
+    assert!(view.why.ends_with("The same applies to 1 more pair."), "{view:?}");
 }
 
 #[test]
@@ -311,14 +311,14 @@ fn expired_certificates_are_reported_instead_of_down_nodes() {
     let expired = ending(&[(3, -day), (1, day)]);
     let facts = Facts { certificates: expired, down: down([3]), ..well(3) };
     let sentence = "All data is safe. Renew the certificate of node-3: it has expired.";
-    let said = check(&facts, Severity::Warn, "certificate-expired", sentence);
-    assert_eq!(said.also, ["Renew the certificate of node-1: it expires in 24 h."]);
+    let view = check(&facts, Severity::Warn, "certificate-expired", sentence);
+    assert_eq!(view.also, ["Renew the certificate of node-1: it expires in 24 h."]);
     // All certificates were issued on the same day.
     let certificates = ending(&[(1, 0), (2, 0), (3, 0)]);
     let facts = Facts { certificates, ..without_quorum(3, [2, 3], &[2, 3]) };
     let sentence = "Data can't be reached. Renew the certificates of node-1, node-2 and node-3: they have expired.";
-    let said = check(&facts, Severity::Bad, "certificate-expired", sentence);
-    assert!(said.also.is_empty(), "{said:?}");
+    let view = check(&facts, Severity::Bad, "certificate-expired", sentence);
+    assert!(view.also.is_empty(), "{view:?}");
     // Another node is really down.
     let facts = Facts { certificates: ending(&[(3, -1)]), down: down([2, 3]), ..well(5) };
     assert_eq!(verdict(&facts).also, ["Start node-2 again."]);
@@ -333,10 +333,10 @@ fn an_overloaded_node_is_named() {
 #[test]
 fn transient_situations_have_low_severity() {
     let sentence = "All data is safe. node-6 waits to be added.";
-    let said =
+    let view =
         check(&Facts { candidates: ids([6]), ..well(5) }, Severity::Info, "candidate", sentence);
     let command = "starling cluster apply --join node-6 --yes";
-    assert_eq!(said.advice[0].command.as_deref(), Some(command));
+    assert_eq!(view.advice[0].command.as_deref(), Some(command));
     let sentence = "All data is safe. node-4 is slow to answer: wait 5 seconds.";
     check(&Facts { suspects: ids([4]), ..well(5) }, Severity::Info, "suspect", sentence);
     let sentence = "All data is safe. node-4 is catching up, nothing to do.";
@@ -352,10 +352,10 @@ fn secondary_findings_are_listed_worst_first() {
         silent: ids([2]),
         ..well(5)
     };
-    let said = verdict(&facts);
-    assert_eq!(said.sentence, "All data is safe. Start node-4 again.");
-    assert_eq!(said.also[..2], ["node-6 waits to be added.", "node-3 is catching up."]);
-    assert!(said.also[2].contains("node-2"), "{said:?}");
+    let view = verdict(&facts);
+    assert_eq!(view.sentence, "All data is safe. Start node-4 again.");
+    assert_eq!(view.also[..2], ["node-6 waits to be added.", "node-3 is catching up."]);
+    assert!(view.also[2].contains("node-2"), "{view:?}");
     // A secondary finding does not claim that the data is safe.
     let facts = Facts { candidates: ids([6]), ..without_quorum(5, [2, 4], &[2, 4]) };
     assert_eq!(verdict(&facts).also, ["node-6 waits to be added."]);
@@ -368,10 +368,10 @@ fn while_a_transition_runs_the_first_command_aborts_it() {
     for facts in
         [Facts { down: down([3]), ..running.clone() }, Facts { emptied: ids([3]), ..running }]
     {
-        let said = verdict(&facts);
+        let view = verdict(&facts);
         let commands: Vec<&str> =
-            said.advice.iter().filter_map(|it| it.command.as_deref()).collect();
-        assert_eq!(commands, ["starling cluster abort"], "{said:?}");
+            view.advice.iter().filter_map(|it| it.command.as_deref()).collect();
+        assert_eq!(commands, ["starling cluster abort"], "{view:?}");
     }
 }
 
@@ -425,8 +425,8 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
     let revoke = "starling token revoke 00000000000000ab";
     assert_eq!(verdict(&facts).advice[0].command.as_deref(), Some(revoke));
     // Scripts must see the warning in `worst`, even if the main finding is only informational.
-    let said = verdict(&Facts { change: Some(change([4])), ..facts });
-    assert_eq!((said.severity, said.worst), (Severity::Info, Some(Severity::Warn)));
+    let view = verdict(&Facts { change: Some(change([4])), ..facts });
+    assert_eq!((view.severity, view.worst), (Severity::Info, Some(Severity::Warn)));
 }
 
 #[test]

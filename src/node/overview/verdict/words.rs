@@ -3,14 +3,14 @@
 use std::fmt::Display;
 
 /// The maximum number of names in a list. A longer list shows its first names, and counts the rest.
-const MOST_NAMES: usize = 4;
+const MAX_NAMES: usize = 4;
 
 /// `a`, `a and b`, `a, b and c`, `a, b, c and 9 others`.
 pub fn list(nodes: &[impl Display], last: &str) -> String {
     let mut names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if names.len() > MOST_NAMES {
-        let others = names.len() - (MOST_NAMES - 1);
-        names.truncate(MOST_NAMES - 1);
+    if names.len() > MAX_NAMES {
+        let others = names.len() - (MAX_NAMES - 1);
+        names.truncate(MAX_NAMES - 1);
         names.push(format!("{others} others"));
     }
     match names.split_last() {

@@ -16,7 +16,7 @@ use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::Summary;
 use starling_protocol::changes::{Expiries, FeedId};
@@ -75,7 +75,7 @@ pub struct FeedUpkeep {
 
 impl Recurring for FeedUpkeep {
     const NAME: &'static str = "changes";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         if !std::mem::take(&mut self.has_more) {
@@ -83,12 +83,12 @@ impl Recurring for FeedUpkeep {
         }
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
-        let Ok(layout) = self.replica.layout.serving() else { return Stand::Done };
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
+        let Ok(layout) = self.replica.layout.serving() else { return RoundOutcome::Done };
         match self.work(&layout).await {
-            Ok(()) => Stand::Done,
-            Err(_) if self.replica.layout.is_past(&layout.stamp) => Stand::Done,
-            Err(error) => Stand::Failed(error.to_string()),
+            Ok(()) => RoundOutcome::Done,
+            Err(_) if self.replica.layout.is_past(&layout.stamp) => RoundOutcome::Done,
+            Err(error) => RoundOutcome::Failed(error.to_string()),
         }
     }
 }

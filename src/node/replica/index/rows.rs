@@ -16,7 +16,7 @@ use starling_storage::schema::IndexRows;
 use starling_storage::{Batch, Space, Syncing, frame};
 
 /// The most rows of a record that go into the record's batch. The rows of any single value fit.
-const MOST_RECORD_ROW_BYTES: usize = 16 << 20;
+const MAX_RECORD_ROW_BYTES: usize = 16 << 20;
 
 /// How many copies of a row exist at once: its position, its key in the batch, and the store's own batch.
 const COPIES_OF_A_ROW: usize = 3;
@@ -94,7 +94,7 @@ impl IndexedKey<'_> {
         let mut terms = RecordTerms::new(&self.place.path.key);
         for value in values {
             terms.add(value, self.indexes);
-            if terms.row_bytes > MOST_RECORD_ROW_BYTES {
+            if terms.row_bytes > MAX_RECORD_ROW_BYTES {
                 return None;
             }
         }
@@ -153,7 +153,7 @@ impl IndexedKey<'_> {
         for value in new.iter().filter(|value| !stays(value)) {
             // A sibling with the same term may live longer, so the row must not expire with this value.
             let lasting = IndexedValue { expires_ms: u64::MAX, ..value.clone() };
-            let _share = self.room_for(MOST_RECORD_ROW_BYTES).await;
+            let _share = self.room_for(MAX_RECORD_ROW_BYTES).await;
             let (mut batch, mut found) = (Batch::default(), RecordTerms::new(&self.place.path.key));
             found.add(&lasting, self.indexes);
             self.put_rows(&mut batch, found.into_rows());

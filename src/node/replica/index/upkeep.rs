@@ -14,7 +14,7 @@ use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::replica::locks::KeyGuard;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::Refusal;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::index::{DeclaredIndex, IndexId};
@@ -55,7 +55,7 @@ pub(super) struct IndexWork<'a> {
 
 impl Recurring for IndexUpkeep {
     const NAME: &'static str = "indexes";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let Replica { layout, indexes, .. } = &*self.replica;
@@ -70,9 +70,9 @@ impl Recurring for IndexUpkeep {
         }
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         self.again_after = Some(RETRY_AFTER);
-        let Ok(layout) = self.replica.layout.serving() else { return Stand::Done };
+        let Ok(layout) = self.replica.layout.serving() else { return RoundOutcome::Done };
         self.seen = Some(layout.stamp);
         self.count_builds(&layout);
         let worked = self.work(&layout, report).await;
@@ -81,11 +81,11 @@ impl Recurring for IndexUpkeep {
             Ok(is_done) => self.again_after = (!is_done).then_some(Duration::ZERO),
             Err(_) if self.replica.layout.is_past(&layout.stamp) => self.again_after = None,
             Err(error) if error.downcast_ref() == Some(&Refusal::DiskFull) => {
-                return Stand::Waiting("free space on the disk".into());
+                return RoundOutcome::Waiting("free space on the disk".into());
             }
-            Err(error) => return Stand::Failed(error.to_string()),
+            Err(error) => return RoundOutcome::Failed(error.to_string()),
         }
-        Stand::Done
+        RoundOutcome::Done
     }
 }
 

@@ -12,7 +12,7 @@ use super::{MeasuredSize, SizeScan, StoredBytes};
 use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{bucket_range, parse_record_key};
@@ -38,7 +38,7 @@ pub struct SizeUpkeep {
 impl Recurring for SizeUpkeep {
     const NAME: &'static str = "bucket-sizes";
     // The scan takes key locks, which clients may wait for.
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         let Replica { layout, sizes, .. } = &*self.replica;
@@ -50,21 +50,22 @@ impl Recurring for SizeUpkeep {
         }
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
-        let Some(layout) = self.replica.layout.get() else { return Stand::Done };
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
+        let Some(layout) = self.replica.layout.get() else { return RoundOutcome::Done };
         (self.seen, self.again_after) = (Some(layout.stamp), LOOK_EVERY);
-        let mut stand = Stand::Done;
+        let mut outcome = RoundOutcome::Done;
         for (bucket, vnode) in self.unmeasured(&layout) {
             if self.is_stopping() || self.replica.layout.is_past(&layout.stamp) {
                 break;
             }
             report.at(format!("bucket {bucket}"));
             if let Err(error) = self.measure(bucket, vnode).await {
-                (stand, self.again_after) = (Stand::Failed(error.to_string()), RETRY_AFTER);
+                (outcome, self.again_after) =
+                    (RoundOutcome::Failed(error.to_string()), RETRY_AFTER);
             }
             self.replica.sizes.table.lock().scan = None;
         }
-        stand
+        outcome
     }
 }
 

@@ -34,18 +34,18 @@ async fn runtime() -> Arc<Runtime> {
 /// Returns the given outcomes, one round a second, and panics once none is left.
 struct Scripted {
     rounds: Arc<AtomicU32>,
-    stands: Vec<Stand>,
+    stands: Vec<RoundOutcome>,
 }
 
 impl Recurring for Scripted {
     const NAME: &'static str = "scripted";
-    const GIVES_WAY: bool = true;
+    const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
         sleep(Duration::from_secs(1)).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         self.rounds.fetch_add(1, Ordering::Relaxed);
         report.at("half way");
         sleep(Duration::from_secs(1)).await;
@@ -56,9 +56,13 @@ impl Recurring for Scripted {
 #[tokio::test(start_paused = true)]
 async fn a_task_reports_its_status_survives_a_panic_and_ends_with_the_node() {
     let (runtime, rounds) = (runtime().await, Arc::new(AtomicU32::new(0)));
-    let stands = vec![Stand::Failed("why".into()), Stand::Waiting("node-2".into()), Stand::Done];
+    let stands = vec![
+        RoundOutcome::Failed("why".into()),
+        RoundOutcome::Waiting("node-2".into()),
+        RoundOutcome::Done,
+    ];
     runtime.run(Scripted { rounds: Arc::clone(&rounds), stands });
-    let told = |runtime: &Runtime| {
+    let status = |runtime: &Runtime| {
         let task = runtime.reports.view().remove(0);
         (task.state, task.detail)
     };
@@ -75,7 +79,7 @@ async fn a_task_reports_its_status_survives_a_panic_and_ends_with_the_node() {
         (TaskState::Running, half.clone()),
         (TaskState::Failed, Some("it panicked; see the log".into())),
     ] {
-        assert_eq!(told(&runtime), (state, detail));
+        assert_eq!(status(&runtime), (state, detail));
         sleep(Duration::from_secs(1)).await;
     }
     sleep(Duration::from_secs(11)).await;
@@ -94,7 +98,7 @@ struct Unsteady {
 
 impl Recurring for Unsteady {
     const NAME: &'static str = "unsteady";
-    const GIVES_WAY: bool = false;
+    const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
         sleep(Duration::from_secs(1)).await;
@@ -102,9 +106,9 @@ impl Recurring for Unsteady {
         assert!(self.tries.is_multiple_of(2), "a deliberate panic");
     }
 
-    async fn round(&mut self, _report: &Report) -> Stand {
+    async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.rounds.fetch_add(1, Ordering::Relaxed);
-        Stand::Done
+        RoundOutcome::Done
     }
 
     fn end(&mut self) {

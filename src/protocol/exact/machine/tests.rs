@@ -12,7 +12,7 @@ use starling_types::{Lifespan, Release};
 
 const GROUP: GroupId = GroupId::new(7);
 
-const MOST_RECEIPT_BYTES: u64 = 10_000;
+const MAX_RECEIPT_BYTES: u64 = 10_000;
 
 /// A bucket whose rows are stored after each command.
 #[derive(Clone, Default)]
@@ -92,7 +92,7 @@ impl TestBucket {
             salt,
             has_all_members: true,
             least_revision: 0,
-            most_receipt_bytes: MOST_RECEIPT_BYTES,
+            most_receipt_bytes: MAX_RECEIPT_BYTES,
         }));
     }
 

@@ -63,8 +63,8 @@ fn a_digest_mismatch_fetches_the_record_and_repairs_before_responding() {
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     let fetch = get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
     assert_eq!(fetch, [GetCommand::Ask(r(1), Want::Full)]);
-    let mend = get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[1, 2])));
-    assert_eq!(mend, [GetCommand::Repair(r(0))]);
+    let required_repairs = get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[1, 2])));
+    assert_eq!(required_repairs, [GetCommand::Repair(r(0))]);
     assert_eq!(get.repaired(r(0)), [GetCommand::Finish]);
     assert!(get.finish().stale.is_empty());
 }
@@ -88,8 +88,8 @@ fn a_replica_that_rejects_its_repair_is_reported() {
     let fetch = get.answered(r(2), ReplicaAnswer::Digest(Writes::of(&[1]).digest()));
     assert_eq!(fetch, [GetCommand::Ask(r(1), Want::Full), GetCommand::Ask(r(2), Want::Full)]);
     get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[1])));
-    let mend = get.answered(r(2), ReplicaAnswer::Full(Writes::of(&[1])));
-    assert_eq!(mend, [GetCommand::Repair(r(1)), GetCommand::Repair(r(2))]);
+    let required_repairs = get.answered(r(2), ReplicaAnswer::Full(Writes::of(&[1])));
+    assert_eq!(required_repairs, [GetCommand::Repair(r(1)), GetCommand::Repair(r(2))]);
     assert_eq!(get.repair_failed(r(2)), []);
     assert_eq!(get.repaired(r(1)), [GetCommand::Finish], "two of three hold the merge");
     let finished = get.finish();
@@ -159,8 +159,8 @@ fn before_the_switch_the_old_set_is_read_and_both_sets_are_repaired() {
     assert_eq!(commands.len(), 2, "two of the old set");
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[]).digest()));
-    let mend = get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[])));
-    assert_eq!(mend, [GetCommand::Repair(r(1)), GetCommand::Repair(r(2))]);
+    let required_repairs = get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[])));
+    assert_eq!(required_repairs, [GetCommand::Repair(r(1)), GetCommand::Repair(r(2))]);
     assert_eq!(get.repaired(r(1)), [], "the old set has it, the new one not yet");
     assert_eq!(get.repaired(r(2)), [GetCommand::Finish]);
 }

@@ -3,7 +3,7 @@
 //! A format displays a number either as a code (`00501`, `INV-7`) or as a decorated amount (`$1,234.50`, `25%`). Codes
 //! are imported as displayed, and amounts as plain numbers.
 
-use super::MOST_EXACT;
+use super::MAX_EXACT;
 
 /// How a format shows a number.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl NumberFormat {
 
     pub(super) fn show(&self, number: f64) -> Shown {
         let Some(section) = self.section_of(number) else { return Shown::Number };
-        let is_whole = number.fract() == 0.0 && (0.0..=MOST_EXACT).contains(&number);
+        let is_whole = number.fract() == 0.0 && (0.0..=MAX_EXACT).contains(&number);
         if is_whole && section.is_code() {
             let digits = format!("{:.0}", number.abs());
             let code = section.render(&digits);

@@ -4,11 +4,11 @@ use super::*;
 use crate::exact::ReceiptAccount;
 use starling_types::FeatureLevel;
 
-/// A bucket whose key `large` has a value of a tenth of `MOST_RECEIPT_BYTES`, mostly as its content type.
+/// A bucket whose key `large` has a value of a tenth of `MAX_RECEIPT_BYTES`, mostly as its content type.
 fn bucket() -> TestBucket {
     let mut bucket = TestBucket::default();
     bucket.begin_era(1);
-    let content_type = Some("x".repeat(MOST_RECEIPT_BYTES as usize / 10).into());
+    let content_type = Some("x".repeat(MAX_RECEIPT_BYTES as usize / 10).into());
     let value = Value { content_type, body: "v".into(), ..Value::default() };
     bucket.run(vec![operation("large", KeyAction::Put(value, Lifespan::Endless))]);
     bucket
@@ -57,7 +57,7 @@ fn a_prefix_leaves_as_much_to_the_others_as_it_takes() {
     let ends =
         Vec::from_iter((0..10).map(|key| bucket.send_named(key, Some("a/"), read_and_write())));
     assert!(matches!(ends[3], TransactionEnd::Done(_)) && ends[4] == TransactionEnd::AccountFull);
-    assert!(bucket.receipt_bytes() <= MOST_RECEIPT_BYTES / 2);
+    assert!(bucket.receipt_bytes() <= MAX_RECEIPT_BYTES / 2);
     for (key, prefix) in [(10, Some("b/")), (11, None)] {
         assert!(matches!(
             bucket.send_named(key, prefix, read_and_write()),

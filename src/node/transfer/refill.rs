@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use crate::layout::{Layout, Peer, Place};
 use crate::peers::calls::PeerFailure;
 use crate::runtime::Phase;
-use crate::runtime::runner::{Recurring, Report, Stand};
-use crate::transfer::{Mending, Unmended};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
+use crate::transfer::{Refill, Unrepaired};
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
 use starling_protocol::cluster::{Role, StateStamp};
 use starling_storage::Syncing;
@@ -57,21 +57,21 @@ impl ReadFrom {
     }
 }
 
-struct MendingRounds {
-    mending: Arc<Mending>,
+struct RefillRounds {
+    refill: Arc<Refill>,
     read: ReadFrom,
     /// The last logged reason why vnodes can't be repaired.
-    told: Option<String>,
+    logged_reason: Option<String>,
     /// The numbers of vnodes and keys left after the last round; `None` until a round has finished.
     left: Option<(usize, usize)>,
 }
 
-impl Recurring for MendingRounds {
+impl Recurring for RefillRounds {
     const NAME: &'static str = "mending";
-    const GIVES_WAY: bool = true;
+    const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
-        let found = self.mending.runtime.due.mending.notified();
+        let found = self.refill.runtime.due.refill.notified();
         match self.left {
             None => {}
             Some((0, 0)) => found.await,
@@ -79,38 +79,43 @@ impl Recurring for MendingRounds {
             Some(_) => tokio::time::sleep(RETRY_EVERY).await,
         }
         // A round before the node serves would do nothing, and waste the notification.
-        self.mending.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
+        self.refill.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
     }
 
-    async fn round(&mut self, report: &Report) -> Stand {
+    async fn round(&mut self, report: &Report) -> RoundOutcome {
         // Reset first, so that the round is retried after a panic.
         self.left = None;
-        let (vnodes, why) = self.mending.mend_all(&mut self.read, report).await;
-        if let Some(why) = why.as_ref().filter(|why| self.told.as_ref() != Some(*why)) {
+        let (vnodes, why) = self.refill.refill_all(&mut self.read, report).await;
+        if let Some(why) = why.as_ref().filter(|why| self.logged_reason.as_ref() != Some(*why)) {
             tracing::warn!(vnodes, why, "vnodes can't be repaired yet");
         }
-        self.told = why;
-        let keys = self.mending.mend_quarantined().await;
+        self.logged_reason = why;
+        let keys = self.refill.repair_quarantined().await;
         self.left = Some((vnodes, keys));
         match (vnodes, keys) {
-            (0, 0) => Stand::Done,
-            _ => Stand::Waiting(format!(
+            (0, 0) => RoundOutcome::Done,
+            _ => RoundOutcome::Waiting(format!(
                 "other replicas of {vnodes} incomplete vnodes and {keys} damaged keys"
             )),
         }
     }
 }
 
-impl Mending {
+impl Refill {
     /// Repairs incomplete vnodes and damaged keys, now and whenever some are found, until the node
     /// stops.
     pub fn start(self: &Arc<Self>) {
         let read = ReadFrom::default();
-        self.runtime.run(MendingRounds { mending: Arc::clone(self), read, told: None, left: None });
+        self.runtime.run(RefillRounds {
+            refill: Arc::clone(self),
+            read,
+            logged_reason: None,
+            left: None,
+        });
     }
 
     /// Tries to repair every incomplete vnode. Returns how many are left, and the reason for one of them.
-    async fn mend_all(
+    async fn refill_all(
         self: &Arc<Self>,
         read: &mut ReadFrom,
         report: &Report,
@@ -129,7 +134,7 @@ impl Mending {
                 break;
             }
             report.at(format!("vnode {vnode}"));
-            match self.mend_vnode(vnode, read).await {
+            match self.refill_vnode(vnode, read).await {
                 Ok(records) => tracing::info!(%vnode, records, "the vnode is complete again"),
                 Err(why) => {
                     tracing::debug!(%vnode, %why, "the vnode can't be repaired yet");
@@ -150,7 +155,7 @@ impl Mending {
         self.runtime.opened.copied_folder().is_some() && is_first && !layout.state.former.is_empty()
     }
 
-    async fn mend_vnode(
+    async fn refill_vnode(
         self: &Arc<Self>,
         vnode: VnodeId,
         read: &mut ReadFrom,
@@ -234,22 +239,22 @@ impl Mending {
     }
 }
 
-impl Mending {
+impl Refill {
     /// Tries to repair every key in quarantine; returns how many are left.
-    async fn mend_quarantined(self: &Arc<Self>) -> usize {
+    async fn repair_quarantined(self: &Arc<Self>) -> usize {
         let mut left = Vec::new();
-        let before = self.unmended();
+        let before = self.unrepaired();
         // Log each key only once: a whole data file's keys may be damaged.
-        let told: HashMap<&Bytes, bool> =
-            before.iter().map(|unmended| (unmended.place.key(), unmended.is_lost)).collect();
+        let logged_reason: HashMap<&Bytes, bool> =
+            before.iter().map(|unrepaired| (unrepaired.place.key(), unrepaired.is_lost)).collect();
         for place in self.replica.quarantine.places() {
-            let is_lost = match self.mend_key(&place).await {
+            let is_lost = match self.repair_key(&place).await {
                 Ok(true) => {
                     tracing::info!(key = ?place.path, "a damaged record was replaced by another replica's");
                     continue;
                 }
-                Ok(false) if told.get(place.key()) == Some(&true) => true,
-                Err(_) if told.get(place.key()) == Some(&false) => false,
+                Ok(false) if logged_reason.get(place.key()) == Some(&true) => true,
+                Err(_) if logged_reason.get(place.key()) == Some(&false) => false,
                 Ok(false) => {
                     tracing::error!(key = ?place.path, "no replica has an undamaged record of this key; see `starling cluster repair --accept-loss`");
                     true
@@ -259,23 +264,23 @@ impl Mending {
                     false
                 }
             };
-            left.push(Unmended { place, is_lost });
+            left.push(Unrepaired { place, is_lost });
         }
-        *self.unmended.lock() = left;
+        *self.unrepaired.lock() = left;
         self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
         self.replica.quarantine.count()
     }
 
     /// The damaged records that could not be replaced at the last try.
-    pub fn unmended(&self) -> Vec<Unmended> {
-        let mut left = self.unmended.lock().clone();
+    pub fn unrepaired(&self) -> Vec<Unrepaired> {
+        let mut left = self.unrepaired.lock().clone();
         // Skip keys that have left quarantine since, by a new write or an accepted loss.
-        left.retain(|unmended| self.replica.quarantine.has(&unmended.place));
+        left.retain(|unrepaired| self.replica.quarantine.has(&unrepaired.place));
         left
     }
 
     /// Merges every other replica's record of a key; returns whether there was any.
-    async fn mend_key(self: &Arc<Self>, place: &Place) -> anyhow::Result<bool> {
+    async fn repair_key(self: &Arc<Self>, place: &Place) -> anyhow::Result<bool> {
         let layout = self.layout.get().expect("only a serving node repairs");
         let set = layout.replicas_of(place.vnode);
         let mut found = false;
@@ -284,10 +289,10 @@ impl Mending {
             let peer = set.peer(replica);
             if let Some(carried) = self.take(&layout, peer, place).await? {
                 let deadline = Instant::now() + MERGE_TIMEOUT;
-                let (mending, place) = (Arc::clone(self), place.clone());
+                let (refill, place) = (Arc::clone(self), place.clone());
                 let (at, from) = (set.at, peer.id.clone());
                 let merging = async move {
-                    mending.replica.merge(&at, &place, carried, &from, deadline).await
+                    refill.replica.merge(&at, &place, carried, &from, deadline).await
                 };
                 self.runtime.tasks.in_foreground(merging).await?;
                 found = true;
