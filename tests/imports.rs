@@ -1,4 +1,4 @@
-//! Imports go one way, between crates and between the parts of a node (ARCHITECTURE.md, section 3).
+//! Imports go one way, between crates and between the parts of `node` and `http` (ARCHITECTURE.md, "The map").
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,101 +28,52 @@ const LAYERS: [(&str, &str); 18] = [
 /// Dependencies that `protocol` must not have.
 const IMPURE: [&str; 5] = ["tokio", "axum", "hyper", "rocksdb", "rand"];
 
-/// Each part of a node, and the parts that it may call besides itself and `view`. Files outside all parts assemble the
-/// node.
-const PARTS: [(&str, &[&str]); 16] = [
-    ("runtime", &["memory"]),
-    ("layout", &["runtime"]),
-    ("disk", &["runtime"]),
-    ("replica", &["runtime", "layout", "disk", "memory"]),
-    ("peers", &["runtime", "layout"]),
-    ("reach", &["parts", "runtime", "layout", "replica", "peers"]),
-    (
-        "coordinator",
-        &[
-            "parts",
-            "runtime",
-            "layout",
-            "disk",
-            "replica",
-            "peers",
-            "reach",
-            "links",
-            "memory",
-            "operation",
-        ],
-    ),
-    (
-        "changes",
-        &[
-            "parts",
-            "runtime",
-            "layout",
-            "memory",
-            "replica",
-            "peers",
-            "reach",
-            "coordinator",
-            "exact",
-            "operation",
-        ],
-    ),
-    ("exact", &["parts", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
-    ("handoff", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach"]),
-    ("links", &["parts", "runtime", "layout", "operation"]),
-    (
-        "sites",
-        &[
-            "parts",
-            "runtime",
-            "layout",
-            "peers",
-            "links",
-            "coordinator",
-            "changes",
-            "operation",
-            "cluster",
-            "transfer",
-            "replica",
-            "disk",
-            "census",
-        ],
-    ),
-    ("repair", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach", "links"]),
-    ("transfer", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach"]),
-    (
-        "cluster",
-        &[
-            "parts",
-            "runtime",
-            "layout",
-            "disk",
-            "replica",
-            "peers",
-            "transfer",
-            "exact",
-            "operation",
-        ],
-    ),
-    (
-        "overview",
-        &[
-            "operation",
-            "parts",
-            "runtime",
-            "layout",
-            "disk",
-            "replica",
-            "peers",
-            "repair",
-            "transfer",
-            "cluster",
-            "exact",
-            "quotas",
-            "links",
-        ],
-    ),
+/// The parts of a crate, and the other parts that each may use. A part is a folder or a file. It may name only parts
+/// that stand above it, so no circle can form.
+type Parts = [(&'static str, &'static str)];
+
+/// Every part of a node may use these, if they stand above it.
+const NODE_BASICS: &str = "view memory runtime layout parts operation";
+
+const NODE: &Parts = &[
+    ("view", ""),
+    ("memory", ""),
+    ("runtime", ""),
+    ("layout", ""),
+    ("disk", ""),
+    ("replica", "disk"),
+    ("peers", ""),
+    ("parts", "disk replica peers"),
+    ("operation", "peers"),
+    ("reach", "replica peers"),
+    ("links", ""),
+    ("coordinator", "disk replica peers reach links"),
+    ("exact", "disk replica peers"),
+    ("handoff", "disk replica peers reach"),
+    ("repair", "disk replica peers reach links"),
+    ("transfer", "disk replica peers reach"),
+    ("changes", "replica peers reach coordinator exact"),
+    ("start_error", "disk exact transfer"),
+    ("greeting", "disk peers start_error"),
+    ("cluster", "disk replica peers exact transfer greeting"),
+    ("cluster/startup", "disk replica peers transfer start_error greeting cluster"),
+    ("access", "cluster"),
+    ("sites", "disk replica peers links coordinator transfer changes start_error cluster"),
+    ("buckets", "replica peers coordinator exact start_error cluster sites"),
+    ("overview", "disk replica peers links exact repair transfer cluster buckets"),
+    // The type in lib.rs that holds all parts above. The parts below are its methods.
+    ("Node", ""),
+    ("service", "Node peers"),
+    ("handler", "Node peers coordinator greeting"),
+    ("start", ANY),
+    ("inspect", "Node disk replica"),
+    ("lone_writes", "Node replica"),
 ];
+
+const HTTP: &Parts = &[("message", ""), ("request", ANY), ("routes", ANY), ("port", ANY)];
+
+/// Allows all parts that stand above.
+const ANY: &str = "*";
 
 fn sources(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -137,14 +88,59 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns the identifiers that follow `prefix` in a file, ignoring comments.
-fn named_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
-    let is_code = |line: &&str| !line.trim_start().starts_with("//");
-    text.lines()
-        .filter(is_code)
-        .flat_map(|line| line.split(prefix).skip(1))
-        .map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or(""))
-        .collect()
+/// The modules and items of its own crate that a file names, as paths such as `cluster/register/ProposeError`. Comments
+/// and the file's tests are left out.
+fn named_paths(module: &str, text: &str) -> Vec<String> {
+    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
+    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let words = code.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
+    let paths = words.filter(|word| word.starts_with("crate::") || word.starts_with("super::"));
+    let resolve = |path: &str| {
+        let mut resolved: Vec<&str> = module.split('/').collect();
+        for segment in path.split("::").filter(|segment| !segment.is_empty()) {
+            match segment {
+                "crate" => resolved.clear(),
+                "super" => drop(resolved.pop()),
+                name => resolved.push(name),
+            }
+        }
+        resolved.join("/")
+    };
+    paths.map(resolve).collect()
+}
+
+/// The place of the innermost part that contains `path`.
+fn part_of(parts: &Parts, path: &str) -> Option<usize> {
+    let places = (0..parts.len()).filter(|place| Path::new(path).starts_with(parts[*place].0));
+    places.max_by_key(|place| parts[*place].0.len())
+}
+
+/// Describes each file that is in no part, and each path that its part may not name.
+fn broken_rules(crate_name: &str, parts: &Parts, basics: &str) -> Vec<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(crate_name);
+    let mut broken = Vec::new();
+    for file in sources(&root) {
+        let name = file.strip_prefix(&root).expect("found there").to_string_lossy();
+        let module = name.trim_end_matches(".rs").trim_end_matches("/mod");
+        if module == "lib" || module.split('/').any(|segment| segment == "tests") {
+            continue;
+        }
+        let Some(own) = part_of(parts, module) else {
+            broken.push(format!("{name} is in no part: move it, or give it a rule"));
+            continue;
+        };
+        let allowed = format!("{} {basics}", parts[own].1);
+        let may_use = |used: usize| {
+            used == own
+                || used < own && allowed.split(' ').any(|it| it == ANY || it == parts[used].0)
+        };
+        for path in named_paths(module, &fs::read_to_string(&file).expect("readable")) {
+            if !part_of(parts, &path).is_some_and(may_use) {
+                broken.push(format!("{name} may not name crate::{}", path.replace('/', "::")));
+            }
+        }
+    }
+    broken
 }
 
 /// The names under `[dependencies]` in a crate's manifest.
@@ -175,21 +171,20 @@ fn the_protocol_uses_no_runtime_no_network_and_no_randomness() {
 }
 
 #[test]
-fn parts_of_a_node_call_only_those_below() {
-    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut wrong = Vec::new();
-    for (part, allowed) in PARTS {
-        let files = sources(&node.join(part));
-        assert!(!files.is_empty(), "{part} has no files");
-        // Test code is exempt.
-        for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
-            let text = fs::read_to_string(file).expect("readable");
-            for named in named_after(&text, "crate::") {
-                if ![part, "view"].contains(&named) && !allowed.contains(&named) {
-                    wrong.push(format!("{}: {part} names {named:?}", file.display()));
-                }
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+fn parts_of_a_node_use_only_those_that_they_may() {
+    let broken = broken_rules("node", NODE, NODE_BASICS);
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn layers_of_the_api_use_only_those_below() {
+    let broken = broken_rules("http", HTTP, "");
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn an_import_against_the_order_is_found() {
+    let reversed: Vec<_> = HTTP.iter().rev().map(|(part, _)| (*part, ANY)).collect();
+    let broken = broken_rules("http", &reversed, "");
+    assert!(broken.iter().any(|it| it.starts_with("port/pipeline.rs may not name crate::routes")));
 }
