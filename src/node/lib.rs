@@ -7,9 +7,12 @@
 //! A node consists of components that each own their state. A component uses only the ones below it:
 //!
 //! ```text
-//!    sites         overview
-//!   changes        cluster
-//! coordinator  exact  handoff  repair  transfer
+//!       service   handler   start
+//!               overview
+//!               buckets
+//!       access   sites   cluster/startup
+//!           changes   cluster
+//! coordinator  exact  handoff  repair  transfer  greeting
 //!              reach     links
 //!            replica     peers
 //!            disk       layout

@@ -22,7 +22,7 @@ RULES, TESTS = PROMETHEUS / "alerts.yaml", PROMETHEUS / "alerts.test.yaml"
 PAGE, METRICS_PAGE = "docs/alerts.md", "docs/monitoring.md"
 BOARD = ROOT / "deploy/grafana/starling.json"
 METRICS_IN = (
-    "src/node/quotas.rs",
+    "src/node/buckets/quotas.rs",
     "src/node/sites/status.rs",
     "src/server/census.rs",
     "src/server/samples.rs",
