@@ -20,13 +20,13 @@ fn assert_runs_repeat(seeds: Range<u64>) {
 
 #[test]
 fn the_same_seed_run_twice_gives_the_same_trace_byte_for_byte() {
-    assert_runs_repeat(0..10);
+    assert_runs_repeat(0..4);
 }
 
 #[test]
 #[ignore = "slow: scripts/test.sh determinism"]
 fn more_seeds_give_the_same_trace_twice() {
-    assert_runs_repeat(10..50);
+    assert_runs_repeat(4..50);
 }
 
 #[test]

@@ -7,12 +7,12 @@ use starling_sim::{Options, run};
 #[test]
 fn each_edit_counts_once_beside_random_faults() {
     let mut edits = 0;
-    for seed in EDITORS_FROM..EDITORS_FROM + 30 {
+    for seed in EDITORS_FROM..EDITORS_FROM + 6 {
         let outcome = run(Scenario::from_seed(seed), &Options::default());
         assert!(outcome.is_good(), "seed {seed}: {:?}", outcome.violations);
         edits += outcome.operations;
     }
-    assert!(edits > 3_000, "only {edits} writes were sent");
+    assert!(edits > 600, "only {edits} writes were sent");
 }
 
 #[test]

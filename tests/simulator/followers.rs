@@ -3,9 +3,6 @@
 use starling_sim::scenario::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM, Scenario};
 use starling_sim::{Detail, Options, run};
 
-/// The number of random simulations with readers.
-const WORLDS: usize = 20;
-
 fn assert_good(seed: u64) {
     let outcome = run(Scenario::from_seed(seed), &Options::default());
     assert!(outcome.is_good(), "seed {seed}: {:?}", outcome.violations);
@@ -18,11 +15,6 @@ fn with_readers() -> impl Iterator<Item = u64> {
 #[test]
 fn readers_miss_nothing_in_any_plot() {
     (PLOTS_FROM..PLOTS_FROM + 3 * PLOT_COUNT).for_each(assert_good);
-}
-
-#[test]
-fn readers_miss_nothing_beside_random_faults() {
-    with_readers().take(WORLDS).for_each(assert_good);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the simulator itself: the same seed gives the same run, and planted bugs are found. Also fuzzes the parsers
-//! briefly. `starling-sim` checks that no seed fails.
+//! briefly, and checks with a few seeds of each family that its clients get work done. The step `seeds` checks that no
+//! seed fails.
 
 mod determinism;
 mod editors;

@@ -27,9 +27,9 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
 }
 
 #[test]
-fn sites_converge_after_random_faults() {
-    // In the last two, a rollback follows a long copy, and a restored node is filled from another restored one.
-    (0..6).chain([81_000_157, 81_000_209]).for_each(assert_good);
+fn sites_converge_in_the_seeds_that_once_failed() {
+    // A rollback follows a long copy, and a restored node is filled from another restored one.
+    [81_000_157, 81_000_209].into_iter().for_each(assert_good);
 }
 
 #[test]
