@@ -45,7 +45,8 @@ readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
 # Cargo builds dependencies again for each set of features. So the steps that run tests select one of these two sets of packages.
 readonly ALL_CRATES=(--locked --workspace --features starling/sim)
 readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
-readonly OPTIMISED=(--config "$ROOT/.cargo/simulator.toml")
+# All steps of `default` and `slow` share this one build.
+readonly TEST_BUILD=("${ALL_CRATES[@]}" --config "$ROOT/.cargo/checks.toml")
 
 # `quick` leaves these to `default`. They play an hour of virtual time or many rounds, and take as long as all others together.
 readonly LONG_TESTS=(
@@ -114,7 +115,7 @@ build_binary() {
     export CLUSTER_BINARY="${TEST_BINARY:-$CARGO_TARGET_DIR/debug/starling}"
     [[ -z "${TEST_BINARY:-}" ]] || return 0
     ensure_build_tools
-    cargo test "${ALL_CRATES[@]}" --no-run --quiet --test e2e
+    cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e
 }
 
 # Starts three nodes, and sets NODE to the first. test.sh stops them after the step.
@@ -219,18 +220,18 @@ step_scripts() {
 
 step_tests() {
     ensure_build_tools
-    rust_tests "${ALL_CRATES[@]}" --tests --
-    cargo test "${ALL_CRATES[@]}" --doc --quiet
+    rust_tests "${TEST_BUILD[@]}" --tests --
+    cargo test "${TEST_BUILD[@]}" --doc --quiet
 }
 
 step_simulator() {
     ensure_build_tools
-    rust_tests "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --test simulator --
+    rust_tests "${TEST_BUILD[@]}" --test simulator --
 }
 
 step_seeds() {
     ensure_build_tools
-    cargo test "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --no-run --quiet --test simulator
+    cargo test "${TEST_BUILD[@]}" --no-run --quiet --test simulator
     play_seeds all "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
 }
 
@@ -271,7 +272,7 @@ step_licenses() {
 
 step_determinism() {
     ensure_build_tools
-    rust_tests "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --test simulator -- --ignored determinism::
+    rust_tests "${TEST_BUILD[@]}" --test simulator -- --ignored determinism::
 }
 
 step_instructions() {
@@ -358,7 +359,7 @@ step_typescript_cluster() {
 
 step_rust_cluster() {
     build_binary
-    rust_tests "${ALL_CRATES[@]}" --test behaviours -- cluster::
+    rust_tests "${TEST_BUILD[@]}" --test behaviours -- cluster::
 }
 
 step_patterns() {
@@ -384,7 +385,7 @@ step_proxies() {
     ensure_build_tools
     ensure_server_program nginx
     ensure_server_program haproxy
-    NEXTEST_TEST_THREADS=1 RUST_TEST_THREADS=1 rust_tests "${ALL_CRATES[@]}" --test e2e -- --ignored proxies::
+    NEXTEST_TEST_THREADS=1 RUST_TEST_THREADS=1 rust_tests "${TEST_BUILD[@]}" --test e2e -- --ignored proxies::
 }
 
 step_s3() {
@@ -392,7 +393,7 @@ step_s3() {
     # `rclone serve s3` exists since 1.65, and Debian 12 has an older release.
     [[ "$(rclone serve s3 --help 2>/dev/null)" == *--auth-key* ]] || install_from_conda_forge rclone 'rclone>=1.65' ||
         die "this step needs rclone 1.65 or newer: install it or micromamba, or leave the step out with --without"
-    rust_tests "${ALL_CRATES[@]}" --test e2e -- --ignored backup::s3
+    rust_tests "${TEST_BUILD[@]}" --test e2e -- --ignored backup::s3
 }
 
 # Starts its own clusters, on ports from 17570 and from 17670 on.
