@@ -105,6 +105,7 @@ fn files_named_in_documents_exist() {
     // A folder exists if its name occurs in the path of a file.
     let is_there = |name: &str| {
         root.join(name).exists()
+            || root.join("src").join(name).exists()
             || files.iter().any(|file| {
                 let path = file.strip_prefix(root).expect("below it").display().to_string();
                 format!("/{path}").contains(&format!("/{name}"))
