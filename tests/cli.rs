@@ -1,11 +1,12 @@
 //! The binary as its users meet it: exit codes, what goes to stdout and stderr, `starling dev`.
 
-use std::collections::BTreeSet;
+#[path = "e2e/ports.rs"]
+#[expect(dead_code, reason = "these tests need only rows of ports")]
+mod ports;
+
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,12 @@ use base64::engine::general_purpose::STANDARD;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tempfile::TempDir;
 
+use crate::ports::Port;
+
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The ports of `starling dev`, counted from its base port.
+const DEV_PORTS: [u16; 6] = [0, 1, 10, 11, 20, 21];
 
 fn starling(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_starling"));
@@ -50,32 +56,21 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Finds a base port for which the ports of all three nodes are free. Never returns the same base port twice in one
-/// process.
-fn free_base_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().expect("no panic");
-    let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let first = 20_000 + u16::try_from(std::process::id() % 400).expect("small") * 100;
-    let bases = (first..=64_000).step_by(30).chain((20_000..first).step_by(30));
-    let all_free = |base: &u16| [0, 1, 10, 11, 20, 21].iter().all(|offset| free(base + offset));
-    let mut is_new = |base: &u16| all_free(base) && given.insert(*base);
-    bases.into_iter().find(|base| is_new(base)).expect("some ports are free")
-}
-
 /// A running `starling dev`, ended with its nodes when dropped.
 struct Dev {
     process: Child,
     base_port: u16,
+    _ports: Vec<Port>,
     folder: TempDir,
 }
 
 impl Dev {
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let base_port = free_base_port();
+        let ports = Port::row(&DEV_PORTS);
+        let base_port = ports[0].number();
         let process = Self::spawn(folder.path(), base_port);
-        let dev = Self { process, base_port, folder };
+        let dev = Self { process, base_port, _ports: ports, folder };
         dev.ready()
     }
 
@@ -430,9 +425,10 @@ fn values_expire_as_the_write_or_the_bucket_says() {
         assert_code(output, 0);
         serde_json::from_slice(&output.stdout).expect("JSON")
     };
-    let put = shown(&dev.client(1, &["put", "b", "k", "short-lived", "--ttl", "2s", "--json"]));
+    let put = shown(&dev.client(1, &["put", "b", "k", "v", "--ttl", "1h", "--json"]));
     let get = shown(&dev.client(2, &["get", "b", "k", "--json"]));
     assert!(get["expires"].is_string() && get["expires"] == put["expires"], "{put} {get}");
+    assert_code(&dev.client(1, &["put", "b", "k", "short-lived", "--ttl", "1s"]), 0);
     eventually("it reads as deleted", || {
         dev.client(3, &["get", "b", "k"]).status.code() == Some(1)
     });
@@ -530,7 +526,9 @@ fn fresh_does_not_empty_a_foreign_folder() {
     let precious = folder.path().join("precious");
     std::fs::write(&precious, "x").expect("written");
     let path = folder.path().to_str().expect("UTF-8");
-    let output = run(&["dev", "--fresh", "--data-dir", path]);
+    let ports = Port::row(&DEV_PORTS);
+    let base_port = ports[0].number().to_string();
+    let output = run(&["dev", "--fresh", "--data-dir", path, "--base-port", &base_port]);
     assert_code(&output, 1);
     assert!(stderr(&output).contains("no dev cluster"), "{}", stderr(&output));
     assert!(precious.exists());

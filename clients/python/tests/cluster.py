@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import socket
 import subprocess
@@ -38,15 +39,17 @@ class Cluster:
 
 
 def free_base_port() -> int:
-    """The first port of a range that nobody uses."""
+    """Reserves a cluster's ports until this process ends, as `tests/e2e/ports.rs` does."""
     for base in range(25_000, 32_000, 100):
         with ExitStack() as stack:
             try:
                 for port in range(base, base + 30, 10):
                     for one in (port, port + 1):
-                        stack.enter_context(socket.socket()).bind(("127.0.0.1", one))
+                        stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", one))
+                        socket.create_server(("127.0.0.1", one)).close()
             except OSError:
                 continue
+            atexit.register(stack.pop_all().close)
         return base
     raise AssertionError("there are no free ports")
 

@@ -2,7 +2,7 @@
 //! set.
 
 use std::env;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -23,11 +23,13 @@ const NODES: u16 = 3;
 pub struct Cluster {
     folder: tempfile::TempDir,
     base_port: u16,
+    _reserved: Vec<UdpSocket>,
 }
 
 impl Cluster {
     fn start() -> Self {
-        let cluster = Self { folder: tempfile::tempdir().unwrap(), base_port: free_base_port() };
+        let (base_port, reserved) = reserve_ports();
+        let cluster = Self { folder: tempfile::tempdir().unwrap(), base_port, _reserved: reserved };
         cluster.run(&["up", &NODES.to_string()]);
         cluster
     }
@@ -57,14 +59,17 @@ impl Drop for Cluster {
     }
 }
 
-/// The first port of a range that nobody uses.
-fn free_base_port() -> u16 {
-    let is_free = |base: &u16| {
-        let ports = (0..NODES).flat_map(|node| [base + 10 * node, base + 10 * node + 1]);
-        let taken: Vec<_> = ports.map(|port| TcpListener::bind(("127.0.0.1", port))).collect();
-        taken.iter().all(Result::is_ok)
+/// Reserves a cluster's ports, as `tests/e2e/ports.rs` does. Returns the first port, and the reservations.
+fn reserve_ports() -> (u16, Vec<UdpSocket>) {
+    let reserve = |port| {
+        let reserved = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+        TcpListener::bind(("127.0.0.1", port)).ok().map(|_| reserved)
     };
-    (21_000..22_000).step_by(100).find(is_free).expect("free ports")
+    let reserve_from = |base: u16| {
+        let ports = (0..NODES).flat_map(|node| [base + 10 * node, base + 10 * node + 1]);
+        Some((base, ports.map(reserve).collect::<Option<_>>()?))
+    };
+    (21_000..32_000).step_by(100).find_map(reserve_from).expect("free ports")
 }
 
 #[tokio::test]

@@ -1,8 +1,9 @@
 // A real cluster of three nodes, made by scripts/cluster.sh.
 
 import { execFile } from "node:child_process";
+import { createSocket, type Socket } from "node:dgram";
 import { mkdtemp, rm } from "node:fs/promises";
-import { createServer, type Server } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -56,27 +57,28 @@ export class Cluster {
   }
 }
 
-/** The first port of a range that nobody uses. */
+/** Reserves a cluster's ports until this process ends, as tests/e2e/ports.rs does. */
 async function freeBasePort(): Promise<number> {
   for (let base = 20_000; base < 25_000; base += 100) {
     const ports = Array.from({ length: NODES }, (_, node) => [
       base + 10 * node,
       base + 10 * node + 1,
     ]);
-    const taken = await Promise.all(ports.flat().map(listen));
-    await Promise.all(
-      taken.map((server) => server && new Promise((resolve) => server.close(resolve))),
-    );
-    if (taken.every((server) => server)) return base;
+    const reserved = await Promise.all(ports.flat().map(reserve));
+    if (reserved.every((socket) => socket)) return base;
+    for (const socket of reserved) socket?.close();
   }
   throw new Error("there are no free ports");
 }
 
-/** Listens at a port; `undefined` if somebody else does. */
-function listen(port: number): Promise<Server | undefined> {
+/** Binds the UDP port with this number; `undefined` if that or the TCP port is in use. */
+function reserve(port: number): Promise<Socket | undefined> {
   return new Promise((resolve) => {
-    const server = createServer();
-    server.once("error", () => resolve(undefined));
-    server.listen(port, "127.0.0.1", () => resolve(server));
+    const socket = createSocket("udp4").unref();
+    const giveUp = () => socket.close(() => resolve(undefined));
+    socket.once("error", giveUp).bind(port, "127.0.0.1", () => {
+      const server = createServer().once("error", giveUp);
+      server.listen(port, "127.0.0.1", () => server.close(() => resolve(socket)));
+    });
   });
 }
