@@ -66,7 +66,7 @@ async fn forward(mut client: TcpStream, node: SocketAddr, mut state: watch::Rece
     {
         tokio::select! {
             biased;
-            _ = state.changed() => {}
+            changed = state.changed() => if changed.is_err() { return },
             _ = &mut copy => return,
         }
     }
