@@ -354,7 +354,7 @@ async fn count_up(
             sleep(Duration::from_millis(20)).await;
         }
         done.fetch_add(1, Ordering::SeqCst);
-        sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(25)).await;
     }
 }
 

@@ -19,6 +19,10 @@ use crate::process::eventually;
 /// The response timeout. It ends requests that were sent to a paused node.
 const PATIENCE: Duration = Duration::from_secs(12);
 
+/// The pause between a client's rounds, unless the test waits for progress. At full speed the clients take a whole
+/// processor, and the nodes slow down their background work for them.
+const PAUSE: Duration = Duration::from_millis(100);
+
 /// The write progress of one client.
 #[derive(Clone, Debug)]
 pub struct Written {
@@ -54,6 +58,7 @@ struct Shared {
     /// One bit for each node that may fail.
     may_fail: AtomicU64,
     stop: AtomicBool,
+    is_hurried: AtomicBool,
     done: AtomicU64,
     /// Failures that are not allowed.
     wrong: Mutex<Vec<String>>,
@@ -67,6 +72,7 @@ impl Load {
             avoided: AtomicU64::new(0),
             may_fail: AtomicU64::new(0),
             stop: AtomicBool::new(false),
+            is_hurried: AtomicBool::new(false),
             done: AtomicU64::new(0),
             wrong: Mutex::default(),
         });
@@ -91,15 +97,17 @@ impl Load {
         self.shared.avoided.store(0, Ordering::SeqCst);
     }
 
-    /// Waits for `operations` more successes.
+    /// Waits for `operations` more successes, at full speed. So a fault that follows at once meets requests in flight.
     pub async fn progress(&self, operations: u64) {
         let goal = self.shared.done.load(Ordering::SeqCst) + operations;
         let what = format!("{operations} more operations");
+        self.shared.is_hurried.store(true, Ordering::SeqCst);
         eventually(&what, Duration::from_secs(90), || async {
             self.check();
             self.shared.done.load(Ordering::SeqCst) >= goal
         })
         .await;
+        self.shared.is_hurried.store(false, Ordering::SeqCst);
     }
 
     fn check(&self) {
@@ -150,6 +158,9 @@ impl Worker {
             self.write().await;
             self.write().await;
             self.read().await;
+            if !self.shared.is_hurried.load(Ordering::SeqCst) {
+                tokio::time::sleep(PAUSE).await;
+            }
         }
         self.written
     }

@@ -259,7 +259,7 @@ async fn repair_on_request_compares_all_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_tombstone_gauge_counts_deletions_with_receipts_documents_and_expired_values() {
     // The node updates the gauge four times in each grace period.
-    let cluster = Cluster::with(1, "gc_grace = \"100s\"\nallow_short_gc_grace = true\n").await;
+    let cluster = Cluster::with(1, "gc_grace = \"40s\"\nallow_short_gc_grace = true\n").await;
     let json =
         |target: &str, body| Request::put(target, body).header("Content-Type", "application/json");
     cluster.ask(0, json("/v1/buckets/docs", r#"{"documents": true}"#)).await.expect(200);

@@ -114,15 +114,15 @@ impl Drop for Process {
     }
 }
 
-/// Waits until a condition holds.
+/// Waits until a condition holds. Long waits poll less often, because most polls cost a node some work.
 pub async fn eventually<F: Future<Output = bool>>(
     what: &str,
     within: Duration,
     mut holds: impl FnMut() -> F,
 ) {
-    let deadline = Instant::now() + within;
+    let begun = Instant::now();
     while !holds().await {
-        assert!(Instant::now() < deadline, "not within {within:?}: {what}");
-        sleep(POLL).await;
+        assert!(begun.elapsed() < within, "not within {within:?}: {what}");
+        sleep((begun.elapsed() / 10).clamp(POLL, 10 * POLL)).await;
     }
 }

@@ -135,6 +135,17 @@ struct Told {
     has_tls: AtomicBool,
     token: OnceLock<String>,
     is_over: AtomicBool,
+    /// The rounds that the client has finished.
+    rounds: AtomicUsize,
+}
+
+impl Told {
+    /// Waits until the client has used every node with the present settings.
+    async fn progress(&self) {
+        let rounds = || self.rounds.load(Ordering::SeqCst);
+        let goal = rounds() + 10;
+        eventually("more requests", Duration::from_secs(60), || async { rounds() >= goal }).await;
+    }
 }
 
 /// Writes and reads until the test ends, and avoids the node that is restarting.
@@ -164,6 +175,8 @@ async fn load(client: reqwest::Client, nodes: Vec<SocketAddr>, told: Arc<Told>) 
             assert_eq!(read.text().await.expect("a body"), value, "through node {i}");
         }
         done += 1;
+        told.rounds.store(done, Ordering::SeqCst);
+        sleep(Duration::from_millis(10)).await;
     }
     done
 }
@@ -184,7 +197,7 @@ async fn restart_all(secured: &mut Secured, told: &Told, (auth, plain): (&str, &
         })
         .await;
         told.restarting.store(NOBODY, Ordering::SeqCst);
-        sleep(Duration::from_millis(500)).await;
+        told.progress().await;
     }
 }
 
@@ -199,11 +212,12 @@ async fn a_running_cluster_moves_to_tls_and_to_tokens_node_by_node() {
         has_tls: AtomicBool::new(false),
         token: OnceLock::new(),
         is_over: AtomicBool::new(false),
+        rounds: AtomicUsize::new(0),
     });
     let load = tokio::spawn(load(client.clone(), secured.cluster.http_all(), Arc::clone(&told)));
     restart_all(&mut secured, &told, ("off", "plain = true\n")).await;
     told.has_tls.store(true, Ordering::SeqCst);
-    sleep(Duration::from_millis(500)).await;
+    told.progress().await;
     restart_all(&mut secured, &told, ("warn", "")).await;
 
     let wanted = r#"{"name": "app", "rights": ["read", "write"], "buckets": ["moving"]}"#;
@@ -211,7 +225,7 @@ async fn a_running_cluster_moves_to_tls_and_to_tokens_node_by_node() {
     assert_eq!(status, 201, "{made}");
     let made: serde_json::Value = serde_json::from_str(&made).expect("JSON");
     told.token.set(made["secret"].as_str().expect("a secret").to_owned()).expect("set once");
-    sleep(Duration::from_millis(500)).await;
+    told.progress().await;
     restart_all(&mut secured, &told, ("enforce", "")).await;
     for i in 0..3 {
         let answer = client.get(secured.url(i, "/v1/kv/moving/key-0")).send().await;

@@ -21,6 +21,9 @@ const BUCKETS: [&str; 5] = [
     "starling-verify-unique",
 ];
 
+/// Once the `deletes` workload has this many keys, all workloads should have enough operations for a verdict.
+const KEYS_FOR_A_VERDICT: usize = 15;
+
 /// A running `starling verify`. The test stops it after enough operations instead of after a fixed time, so that slow
 /// machines pass too.
 struct Verification<'a> {
@@ -48,12 +51,11 @@ impl<'a> Verification<'a> {
         Self { cluster, process, history }
     }
 
-    /// Waits until the `deletes` workload has 15 keys. By then all workloads should have enough operations for a
-    /// verdict.
-    async fn wait_for_progress(&self) {
+    /// Waits until the `deletes` workload has `count` keys.
+    async fn wait_for_keys(&self, count: usize) {
         eventually("the workloads run", PATIENCE, || async {
             let keys = keys(self.cluster, BUCKETS[0]).await;
-            keys.iter().filter(|key| key.contains("/deletes/")).count() >= 15
+            keys.iter().filter(|key| key.contains("/deletes/")).count() >= count
         })
         .await;
     }
@@ -89,7 +91,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
     let cluster =
         Cluster::with(3, "default_bucket.resolve = \"lww\"\ndefault_bucket.w = 1\n").await;
     let mut verification = Verification::start(&cluster, "--settle=2m");
-    verification.wait_for_progress().await;
+    verification.wait_for_keys(KEYS_FOR_A_VERDICT).await;
     let abandoned = "verify-1700000000-00000000000000ab/sets/k1";
     let of_a_running_one = "verify-9000000000-00000000000000ab/sets/k1";
     for key in [abandoned, of_a_running_one, "verify-email"] {
@@ -117,7 +119,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
 async fn writes_that_vanish_are_found_in_all_buckets() {
     let cluster = Cluster::start(1).await;
     let mut verification = Verification::start(&cluster, "--settle=2m");
-    verification.wait_for_progress().await;
+    verification.wait_for_keys(KEYS_FOR_A_VERDICT).await;
     for bucket in BUCKETS {
         for key in keys(&cluster, bucket).await {
             cluster.ask(0, Request::delete(format!("/v1/kv/{bucket}/{key}"))).await.expect(204);
@@ -143,7 +145,7 @@ async fn one_replica_of_three_is_not_enough_for_a_comparison() {
     let mut cluster = Cluster::start(3).await;
     let Verification { process, history, .. } = {
         let verification = Verification::start(&cluster, "--settle=1s");
-        verification.wait_for_progress().await;
+        verification.wait_for_keys(3).await;
         verification
     };
     cluster.kill9(1);

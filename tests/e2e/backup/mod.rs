@@ -189,6 +189,7 @@ impl BusyClient {
                 if nodes[number % 4].send(&put).await.is_ok_and(|answer| answer.status == 204) {
                     count.store(number + 1, Ordering::SeqCst);
                 }
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
         Self { acknowledged, stop, task }
