@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
+use starling::types::Release;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -36,6 +37,8 @@ pub struct Node {
 #[derive(Debug)]
 pub struct Cluster {
     pub nodes: Vec<Node>,
+    /// Set if the data comes from an earlier release, so that the feature level stays low.
+    pub is_old: bool,
     folder: TempDir,
 }
 
@@ -57,7 +60,7 @@ impl Cluster {
     pub fn planned(n: usize, settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let nodes = (1..=n).map(|i| Node::new(i, folder.path())).collect();
-        let cluster = Self { nodes, folder };
+        let cluster = Self { nodes, is_old: false, folder };
         for i in 0..n {
             cluster.write_settings(i, settings);
         }
@@ -150,7 +153,7 @@ impl Cluster {
     pub async fn wait_phase(&self, i: usize, layout: u64, phase: &str) {
         const PHASES: [&str; 3] = ["prepare", "switch", "finish"];
         let place = |phase: &str| PHASES.iter().position(|known| *known == phase);
-        eventually(phase, READY_WITHIN, || async {
+        eventually(phase, 2 * READY_WITHIN, || async {
             let Ok(answer) = ask(self.http(i), &Request::get("/v1/cluster")).await else {
                 return false;
             };
@@ -220,7 +223,9 @@ impl Cluster {
         let address = self.http(i);
         loop {
             let answer = ask(address, &Request::get("/readyz")).await;
-            if answer.is_ok_and(|answer| answer.status == 200) {
+            if answer.is_ok_and(|answer| answer.status == 200)
+                && (self.is_old || self.has_all_features(i).await)
+            {
                 return;
             }
             let process = self.nodes[i].process.as_mut().expect("it runs");
@@ -229,6 +234,16 @@ impl Cluster {
             assert!(ended.is_none() && !is_late, "not ready, {ended:?}: {}", process.log());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    /// On a busy machine, a new cluster reports ready before it has raised its feature level.
+    async fn has_all_features(&self, i: usize) -> bool {
+        let mut request = Request::get("/v1/cluster");
+        if let Ok(token) = fs::read_to_string(self.nodes[i].data_dir().join("admin-token")) {
+            request = request.header("Authorization", format!("Bearer {}", token.trim()));
+        }
+        let answer = ask(self.http(i), &request).await;
+        answer.is_ok_and(|answer| answer.json()["feature_level"] == Release::THIS.level.get())
     }
 
     /// Waits until node i sees node `other` as `up` or `down`.

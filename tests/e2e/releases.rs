@@ -36,6 +36,7 @@ async fn get(cluster: &Cluster, path: &str) -> Answer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_the_first_release_opens_whole() {
     let mut cluster = Cluster::planned(1, "");
+    cluster.is_old = true;
     copy(&Path::new(FIXTURES).join("0.1.0/data"), &cluster.nodes[0].data_dir());
     cluster.launch(0);
     cluster.wait_ready().await;
@@ -103,6 +104,7 @@ impl Fixture {
     /// Configures three nodes on copies of the fixture's data directories, without starting them.
     async fn cluster(&self) -> Cluster {
         let mut cluster = Cluster::planned(3, "");
+        cluster.is_old = true;
         let ports: Vec<u16> =
             serde_json::from_value(self.given["peer_ports"].clone()).expect("ports");
         for (node, port) in cluster.nodes.iter_mut().zip(ports) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use starling::tls::{PairFiles, trust};
+use starling::types::Release;
 
 use crate::cluster::Cluster;
 use crate::process::{eventually, run};
@@ -81,6 +82,10 @@ impl Secured {
         let secured = Self { cluster, certificates, client };
         for i in 0..n {
             secured.wait_ready(i).await;
+            eventually("the feature level rises", READY_WITHIN, || async {
+                secured.status(i).await["feature_level"] == Release::THIS.level.get()
+            })
+            .await;
         }
         secured
     }

@@ -37,20 +37,13 @@ fn patch_bucket(bucket: &str, properties: &Value) -> Request {
     Request::json("PATCH", &format!("/v1/buckets/{bucket}"), properties)
 }
 
-/// Whether to retry after this response. That includes `upgrade-unfinished`: on a busy machine, a new cluster serves
-/// before it has raised its feature level.
-fn is_temporary(answer: &Answer) -> bool {
-    [429, 503, 504].contains(&answer.status)
-        || answer.header("Starling-Error") == Some("upgrade-unfinished")
-}
-
 /// Tries one node after the other while failures are temporary.
 pub async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
     let (deadline, mut turn) = (Instant::now() + PATIENCE, 0);
     loop {
         // The future is large, and tests join many of them.
         match Box::pin(ask(nodes[turn % nodes.len()], &request)).await {
-            Ok(answer) if !is_temporary(&answer) => return answer,
+            Ok(answer) if ![429, 503, 504].contains(&answer.status) => return answer,
             failed => assert!(Instant::now() < deadline, "{request:?}: {failed:?}"),
         }
         turn += 1;

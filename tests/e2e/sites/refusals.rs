@@ -18,6 +18,7 @@ use crate::secured::Secured;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_names_and_addresses_and_unfinished_upgrades_are_refused() {
     let mut old = Cluster::planned(1, "");
+    old.is_old = true;
     copy(&Path::new(FIXTURES).join("0.1.0/data"), &old.nodes[0].data_dir());
     old.launch(0);
     let (site, ()) = tokio::join!(Cluster::start(1), old.wait_ready());
@@ -139,12 +140,6 @@ async fn wait_text(site: &Secured, path: &str, part: &str) {
 async fn with_tls_a_revoked_token_stops_the_pull_until_it_is_renewed() {
     let settings = "auth = \"enforce\"\n";
     let (fra, nyc) = tokio::join!(Secured::start(1, settings), Secured::start(1, settings));
-    for site in [&fra, &nyc] {
-        eventually("the feature level rises", PATIENCE, || async {
-            site.status(0).await["feature_level"] != 0
-        })
-        .await;
-    }
     let [id, first] = site_token(&fra, "nyc", None).await;
     let [_, of_nyc] = site_token(&nyc, "fra", None).await;
     for (field, wrong, advice) in [

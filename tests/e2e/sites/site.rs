@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 
 use serde_json::Value;
-use starling::types::Release;
 
 use super::link::Link;
 use super::{PATIENCE, ask_site, get, put};
@@ -44,10 +43,6 @@ impl Site {
         let mut site = Self { name, shell: SiteShell::at(cluster.http(0)), cluster, settings };
         (0..nodes).for_each(|i| site.launch_with(i, ""));
         site.cluster.wait_ready().await;
-        let is_upgraded = || async {
-            site.json("/v1/cluster").await["feature_level"] == Release::THIS.level.get()
-        };
-        eventually("the feature level rises", PATIENCE, is_upgraded).await;
         site
     }
 
