@@ -5,26 +5,25 @@ use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use starling::storage::Space;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::http::{Request, ask};
+use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
 const KEYS: usize = 1_500;
 
+pub fn incompressible(seed: &str, len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().update(seed.as_bytes()).finalize_xof().fill(&mut bytes);
+    bytes
+}
+
 /// A few KiB of incompressible data.
 pub fn value(key: usize, round: u64) -> Vec<u8> {
-    let mut state = (round << 32 | key as u64) + 1;
-    let mut next = || {
-        // xorshift64 (Marsaglia, *Xorshift RNGs*, 2003).
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_be_bytes()
-    };
-    (0..400).flat_map(|_| next()).collect()
+    incompressible(&format!("{key} {round}"), 3_200)
 }
 
 fn largest_data_file(dir: &Path) -> PathBuf {
@@ -43,10 +42,20 @@ fn damage_largest_file(dir: &Path) -> std::io::Result<PathBuf> {
     Ok(path)
 }
 
+/// Sends a request for each key through node i, eight at a time, and returns the responses in order.
+async fn each(
+    cluster: &Cluster,
+    i: usize,
+    keys: impl Iterator<Item = usize>,
+    request: impl Fn(usize) -> Request,
+) -> Vec<Answer> {
+    stream::iter(keys).map(|key| cluster.ask(i, request(key))).buffered(8).collect().await
+}
+
 async fn write(cluster: &Cluster, keys: impl Iterator<Item = usize>, round: u64, level: &str) {
-    for key in keys {
-        let target = format!("/v1/kv/b/{key}?consistency={level}");
-        cluster.ask(0, Request::put(target, value(key, round))).await.expect(204);
+    let put = |key| Request::put(format!("/v1/kv/b/{key}?consistency={level}"), value(key, round));
+    for answer in each(cluster, 0, keys, put).await {
+        answer.expect(204);
     }
 }
 
@@ -82,27 +91,38 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     .await;
     let compare = Request::new("POST", "/v1/repair").header("Content-Type", "application/json");
     cluster.ask(2, compare).await.expect(202);
-    for key in 0..KEYS {
-        let round = u64::from(key % 2 == 0);
-        let all = cluster.ask(2, Request::get(format!("/v1/kv/b/{key}?consistency=all"))).await;
-        assert!(all.expect(200).body == value(key, round), "key {key}");
-    }
+    assert_latest_values(&cluster, "all").await;
     cluster.kill9(0);
     cluster.kill9(1);
-    for key in 0..KEYS {
+    assert_latest_values(&cluster, "one").await;
+}
+
+async fn assert_latest_values(cluster: &Cluster, level: &str) {
+    let get = |key| Request::get(format!("/v1/kv/b/{key}?consistency={level}"));
+    for (key, answer) in each(cluster, 2, 0..KEYS, get).await.into_iter().enumerate() {
         let round = u64::from(key % 2 == 0);
-        let one = cluster.ask(2, Request::get(format!("/v1/kv/b/{key}?consistency=one"))).await;
-        assert!(one.expect(200).body == value(key, round), "key {key}");
+        assert!(answer.expect(200).body == value(key, round), "key {key} at {level}");
     }
 }
 
-/// A data file with entries of this space.
-pub fn data_file_of(dir: &Path, space: Space) -> PathBuf {
+/// Stops node i, and returns its largest data file with entries of this space.
+pub async fn stop_and_find_file(cluster: &mut Cluster, i: usize, space: Space) -> PathBuf {
+    assert!(cluster.sigterm(i).await.success());
+    // On a busy machine, the node may stop before it has written its data files. The next start writes them.
+    if cluster.nodes[i].log().contains("closing the store took too long") {
+        cluster.launch(i);
+        cluster.wait_node_ready(i).await;
+        assert!(cluster.sigterm(i).await.success());
+    }
+    let dir = &cluster.nodes[i].data_dir();
     let options = rocksdb::Options::default();
     let families = rocksdb::DB::list_cf(&options, dir).expect("a store");
     let store = rocksdb::DB::open_cf_for_read_only(&options, dir, families, false);
     let files = store.and_then(|store| store.live_files()).expect("readable");
-    let file = files.iter().find(|file| file.column_family_name == space.name());
+    let file = files
+        .iter()
+        .filter(|file| file.column_family_name == space.name())
+        .max_by_key(|file| file.size);
     dir.join(file.expect("it has one").name.trim_start_matches('/'))
 }
 
@@ -111,8 +131,7 @@ async fn a_node_starts_although_an_index_is_damaged() {
     const FEW: usize = 100;
     let mut cluster = Cluster::start(1).await;
     write(&cluster, 0..FEW, 0, "quorum").await;
-    assert!(cluster.sigterm(0).await.success());
-    let index = data_file_of(&cluster.nodes[0].data_dir(), Space::Trees);
+    let index = stop_and_find_file(&mut cluster, 0, Space::Trees).await;
     let mut damaged = fs::File::options().write(true).open(index).expect("it is there");
     damaged.seek(SeekFrom::Start(10)).expect("there");
     damaged.write_all(&[0x5a; 4]).expect("written");

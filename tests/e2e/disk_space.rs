@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
+use crate::disk_faults::incompressible;
 use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
@@ -89,23 +90,15 @@ async fn cluster_on_disk(
     Some((cluster, disk))
 }
 
-fn incompressible(number: usize) -> Vec<u8> {
-    let mut state = number as u64 + 1;
-    let mut next = || {
-        // xorshift64 (Marsaglia, *Xorshift RNGs*, 2003).
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    (0..VALUE).map(|_| next()).collect()
+fn value(number: usize) -> Vec<u8> {
+    incompressible(&number.to_string(), VALUE)
 }
 
 /// Writes through a node until it rejects a write. Returns the number of accepted writes, and the rejection.
 async fn fill(cluster: &Cluster, i: usize, query: &str) -> (usize, Answer) {
     for number in 0..1_000 {
         let target = format!("/v1/kv/full/{number}{query}");
-        let answer = cluster.ask(i, Request::put(target, incompressible(number))).await;
+        let answer = cluster.ask(i, Request::put(target, value(number))).await;
         if answer.status != 204 {
             return (number, answer);
         }
@@ -173,7 +166,7 @@ async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
     // The write that filled the disk may be stored; later ones are refused.
     assert!(matches!(refusal.status, 503 | 504 | 507), "{refusal:?}: {}", refusal.text());
     for _ in 0..5 {
-        let answer = cluster.ask(0, Request::put("/v1/kv/full/later", incompressible(0))).await;
+        let answer = cluster.ask(0, Request::put("/v1/kv/full/later", value(0))).await;
         assert!(matches!(answer.status, 503 | 504 | 507), "{answer:?}: {}", answer.text());
     }
     fs::remove_file(disk.ballast()).expect("the ballast is there");

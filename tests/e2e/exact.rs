@@ -8,7 +8,7 @@ use starling::storage::Space;
 
 use crate::cluster::Cluster;
 use crate::copies::{put_back, save, start_all};
-use crate::disk_faults::{data_file_of, value};
+use crate::disk_faults::{stop_and_find_file, value};
 use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
@@ -286,8 +286,7 @@ async fn damage_the_last_node(cluster: &mut Cluster, keys: usize) {
         cluster.ask(last, Request::get(&written)).await.status == 200
     })
     .await;
-    assert!(cluster.sigterm(last).await.success());
-    let file = data_file_of(&cluster.nodes[last].data_dir(), Space::Exact);
+    let file = stop_and_find_file(cluster, last, Space::Exact).await;
     let mut bytes = fs::read(&file).expect("it is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -10,7 +10,7 @@ use super::link::Link;
 use super::site::{DAY_MS, ONE_REPLICA, SHORT_GRACE, Site};
 use super::{PATIENCE, ask_site, delete, get, put};
 use crate::copies::{put_back, save};
-use crate::disk_faults::{data_file_of, value};
+use crate::disk_faults::{stop_and_find_file, value};
 use crate::http::Request;
 use crate::process::eventually;
 use crate::site_commands::until_printed;
@@ -169,8 +169,7 @@ async fn fill_blocks(site: &Site) {
 
 /// Restarts a site with one damaged block. Returns the number of keys that can't be read.
 async fn damage_block(site: &mut Site) -> usize {
-    site.stop(0).await;
-    let path = data_file_of(&site.cluster.nodes[0].data_dir(), Space::Records);
+    let path = stop_and_find_file(&mut site.cluster, 0, Space::Records).await;
     let file = fs::File::options().write(true).open(path).expect("it is there");
     file.write_all_at(&[0x5a; 16], file.metadata().expect("a size").len() / 2).expect("written");
     site.resume(0).await;
