@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{Shell, contents, fill, with_json, write_all_kinds};
 use crate::cluster::Cluster;
 use crate::http::Request;
+use crate::sites::retried;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_buckets_are_listed_with_their_sizes_also_while_a_node_is_down_and_can_be_cleared() {
@@ -54,7 +55,8 @@ async fn a_large_bucket_is_estimated() {
         cluster.ask(0, put).await.expect(204);
     }
     fill(&cluster, "small", 100, "all").await;
-    let listed = cluster.ask(0, Request::get("/v1/buckets?all=true")).await.expect(200).json();
+    let listed = retried(&cluster.http_all(), Request::get("/v1/buckets?all=true")).await;
+    let listed = listed.expect(200).json();
     let (large, small) = (&listed["buckets"]["large"], &listed["buckets"]["small"]);
     assert!(
         large["estimated"] == true && (40..=56).contains(&large["keys"].as_u64().expect("keys")),
