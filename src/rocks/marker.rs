@@ -44,7 +44,7 @@ pub(super) fn highest(database: &Database) -> FeatureLevel {
 pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
     let shared = store.inner.shared.clone();
     let made = store.inner.read(move |database| {
-        let db = database.db();
+        let (db, _creating) = (database.db(), database.creating().lock());
         let mut lacking =
             level.up_to().filter_map(name).filter(|name| db.cf_handle(name).is_none());
         let mut spaces = Space::ALL.into_iter().filter(|space| space.since() <= level);

@@ -47,6 +47,8 @@ pub(super) struct Families<'a> {
     handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
     /// An empty family that is read in place of one that does not exist yet.
     empty: Arc<BoundColumnFamily<'a>>,
+    /// Held while column families are created, because RocksDB refuses to create one twice.
+    creating: Mutex<()>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
     /// The number of memtable entries that reads have had to sort. Above `MAX_SORTED`, a read triggers a flush and
@@ -89,6 +91,11 @@ impl Database {
     /// The column families of all spaces.
     pub(super) fn families(&self) -> Vec<&Arc<BoundColumnFamily<'_>>> {
         self.spaces().map(|space| self.family(space)).collect()
+    }
+
+    /// See [`Families::creating`].
+    pub(super) fn creating(&self) -> &Mutex<()> {
+        self.with_dependent(|_, it| &it.creating)
     }
 
     /// Creates the column family of a space, unless it is there.
@@ -319,6 +326,7 @@ fn open_with(
             empty: db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("opened above"),
             snapshots: Mutex::default(),
             sorted: AtomicU64::default(),
+            creating: Mutex::default(),
             is_held: AtomicBool::new(merging == Merging::Held),
             deleted_ranges: AtomicU64::default(),
             damaged: Arc::default(),

@@ -263,6 +263,19 @@ async fn a_space_has_no_column_family_before_its_feature_level() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn several_callers_may_require_a_feature_level_at_once() {
+    for _ in 0..5 {
+        let dir = tempfile::tempdir().expect("room");
+        let store = std::sync::Arc::new(open(dir.path(), Durability::Sync));
+        let mut callers = tokio::task::JoinSet::new();
+        for store in vec![store; 8] {
+            callers.spawn(async move { store.require(Release::THIS.level).await });
+        }
+        callers.join_all().await.into_iter().for_each(|outcome| outcome.expect("healthy"));
+    }
+}
+
 #[tokio::test]
 async fn a_directory_that_needs_this_release_still_opens_with_it() {
     let dir = tempfile::tempdir().expect("room");
