@@ -82,7 +82,8 @@ impl<'a> Readable<'a> {
             return Vec::new();
         }
         let upper = self.read_down(last, &below);
-        let above = upper.read.as_ref().map_or(last, |(_, lowest)| lowest).to_vec();
+        // A key right behind the damage can't be read backwards. So the gap includes the last key until it is read.
+        let above = upper.read.as_ref().map_or([last, &[0]].concat(), |(_, lowest)| lowest.clone());
         parts.extend(upper.read.map(|(highest, lowest)| (lowest, highest)));
         if upper.is_whole { Vec::new() } else { vec![(below, above)] }
     }

@@ -3,7 +3,7 @@
 //! Removing a file loses more than its own values: older values that it had overwritten or deleted become
 //! visible again. So there are three steps, each safe to repeat after a crash:
 //!
-//! 1. Everything readable in the file's key range is copied into new files that take precedence over all others. Reads still
+//! 1. Everything readable in the file's key range is copied into a new file that takes precedence over all others. Reads still
 //!    return the same values.
 //! 2. The range is durably noted as doubtful: values in it may be missing or outdated. The node finds out
 //!    which, and then calls `forget_doubts`.
@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 use rocksdb::{
@@ -175,7 +175,10 @@ fn number_of(file: &LiveFile) -> Option<u64> {
     file.name.trim_start_matches('/').strip_suffix(".sst")?.parse().ok()
 }
 
-/// Copies the readable entries of a range into new files of the database. Returns the files that could not be read.
+/// Copies the readable entries of a range into a new file of the database. Returns the files that could not be read.
+///
+/// All parts go into one file. RocksDB looks up the first key of each file that it imports, and a later part may begin
+/// with a key whose look-up ends in the damaged block.
 fn save(
     dir: &Path,
     database: &Database,
@@ -186,27 +189,28 @@ fn save(
     let family = database.family(doubt.space);
     let mut readable = Readable::new(database, doubt.space);
     let options = options::family(doubt.space, shared);
-    let mut files: Vec<PathBuf> = Vec::new();
+    let path = dir.join(format!("{NEW_FILE}.sst"));
+    let mut writer = SstFileWriter::create(&options);
+    writer.open(&path).map_err(failed)?;
+    let (mut copied, mut is_empty) = (Ok(()), true);
     for (first, last) in readable.parts_of(&doubt.first, &doubt.last) {
-        let path = dir.join(format!("{NEW_FILE}-{}.sst", files.len()));
-        let mut writer = SstFileWriter::create(&options);
-        writer.open(&path).map_err(failed)?;
-        let (mut copied, mut is_empty) = (Ok(()), true);
         readable.walk(&first, &last, |key, value| {
             copied = std::mem::replace(&mut copied, Ok(())).and_then(|()| writer.put(key, value));
             is_empty = false;
         });
-        if is_empty {
-            // The part has just become unreadable, and RocksDB rejects an empty file.
-            continue;
-        }
-        copied.and_then(|()| writer.finish()).map_err(failed)?;
-        files.push(path);
     }
-    if !files.is_empty() {
+    if is_empty {
+        // RocksDB rejects an empty file.
+        drop(writer);
+        fs::remove_file(&path).map_err(|error| io_error(dir, &error))?;
+    } else {
+        copied.and_then(|()| writer.finish()).map_err(failed)?;
         let mut ingesting = IngestExternalFileOptions::default();
         ingesting.set_move_files(true);
-        database.db().ingest_external_file_cf_opts(family, &ingesting, files).map_err(failed)?;
+        database
+            .db()
+            .ingest_external_file_cf_opts(family, &ingesting, vec![path])
+            .map_err(failed)?;
     }
     Ok(readable.into_damaged())
 }

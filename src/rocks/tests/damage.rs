@@ -144,13 +144,42 @@ async fn a_damaged_block_loses_only_its_own_entries() {
     is_sound(dir.path(), store).await;
 }
 
+/// A key of the older file that lies just before the damaged block can be reached only backwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn older_keys_between_the_blocks_of_a_damaged_file_do_not_stop_its_salvage() {
+    let (older, newer) = (["ab", "cb", "eb", "gb"], ["a", "c", "e", "g", "i"]);
+    let whole_block: Vec<u8> = (0..20).flat_map(|key| value(key, 0)).collect();
+    for (block, damaged_key) in newer.into_iter().enumerate() {
+        let dir = tempfile::tempdir().expect("room");
+        for keys in [&older[..], &newer] {
+            let (store, mut batch) = (open(dir.path(), Durability::Sync), Batch::new());
+            keys.iter().for_each(|key| batch.put(Space::Records, *key, whole_block.clone()));
+            store.commit(batch, Syncing::AsConfigured).await.expect("healthy");
+            store.close().await.expect("healthy");
+        }
+        let file = largest_file(dir.path());
+        flip_byte(&file, whole_block.len() * (2 * block + 1) / 2);
+        let number = file.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+
+        let store = RocksStore::open_without(dir.path(), &RocksOptions::default(), number);
+        let store = store.expect("replaced");
+        let mut missing = Vec::new();
+        for key in older.into_iter().chain(newer) {
+            if store.get(Space::Records, key.into()).await.expect("readable").is_none() {
+                missing.push(key);
+            }
+        }
+        assert_eq!(missing, [damaged_key]);
+    }
+}
+
 /// RocksDB imports a file by hard-linking it, and then removing the original name. A crash in between leaves both
 /// names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_was_imported_before_a_crash_is_not_overwritten() {
     let dir = directory().await;
     let file = largest_file(dir.path());
-    fs::hard_link(&file, dir.path().join("salvaged-0.sst")).expect("linked");
+    fs::hard_link(&file, dir.path().join("salvaged.sst")).expect("linked");
     let number = file.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("a number");
     let options = RocksOptions::default();
     let store = RocksStore::open_without(dir.path(), &options, Some(number)).expect("replaced");
