@@ -47,6 +47,9 @@ readonly ALL_CRATES=(--locked --workspace --features starling/sim)
 readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
 # All steps of `default` and `slow` share this one build.
 readonly TEST_BUILD=("${ALL_CRATES[@]}" --config "$ROOT/.cargo/checks.toml")
+# `released_paths` has no tests, but brings the root's dev-dependencies into the build. Without them, cargo gives a shared
+# dependency of macros another identity, and compiles the node again.
+readonly SIMULATOR_BUILD=("${TEST_BUILD[@]}" --test simulator --test released_paths)
 
 # `quick` leaves these to `default`. They play an hour of virtual time or many rounds, and take as long as all others together.
 readonly LONG_TESTS=(
@@ -226,12 +229,12 @@ step_tests() {
 
 step_simulator() {
     ensure_build_tools
-    rust_tests "${TEST_BUILD[@]}" --test simulator --
+    rust_tests "${SIMULATOR_BUILD[@]}" --
 }
 
 step_seeds() {
     ensure_build_tools
-    cargo test "${TEST_BUILD[@]}" --no-run --quiet --test simulator
+    cargo test "${SIMULATOR_BUILD[@]}" --no-run --quiet
     play_seeds all "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
 }
 
@@ -272,7 +275,7 @@ step_licenses() {
 
 step_determinism() {
     ensure_build_tools
-    rust_tests "${TEST_BUILD[@]}" --test simulator -- --ignored determinism::
+    rust_tests "${SIMULATOR_BUILD[@]}" -- --ignored determinism::
 }
 
 step_instructions() {
