@@ -5,16 +5,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
 use crate::runtime::instruments::PlantedBug;
-use starling_protocol::changes::{FeedPosition, Witnesses};
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::changes::{FeedPosition, Witness, Witnesses};
 use starling_protocol::cluster::site_history::split_era;
 use starling_protocol::quorum::majority;
 use starling_types::Bucket;
+
+/// How long a node has to confirm that its disk lacks writes.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A rollback that this node has noticed. It counts until its era ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,19 +43,21 @@ impl Rollback {
     }
 
     /// Whether this site has lost writes up to a position that another site has got from it, in any era.
-    pub fn has_lost(&self, layout: &Layout, bucket: &Bucket, position: &str) -> bool {
+    pub async fn has_lost(&self, layout: &Layout, bucket: &Bucket, position: &str) -> bool {
         let (seen, text) = split_era(position);
-        let position = FeedPosition::open(text, bucket, b"");
-        seen > layout.state.features.site_history().era
-            || position.is_ok_and(|it| self.lacks(layout, bucket, &it.witnesses))
+        if seen > layout.state.features.site_history().era {
+            return true;
+        }
+        let Ok(position) = FeedPosition::open(text, bucket, b"") else { return false };
+        self.lacks(layout, bucket, &position.witnesses).await
     }
 
     /// Stops this node's sharing if the position shows a rollback that no rejoin has ended.
-    pub fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
+    pub async fn check(&self, layout: &Layout, bucket: &Bucket, position: Option<&str>) {
         let Some(position) = position else { return };
         let (era, seen) = (layout.state.features.site_history().era, split_era(position).0);
         if seen < era
-            || !self.has_lost(layout, bucket, position)
+            || !self.has_lost(layout, bucket, position).await
             || self.parts.runtime.instruments.has(PlantedBug::RollbackIgnored)
         {
             return;
@@ -78,15 +87,12 @@ impl Rollback {
     }
 
     /// Whether a disk went back in time, and the other replicas of some partition don't make up for that.
-    fn lacks(&self, layout: &Layout, bucket: &Bucket, witnesses: &Witnesses) -> bool {
-        let starts = &self.parts.peers.starts;
-        let lacks = |peer: &Arc<Peer>| {
+    async fn lacks(&self, layout: &Layout, bucket: &Bucket, witnesses: &Witnesses) -> bool {
+        let verdicts = layout.peers.iter().map(async |peer| {
             let seen = *witnesses.get(&peer.incarnation.into())?;
-            let is_here = Arc::ptr_eq(peer, layout.this());
-            let lacks = if is_here { starts.lacks_here(seen) } else { starts.lacks_at(peer, seen) };
-            Some((peer.incarnation, lacks?))
-        };
-        let known: BTreeMap<_, bool> = layout.peers.iter().filter_map(lacks).collect();
+            Some((peer.incarnation, self.disk_lacks(layout, peer, seen).await?))
+        });
+        let known: BTreeMap<_, bool> = join_all(verdicts).await.into_iter().flatten().collect();
         let is_lost = |partition| {
             let set = layout.set_in(bucket, partition);
             let count = |lacks| {
@@ -95,5 +101,23 @@ impl Rollback {
             count(true) > 0 && count(false) <= usize::from(set.n() - majority(set.n()))
         };
         known.values().any(|lacks| *lacks) && layout.state.partitions.iter().any(is_lost)
+    }
+
+    /// Whether a node's disk has lost writes up to its witness. `None` if that is unknown.
+    async fn disk_lacks(&self, layout: &Layout, peer: &Arc<Peer>, seen: Witness) -> Option<bool> {
+        let (peers, starts) = (&self.parts.peers, &self.parts.peers.starts);
+        if Arc::ptr_eq(peer, layout.this()) {
+            return starts.lacks_here(seen);
+        }
+        let lacks = starts.lacks_at(peer, seen)?;
+        if !lacks || seen.start < starts.note_of(peer)?.mark.to_witness().start {
+            return Some(lacks);
+        }
+        // The witness may name a start that this node has not heard of yet. Only the peer can tell.
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        match peers.call(&layout.stamp, peer, Request::Witness(seen), deadline, None).await {
+            Ok(Answer::Witness(None)) => Some(true),
+            _ => starts.lacks_at(peer, seen).filter(|lacks| !lacks),
+        }
     }
 }

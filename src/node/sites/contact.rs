@@ -55,7 +55,7 @@ impl Sharing {
                 return outcome;
             }
         };
-        links.rollback.check(layout, &id.bucket, response.seen.as_deref());
+        links.rollback.check(layout, &id.bucket, response.seen.as_deref()).await;
         let has_rejoined = !links.is_rejoining(layout, &id.bucket);
         links.notes.change_link(id, |link| {
             if !is_fetch {

@@ -141,7 +141,7 @@ impl Sharing {
         let site = layout.state.features.sites().named(name)?;
         let theirs = self.describe(layout, bucket, name, site).await?;
         let is_new_there = theirs.is_new == Some(true);
-        let was_undone = self.was_undone(layout, &(bucket.clone(), site.cluster), &theirs);
+        let was_undone = self.was_undone(layout, &(bucket.clone(), site.cluster), &theirs).await;
         if !is_new_there && !was_undone && !self.is_new(bucket).await? {
             return Err(conflict(self.advise(layout, bucket, name).await?));
         }
@@ -179,9 +179,14 @@ impl Sharing {
 
     /// Whether a rollback of this site has taken the other site off its list. The name may then be added again, and the
     /// rejoin keeps purged keys from returning.
-    fn was_undone(&self, layout: &Layout, link: &LinkId, theirs: &ReplicationResponse) -> bool {
-        let is_lost = |seen: &String| self.links.rollback.has_lost(layout, &link.0, seen);
-        theirs.seen.as_ref().is_some_and(is_lost)
+    async fn was_undone(
+        &self,
+        layout: &Layout,
+        link: &LinkId,
+        theirs: &ReplicationResponse,
+    ) -> bool {
+        let Some(seen) = &theirs.seen else { return false };
+        self.links.rollback.has_lost(layout, &link.0, seen).await
             && !layout.state.features.site_history().ended.contains(link)
     }
 

@@ -40,11 +40,11 @@ impl Sharing {
         bucket: Bucket,
         request: ReplicationRequest,
     ) -> Result<ReplicationResponse, TopologyError> {
-        let mut layout = self.admit(&bucket, &request)?;
+        let mut layout = self.admit(&bucket, &request).await?;
         let is_fetch = matches!(request.ask, ReplicationAsk::Records { .. });
         if is_fetch && !layout.state.features.has_exchanged(&bucket) {
             self.topology.note_exchange(&bucket).await?;
-            layout = self.admit(&bucket, &request)?;
+            layout = self.admit(&bucket, &request).await?;
         }
         let (sites, documents) =
             (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
@@ -66,7 +66,7 @@ impl Sharing {
                 response.lacks_nodes = layout.others().any(|peer| !peer.is_up());
                 // A node that was silent before may have revealed a rollback meanwhile. This page would then replace
                 // the only position that proves it.
-                self.admit(&bucket, &request)?;
+                self.admit(&bucket, &request).await?;
             }
             ReplicationAsk::Records { keys64 } => {
                 (response.records, response.unread) =
@@ -84,7 +84,7 @@ impl Sharing {
     }
 
     /// Checks a request, and looks for signs of a rollback in it. Returns the layout in which to serve it.
-    fn admit(
+    async fn admit(
         &self,
         bucket: &Bucket,
         request: &ReplicationRequest,
@@ -92,9 +92,9 @@ impl Sharing {
         let (layout, links) = (self.parts.layout.serving()?, &self.links);
         check_request(&layout, bucket, request)?;
         if links.pull_of(&layout, bucket, request.from.0).is_some() {
-            links.rollback.check(&layout, bucket, request.seen.as_deref());
+            links.rollback.check(&layout, bucket, request.seen.as_deref()).await;
             if let ReplicationAsk::Changes { since } = &request.ask {
-                links.rollback.check(&layout, bucket, since.as_deref());
+                links.rollback.check(&layout, bucket, since.as_deref()).await;
             }
         }
         if request.is_check || matches!(request.ask, ReplicationAsk::Describe { .. }) {

@@ -16,7 +16,7 @@ use crate::view::PullState;
 use starling_api::sites::RolledBack;
 use starling_protocol::document::WriteKind;
 use starling_storage::{Durability, MemoryStore, Space};
-use starling_types::{KeyPath, Level};
+use starling_types::{KeyPath, Level, ReplicationFactor};
 
 async fn verdict(world: &World) -> String {
     format!("{:?}", node(world).overview().await.unwrap().verdict)
@@ -64,6 +64,31 @@ async fn each_rollback_is_noticed_also_one_to_before_an_earlier_rejoin() {
             snapshots.push(snapshot(&nyc));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_one_node_has_missed_is_no_rollback() {
+    let internet = Arc::default();
+    let fra = site(&internet, "fra", World::new(1)).await;
+    let unreplicated = World::new(3)
+        .configure(|settings| settings.replication_factor = ReplicationFactor::new(1).unwrap());
+    let mut nyc = site(&internet, "nyc", unreplicated).await;
+    nyc.settle().await;
+    add(&fra, "nyc").await.unwrap();
+    add(&nyc, "fra").await.unwrap();
+    share(&fra, &nyc).await;
+    nyc.network.cut(&address(1), &address(3));
+    nyc.network.cut(&address(3), &address(1));
+    nyc.stop(3).await;
+    nyc.start(&[3]).await;
+    // The position of fra learns the new start from node 2, and then returns to node 1.
+    for through in [2, 1] {
+        internet.0.lock().insert("nyc".into(), Arc::clone(&nyc.member(through).node));
+        sleep(Duration::from_secs(20)).await;
+    }
+    nyc.network.heal_all();
+    caught_up(&fra).await;
+    assert_eq!(pull(&nyc).rolled_back, None);
 }
 
 #[tokio::test(start_paused = true)]
