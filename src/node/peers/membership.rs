@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foca::{
-    Config, Foca, Identity, Incarnation, Member, NoCustomBroadcast, Notification, PostcardCodec,
-    State, Timer,
+    Codec, Config, Foca, Header, Identity, Incarnation, Member, NoCustomBroadcast, Notification,
+    PostcardCodec, State, Timer,
 };
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -285,11 +285,32 @@ impl Swim {
     }
 
     fn take(&mut self, gossip: &Gossip) {
-        if gossip.stamp.cluster == self.current().state.cluster {
-            self.step(|foca, asked| foca.handle_data(&gossip.data, asked));
-        } else {
+        if gossip.stamp.cluster != self.current().state.cluster {
             tracing::debug!("a membership message of another cluster was dropped");
+        } else if !self.correct_boots(&gossip.data) {
+            self.step(|foca, asked| foca.handle_data(&gossip.data, asked));
         }
+    }
+
+    /// Handles a node whose peers remember a later boot than its own, as after a restore of all disks. foca would
+    /// consider it down for ever, and the two sides would tell each other so without a pause. Instead, a peer addresses
+    /// the identity that it remembers, and the node takes one that wins against it. True if the message is used up.
+    fn correct_boots(&mut self, message: &[u8]) -> bool {
+        let Ok(Header::<Swimmer> { src, dst, .. }) = PostcardCodec.decode_header(message) else {
+            return false;
+        };
+        let is_later =
+            |one: &Swimmer, other: &Swimmer| one.boot > other.boot && one.addr() == other.addr();
+        let me = self.foca.identity();
+        if is_later(&dst, me) {
+            let next =
+                Swimmer { boot: dst.boot, returns: dst.returns.saturating_add(1), ..me.clone() };
+            self.step(|foca, asked| foca.change_identity(next, asked));
+        }
+        let known = self.foca.iter_membership_state().map(Member::id).find(|it| is_later(it, &src));
+        let Some(known) = known.cloned() else { return false };
+        self.step(|foca, asked| foca.announce(Swimmer { address: src.address, ..known }, asked));
+        true
     }
 
     /// Hands foca every timer that is due.

@@ -1,14 +1,19 @@
 //! Restoring one, some or all data directories from copies.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::world::{World, address, keys, path, values_of};
 use crate::disk::directory::DirectoryError;
 use crate::{Phase, StartError};
+use starling_peer::messages::{Gossip, decode};
+use starling_peer::{Caller, Handler};
 use starling_storage::{MemoryStore, Space};
-use starling_types::Level;
+use starling_types::{Level, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -186,4 +191,33 @@ async fn idle_nodes_stop_storing_positions() {
     let before = notes();
     world.settle().await;
     assert_eq!(notes(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_node_is_up_although_peers_have_heard_of_a_later_boot() {
+    let mut world = World::new(3).started().await;
+    spread_positions().await;
+    let copies = ALL.map(|i| snapshot(&world, i));
+    let gossip = Arc::new(Mutex::new(Vec::new()));
+    for i in [1, 2, 2] {
+        let heard = Arc::clone(&gossip);
+        world.network.set_witness(Arc::new(move |from, to, _, bytes| {
+            let is_gossip = decode::<Gossip>(bytes, Release::THIS.messages).is_ok();
+            if is_gossip && (from, to) == (&address(3), &address(1)) {
+                heard.lock().push(Bytes::copy_from_slice(bytes));
+            }
+        }));
+        world.stop(i).await;
+        world.start(&[i]).await;
+        spread_positions().await;
+    }
+    let late = std::mem::take(&mut *gossip.lock());
+    ALL.into_iter().zip(copies).for_each(|(i, copy)| restore(&mut world, i, copy));
+    world.start(&[1, 2]).await;
+    for message in late {
+        Arc::clone(&world.member(1).node).receive(&Caller::Unproven, message);
+    }
+    world.start(&[3]).await;
+    sleep(Duration::from_secs(20)).await;
+    world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
 }
