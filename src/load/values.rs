@@ -1,8 +1,7 @@
 //! Generates values that can be verified when they are read back.
 //!
-//! A value consists of its key's number, an offset into a pool of random bytes, and the pool's bytes from that offset.
-//! So it takes one copy to generate, and does not compress. All processes have the same pool, so any of them can check
-//! every byte.
+//! A value consists of its key's number, a seed, and random bytes that follow from the seed. So any process can check
+//! every byte. No two values share their bytes, so they don't compress, alone or together.
 //!
 //! JSON values are for buckets with indexes, and are not checked.
 
@@ -15,12 +14,16 @@ use rand::distr::weighted::WeightedIndex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt, SeedableRng};
 
-/// The size of the pool. It is prime, so that offsets don't align with any other period.
+/// The size of the pool of JSON fields. Releases up to 0.4.0 also cut binary values from a pool of this size, so a lower
+/// seed is an offset into that pool.
 const POOL_BYTES: usize = 65_537;
 /// The seed is fixed, so that one process can check the values of another.
 const POOL_SEED: u64 = 0x5741_524c;
-/// The size of a value's header: the key's number and the offset.
+/// The size of a value's header: the key's number and the seed.
 const HEAD_BYTES: usize = 12;
+
+/// A value that is to compress has each 8 random bytes this many times in a row.
+const REPEATS: usize = 4;
 
 /// The length of the shortest JSON value: the field `term` with 16 hex digits, and an empty field `rest`.
 pub const LEAST_JSON_BYTES: u32 = 37;
@@ -116,20 +119,24 @@ pub enum WrongValue {
 #[derive(Debug)]
 pub struct Values {
     sizes: ValueSizes,
-    /// The pool, repeated for the length of the longest value so that no value wraps around.
+    /// JSON fields, enough for the longest value. Otherwise the bytes from which older releases cut their values.
     pool: Vec<u8>,
     /// Whether the pool holds JSON fields instead of random bytes.
     is_json: bool,
+    compresses: bool,
 }
 
 impl Values {
     /// Creates a generator of binary values.
     pub fn new(sizes: ValueSizes) -> Self {
-        let mut once = vec![0; POOL_BYTES];
-        StdRng::seed_from_u64(POOL_SEED).fill_bytes(&mut once);
-        let length = POOL_BYTES + sizes.longest() as usize;
-        let pool = once.iter().copied().cycle().take(length).collect();
-        Self { sizes, pool, is_json: false }
+        let mut pool = vec![0; POOL_BYTES];
+        StdRng::seed_from_u64(POOL_SEED).fill_bytes(&mut pool);
+        Self { sizes, pool, is_json: false, compresses: false }
+    }
+
+    /// Creates a generator of binary values that compress to about a third.
+    pub fn compressible(sizes: ValueSizes) -> Self {
+        Self { compresses: true, ..Self::new(sizes) }
     }
 
     /// Creates a generator of JSON objects of at least [`LEAST_JSON_BYTES`]. Each has a random string in the field
@@ -138,7 +145,8 @@ impl Values {
         let mut rng = StdRng::seed_from_u64(POOL_SEED);
         let field = |number| format!(r#""f{number:09}":"{:016x}","#, rng.next_u64());
         let fields = (POOL_BYTES + sizes.longest() as usize) / FIELD_BYTES + 1;
-        Self { sizes, pool: (0..fields).map(field).collect::<String>().into_bytes(), is_json: true }
+        let pool = (0..fields).map(field).collect::<String>().into_bytes();
+        Self { sizes, pool, is_json: true, compresses: true }
     }
 
     pub fn sizes(&self) -> &ValueSizes {
@@ -152,14 +160,15 @@ impl Values {
 
     /// Appends a value of `size` bytes for `key`.
     pub(super) fn write(&self, key: u64, size: usize, rng: &mut StdRng, into: &mut Vec<u8>) {
-        let place = rng.random_range(0..POOL_BYTES);
         if self.is_json {
-            return self.write_json(place, size, rng.next_u64(), into);
+            return self.write_json(rng.random_range(0..POOL_BYTES), size, rng.next_u64(), into);
         }
-        let head = head(key, place);
+        // The seed's lowest bit says whether the value compresses.
+        let seed = rng.random_range(POOL_BYTES as u32..1 << 31) << 1 | u32::from(self.compresses);
+        let head = head(key, seed);
         let head_bytes = size.min(HEAD_BYTES);
         into.extend_from_slice(&head[..head_bytes]);
-        into.extend_from_slice(&self.pool[place..place + size - head_bytes]);
+        append_random(key, seed, size - head_bytes, into);
     }
 
     fn write_json(&self, place: usize, size: usize, term: u64, into: &mut Vec<u8>) {
@@ -177,15 +186,21 @@ impl Values {
     /// The value belongs to another key, or is corrupt.
     pub fn check(&self, key: u64, value: &[u8]) -> Result<(), WrongValue> {
         let (head, body) = value.split_at(value.len().min(HEAD_BYTES));
-        let (number, place) = head.split_at(head.len().min(8));
+        let (number, seed) = head.split_at(head.len().min(8));
         if number != &key.to_le_bytes()[..number.len()] {
             return Err(WrongValue::OfAnotherKey);
         }
-        let Ok(place) = place.try_into().map(u32::from_le_bytes) else {
+        let Ok(seed) = seed.try_into().map(u32::from_le_bytes) else {
             // The value is shorter than a header, so there is nothing else to check.
             return Ok(());
         };
-        let is_stored = (place as usize) < POOL_BYTES && self.holds(place as usize, body);
+        let is_stored = if (seed as usize) < POOL_BYTES {
+            self.holds(seed as usize, body)
+        } else {
+            let mut expected = Vec::new();
+            append_random(key, seed, body.len(), &mut expected);
+            body == expected
+        };
         if is_stored { Ok(()) } else { Err(WrongValue::Corrupt) }
     }
 
@@ -204,15 +219,32 @@ impl Values {
     }
 }
 
-fn head(key: u64, place: usize) -> [u8; HEAD_BYTES] {
+/// Appends the bytes that follow from a key and a seed. The generator is SplitMix64, which never changes and is faster
+/// than the network.
+fn append_random(key: u64, seed: u32, length: usize, into: &mut Vec<u8>) {
+    let (start, mut state) = (into.len(), key.rotate_left(32) ^ u64::from(seed));
+    let run = if seed % 2 == 1 { REPEATS } else { 1 };
+    into.resize(start + length.next_multiple_of(8 * run), 0);
+    for words in into[start..].as_chunks_mut::<8>().0.chunks_exact_mut(run) {
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        words.fill((mixed ^ (mixed >> 31)).to_le_bytes());
+    }
+    into.truncate(start + length);
+}
+
+fn head(key: u64, seed: u32) -> [u8; HEAD_BYTES] {
     let mut head = [0; HEAD_BYTES];
     head[..8].copy_from_slice(&key.to_le_bytes());
-    head[8..].copy_from_slice(&(place as u32).to_le_bytes());
+    head[8..].copy_from_slice(&seed.to_le_bytes());
     head
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
@@ -241,6 +273,27 @@ mod tests {
             *value.last_mut().expect("a byte") ^= 1;
             assert_eq!(values.check(key, &value), Err(WrongValue::Corrupt));
         }
+    }
+
+    #[test]
+    fn values_repeat_no_bytes_unless_they_are_to_compress() {
+        let (mut rng, sizes) = (StdRng::seed_from_u64(3), ValueSizes::fixed(12 + 320_000));
+        for (values, distinct) in
+            [(Values::new(sizes.clone()), 80_000), (Values::compressible(sizes), 20_000)]
+        {
+            let two = [value(&values, 1, &mut rng), value(&values, 1, &mut rng)];
+            let words: BTreeSet<&[u8]> = two.iter().flat_map(|it| it[12..].chunks(8)).collect();
+            assert_eq!(words.len(), distinct);
+            assert_eq!(Values::new(ValueSizes::fixed(0)).check(1, &two[0]), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_value_of_release_0_4_0_passes() {
+        let values = Values::new(ValueSizes::fixed(0));
+        let value =
+            [&super::head(7, 65_000)[..], &values.pool[65_000..], &values.pool[..9]].concat();
+        assert_eq!(values.check(7, &value), Ok(()));
     }
 
     #[test]

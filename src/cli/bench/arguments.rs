@@ -71,6 +71,9 @@ pub(crate) struct BenchArgs {
     /// Write JSON objects with a random string in the field /term, to measure a bucket with an index
     #[arg(long, conflicts_with = "verify")]
     json_values: bool,
+    /// Write values that compress to about a third, as text does. Otherwise they don't compress
+    #[arg(long, conflicts_with = "json_values")]
+    compressible: bool,
     /// The share of reads in the workload `mixed`
     #[arg(long, value_name = "PERCENT", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
@@ -192,6 +195,8 @@ impl BenchArgs {
             distribution,
             values: Arc::new(if self.json_values {
                 Values::json(sizes)
+            } else if self.compressible {
+                Values::compressible(sizes)
             } else {
                 Values::new(sizes)
             }),
@@ -233,6 +238,9 @@ impl BenchArgs {
         set("distribution", plan.distribution.to_string());
         if !plan.workload.needs_edits() {
             set("value bytes", plan.values.sizes().to_string());
+        }
+        if self.compressible {
+            set("values", "compressible".into());
         }
         set("connections", self.connections.to_string());
         set("threads", self.threads.to_string());
