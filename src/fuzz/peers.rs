@@ -13,8 +13,8 @@ use crate::run::parse_hex;
 use starling_peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
 use starling_peer::http::upgrade::{self, Agreed};
 use starling_peer::messages::{
-    Answer, Envelope, ExtendedMint, Gossip, ListAsk, Mint, Packed, Reply, Request, Status,
-    UpgradeAsk, Versioned, decode_with, encode, encode_with,
+    Answer, Envelope, ExtendedMint, Gossip, KeyAnswer, ListAsk, Mint, Packed, Refusal, Reply,
+    Request, Status, UpgradeAsk, Versioned, decode_with, encode, encode_with,
 };
 use starling_protocol::causality::{
     Record, Session, Summary, decode_with_digest, encode_with_digest,
@@ -116,7 +116,12 @@ fn requests() -> Vec<Vec<u8>> {
     });
     let batch = first.iter().take(3).map(|envelope| Packed::of(&envelope.request)).collect();
     let later = later.into_iter().chain(mints.flatten()).chain([Request::Batch(batch)]);
-    let later = later.map(|request| newest(&Envelope { request, ..first[0].clone() }));
+    let mut later: Vec<Request> = later.collect();
+    let bundled = later.iter().filter_map(|request| Some(request.clone().bundled().ok()?.0));
+    later.extend(
+        bundled.filter(|request| matches!(request, Request::Bundle(_))).collect::<Vec<_>>(),
+    );
+    let later = later.into_iter().map(|request| newest(&Envelope { request, ..first[0].clone() }));
     let later: Vec<Vec<u8>> = later.chain(first.iter().map(newest)).collect();
     all.extend(later);
     all
@@ -126,9 +131,11 @@ fn answers() -> Vec<Vec<u8>> {
     let mut all = sent("answer");
     let first: Vec<Reply> = all.iter().map(|message| read_as(message)).collect();
     let batch = first.iter().take(3).map(Packed::of).collect();
+    let bundle = vec![Ok(KeyAnswer::Digest(7)), Ok(KeyAnswer::Turn(None)), Err(Refusal::TooLate)];
     let status = Status { alarms: vec!["forked-state".into()], ..Status::default() };
     all.extend(
-        [Answer::Batch(batch), Answer::Status(Box::new(status))].map(|it| newest::<Reply>(&Ok(it))),
+        [Answer::Batch(batch), Answer::Bundle(bundle), Answer::Status(Box::new(status))]
+            .map(|it| newest::<Reply>(&Ok(it))),
     );
     all.extend(first.iter().map(newest));
     all
@@ -148,10 +155,9 @@ fn read_message<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8]) -> Re
 fn read_request(bytes: &[u8]) -> ParsedShape {
     let Envelope { request, .. } = read_message(bytes)?;
     let mut parts = Vec::new();
-    if let Request::Batch(batch) = &request {
-        parts.extend(batch.iter().map(|part| part.open().map(|part| discriminant(&part)).ok()));
+    if let Ok((Request::Bundle(bundle), _)) = request.clone().bundled() {
+        parts.extend(bundle.requests.iter().take(4).map(|part| discriminant(&part.ask)));
     }
-    parts.truncate(4);
     Ok(shape((discriminant(&request), request.asker() as u8, parts, magnitude(bytes.len()))))
 }
 

@@ -311,6 +311,11 @@ impl Growing {
         is_there
     }
 
+    /// Whether no memory is reserved.
+    pub(super) fn is_empty(&self) -> bool {
+        self.share.is_none()
+    }
+
     /// Whether a reservation has failed in this attempt.
     pub(super) fn is_lacking(&self) -> bool {
         self.lacking_bytes.is_some()

@@ -10,6 +10,7 @@
 
 mod answer;
 mod asker;
+mod bundle;
 mod census;
 mod changes;
 mod encoding;
@@ -24,6 +25,7 @@ mod packed;
 mod refusal;
 mod starts;
 mod status;
+mod unbundled;
 mod upgrade;
 
 use bytes::Bytes;
@@ -45,6 +47,7 @@ pub use answer::{
     WriteFailure,
 };
 pub use asker::{Asker, only_joins};
+pub use bundle::{Bundle, KeyAnswer, KeyAsk, KeyReply, KeyRequest};
 pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use encoding::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
@@ -62,6 +65,7 @@ pub use starts::{
     Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport, lacks_unnoticed,
 };
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
+pub use unbundled::BundleForm;
 pub use upgrade::{Abilities, UpgradeAsk};
 
 /// The version that release 0.1.0 speaks, under the name that it had there.
@@ -270,10 +274,20 @@ pub enum Request {
     PullNotes,
     /// Takes the place of [`Request::PullNotes`], and also asks for the notes of the links. Since version 15.
     AllNotes,
+    /// Takes the place of [`Request::Batch`], and of the single requests that a batch can hold. Since version 15.
+    Bundle(Bundle),
 }
 
 impl Request {
-    /// The forwarded client write in this request, if any.
+    /// Whether the request may have a forwarded write, which must not be sent twice.
+    pub fn may_forward(&self) -> bool {
+        match self {
+            Self::Bundle(bundle) => bundle.forwarded().next().is_some(),
+            other => other.forwarded().is_some() || matches!(other, Self::Batch(_)),
+        }
+    }
+
+    /// The forwarded client write in a single request, if any.
     pub fn forwarded(&self) -> Option<&ForwardedWrite> {
         match self {
             Self::Write(write) => Some(write),

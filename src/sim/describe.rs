@@ -1,7 +1,7 @@
 //! Messages and batches as text, for traces.
 
 use starling_peer::PeerAddress;
-use starling_peer::messages::{Envelope, Gossip, Reply, Request, decode};
+use starling_peer::messages::{Envelope, Gossip, KeyAsk, Reply, Request, decode};
 use starling_storage::schema::parse_record_key;
 use starling_storage::{Batch, BatchEntry, Space};
 use starling_types::{KeyPath, MessageVersions, Release};
@@ -12,7 +12,7 @@ const SPOKEN: MessageVersions = Release::THIS.messages;
 pub fn message(from: &PeerAddress, to: &PeerAddress, bytes: &[u8]) -> String {
     let (from, to) = (node(from), node(to));
     let what = if let Ok(envelope) = decode::<Envelope>(bytes, SPOKEN) {
-        request(&envelope.request)
+        envelope.request.bundled().map_or_else(|it| it.to_string(), |it| request(&it.0))
     } else if decode::<Gossip>(bytes, SPOKEN).is_ok() {
         "gossip".into()
     } else {
@@ -33,12 +33,24 @@ fn node(address: &PeerAddress) -> String {
 
 fn request(request: &Request) -> String {
     match request {
-        Request::Read { path, part, .. } => format!("read {} {part:?}", key(path)),
-        Request::Merge { path, .. } => format!("merge {}", key(path)),
-        Request::Write(write) => {
-            format!("write {} at {:?}", key(&write.mutation.path), write.level)
+        Request::Bundle(bundle) => {
+            let asks: Vec<String> = bundle.requests.iter().map(|it| ask(&it.ask)).collect();
+            asks.join(", ")
         }
         other => shortened(&format!("{other:?}")),
+    }
+}
+
+fn ask(ask: &KeyAsk) -> String {
+    match ask {
+        KeyAsk::Read { path, part, .. } => format!("read {} {part:?}", key(path)),
+        KeyAsk::Turn { path, is_over: false, .. } => format!("turn {}", key(path)),
+        KeyAsk::Turn { path, .. } => format!("end of turn {}", key(path)),
+        KeyAsk::Merge { path, .. } => format!("merge {}", key(path)),
+        KeyAsk::Mint(extended) => {
+            let write = &extended.mint.write;
+            format!("write {} at {:?}", key(&write.mutation.path), write.level)
+        }
     }
 }
 

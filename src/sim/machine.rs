@@ -177,6 +177,8 @@ pub struct Common {
     pub has_least_tokens: bool,
     /// See [`Instruments::has_short_lists`].
     pub has_short_lists: bool,
+    /// See [`Instruments::gathers_for`].
+    pub gathers_for: Duration,
     /// Seeds the random generators of nodes and disks.
     pub seed: u64,
 }
@@ -428,6 +430,7 @@ impl Machine {
             has_least_tokens: common.has_least_tokens,
             has_short_lists: common.has_short_lists,
             purges_early: true,
+            gathers_for: common.gathers_for,
         }
     }
 

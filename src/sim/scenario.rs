@@ -78,8 +78,15 @@ pub struct Scenario {
     /// Makes lists read very few records at once, so that even a few keys exercise the code that skips deleted keys.
     /// Also makes exact buckets keep short logs, and copy their state in small pages.
     pub has_short_lists: bool,
+    /// How long nodes gather requests into bundles.
+    pub gathers_for: Duration,
     /// Whether peers are sure to detect a disk that was restored from a snapshot. They are if nothing else fails.
     pub are_snapshots_noticed: bool,
+}
+
+/// Half of the seeds gather requests for so long that they often share a bundle. Uses no random number.
+const fn gathers_for(seed: u64) -> Duration {
+    Duration::from_millis([0, 8, 0, 40][(seed / 2 % 4) as usize])
 }
 
 impl Scenario {
@@ -135,6 +142,7 @@ impl Scenario {
             following: Following::Nobody,
             workload: Workload::Listed,
             has_short_lists: false,
+            gathers_for: gathers_for(seed),
             are_snapshots_noticed: false,
         };
         // Drawn last, so that the rest of each seed's scenario stays the same.

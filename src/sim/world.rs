@@ -103,6 +103,7 @@ impl World {
             durability: scenario.durability,
             has_least_tokens: scenario.has_least_tokens,
             has_short_lists: scenario.has_short_lists,
+            gathers_for: scenario.gathers_for,
             seed: scenario.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         };
         let machine = |(number, clock): (usize, &(i64, i64))| {

@@ -215,9 +215,9 @@ impl fmt::Debug for ForeignKey {
 pub fn record_key(vnode: VnodeId, path: &KeyPath) -> Bytes {
     let (bucket, key) = (path.bucket.as_str().as_bytes(), path.key.as_bytes());
     let mut bytes = with_vnode(vnode, bucket.len() + 1 + key.len());
-    bytes.put_slice(bucket);
-    bytes.put_u8(0);
-    bytes.put_slice(key);
+    bytes.extend_from_slice(bucket);
+    bytes.extend_from_slice(&[0]);
+    bytes.extend_from_slice(key);
     bytes.freeze()
 }
 
@@ -287,11 +287,7 @@ pub fn tree_key(vnode: VnodeId, leaf: u32, path: &KeyPath) -> Bytes {
 /// If the argument is too short to be a [`record_key`].
 pub fn tree_key_of(leaf: u32, record_key: &[u8]) -> Bytes {
     let (vnode, path) = record_key.split_at(VNODE_PREFIX_BYTES);
-    let mut bytes = BytesMut::with_capacity(record_key.len() + 4);
-    bytes.put_slice(vnode);
-    bytes.put_u32(leaf);
-    bytes.put_slice(path);
-    bytes.freeze()
+    [vnode, &leaf.to_be_bytes(), path].concat().into()
 }
 
 /// The reverse of [`tree_key`].

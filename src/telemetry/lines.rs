@@ -51,18 +51,21 @@ where
         let mut line = String::with_capacity(256);
         self.inner.format_event(context, Writer::new(&mut line), event)?;
         self.translate_target(&mut line, event.metadata().target());
-        // Some events have the id as a field, because they happen outside of the request's scope.
-        let has_id = event.metadata().fields().field(REQUEST_ID).is_some();
-        let Some(request_id) = Scope::request_id().filter(|_| !has_id) else {
+        let (scope, has) =
+            (Scope::present(), |name| event.metadata().fields().field(name).is_some());
+        let ids = scope.request_ids();
+        // Some events have the id as a field, because they happen outside of the request's scope. In shared work, an
+        // event about one key does not concern the other requests.
+        if ids.is_empty() || has(REQUEST_ID) || (ids.len() > 1 && has("key")) {
             return writer.write_str(&line);
-        };
+        }
         let line = line.trim_end_matches('\n');
-        match (self.format, line.strip_suffix('}')) {
+        ids.iter().try_for_each(|request_id| match (self.format, line.strip_suffix('}')) {
             // The characters of an id need no escapes.
             (LogFormat::Json, Some(fields)) => {
                 writeln!(writer, r#"{fields},"{REQUEST_ID}":"{request_id}"}}"#)
             }
             _ => writeln!(writer, "{line} {REQUEST_ID}={request_id}"),
-        }
+        })
     }
 }

@@ -162,6 +162,12 @@ async fn lines(format: LogFormat) -> Vec<String> {
     };
     Scope::new(Some(request_id), None).run(work).await;
     ::tracing::info!("stopping");
+    let scopes = ["a", "b"].map(|id| Scope::new(RequestId::parse(id).ok(), None));
+    let shared = async {
+        ::tracing::info!("a batch failed");
+        ::tracing::info!(key = "k", "reading failed");
+    };
+    Scope::shared(scopes.iter()).run(shared).await;
     let text = String::from_utf8(log.0.lock().clone()).expect("UTF-8");
     text.lines().map(str::to_owned).collect()
 }
@@ -176,7 +182,9 @@ async fn each_line_about_a_request_has_its_id_once() {
     let json: Vec<Value> =
         json.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let ids: Vec<&Value> = json.iter().map(|line| &line["request_id"]).collect();
-    assert_eq!(ids, [&Value::from("order-17"), &Value::from("told"), &Value::Null]);
+    assert_eq!(ids[..3], [&Value::from("order-17"), &Value::from("told"), &Value::Null]);
+    // A line of shared work is written for each request, unless it is about one key.
+    assert_eq!(ids[3..], [&Value::from("a"), &Value::from("b"), &Value::Null]);
     assert_eq!(json[0]["message"], "reading failed");
     assert_eq!(json[0]["key"], "k");
 }

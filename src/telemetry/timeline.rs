@@ -12,7 +12,11 @@ use starling_types::NodeId;
 /// The timings of one request's steps. Steps with the same name and peer share one `StepTime`, so the timeline stays
 /// small.
 #[derive(Debug, Default)]
-pub struct Timeline(Mutex<SmallVec<[StepTime; 6]>>);
+pub struct Timeline {
+    steps: Mutex<SmallVec<[StepTime; 6]>>,
+    /// The timelines of work that the request has shared with others.
+    shared: Mutex<SmallVec<[Arc<Self>; 1]>>,
+}
 
 /// The time that a request spent on one kind of step with one node.
 #[derive(Clone, Debug)]
@@ -52,7 +56,7 @@ impl Timeline {
         name: &'static str,
         peer: Option<&NodeId>,
     ) -> RunningStep {
-        let mut steps = self.0.lock();
+        let mut steps = self.steps.lock();
         let index = steps.iter().position(|step| step.name == name && step.peer.as_ref() == peer);
         if let Some(index) = index {
             steps[index].update();
@@ -64,17 +68,33 @@ impl Timeline {
         RunningStep { timeline: Arc::clone(self), index: index.unwrap_or(steps.len() - 1) }
     }
 
-    /// The steps so far, in the order in which they began.
+    pub(super) fn include(&self, shared: &Arc<Self>) {
+        self.shared.lock().push(Arc::clone(shared));
+    }
+
+    /// The steps so far, in the order in which they began. Steps of shared work come first.
     pub fn steps(&self) -> Vec<StepTime> {
-        let mut steps = self.0.lock();
-        steps.iter_mut().for_each(StepTime::update);
-        steps.to_vec()
+        let shared = self.shared.lock();
+        let mut all: Vec<StepTime> = Vec::new();
+        for timeline in shared.iter().map(|it| &**it).chain([self]) {
+            for step in timeline.steps.lock().iter_mut() {
+                step.update();
+                match all.iter_mut().find(|it| it.name == step.name && it.peer == step.peer) {
+                    Some(same) => {
+                        same.took += step.took;
+                        same.running += step.running;
+                    }
+                    None => all.push(step.clone()),
+                }
+            }
+        }
+        all
     }
 }
 
 impl Drop for RunningStep {
     fn drop(&mut self) {
-        let step = &mut self.timeline.0.lock()[self.index];
+        let step = &mut self.timeline.steps.lock()[self.index];
         step.update();
         step.running -= 1;
     }

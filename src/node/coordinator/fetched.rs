@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use crate::peers::calls::PeerFailure;
-use starling_peer::messages::{Answer, Carried, Part, Request};
+use crate::reach::Question;
+use starling_peer::messages::{Answer, Carried, KeyAsk, Part, Request};
 use starling_protocol::causality::{
     BodyLengths, Context, Entry, Liveness, Record, Summary, Survivors, decode_summary,
     encode_summary,
@@ -23,7 +24,7 @@ pub(super) trait Fetched: Mergeable + Default + Send {
     const IS_HEDGED: bool = true;
 
     /// The request for one replica. With `hinted`, a fallback is asked for the hints that it keeps.
-    fn request(subject: &Self::Subject, vnode: VnodeId, want: Want, hinted: bool) -> Request;
+    fn request(subject: &Self::Subject, vnode: VnodeId, want: Want, hinted: bool) -> Question;
 
     fn parse(subject: &Self::Subject, answer: Answer) -> Result<Self, PeerFailure>;
 
@@ -43,9 +44,13 @@ pub(super) trait Fetched: Mergeable + Default + Send {
     }
 }
 
-fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool) -> Request {
+fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool) -> Question {
     let part = if want == Want::Full { part } else { Part::Digest };
-    Request::Read { path: path.clone(), table: vnode.table, part, hinted }
+    let (path, table) = (path.clone(), vnode.table);
+    match hinted {
+        true => Request::Read { path, table, part, hinted }.into(),
+        false => KeyAsk::Read { path, table, part }.into(),
+    }
 }
 
 fn decoded(bytes: Option<Bytes>) -> Result<Record, PeerFailure> {
@@ -86,7 +91,7 @@ impl Fetched for ReadRecord {
     type Subject = KeyPath;
     const REPAIRS: bool = true;
 
-    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
         read(path, vnode, (want, Part::Record), hinted)
     }
 
@@ -137,7 +142,7 @@ impl Mergeable for ReadOutline {
 impl Fetched for ReadOutline {
     type Subject = KeyPath;
 
-    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
         read(path, vnode, (want, Part::Outline), hinted)
     }
 
@@ -160,7 +165,7 @@ impl Fetched for Summary {
     type Subject = KeyPath;
     const DIGESTS: bool = false;
 
-    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Question {
         read(path, vnode, (want, Part::Heads), hinted)
     }
 

@@ -4,9 +4,10 @@
 //! A connection delivers a request at most once, and no node sends one twice to the same replica.
 //! So this is a second line of defence, and its memory is bounded.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use foldhash::HashSet;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -30,16 +31,18 @@ struct Recent {
 }
 
 impl Forwarded {
-    /// Whether an operation arrives for the first time, as far as is remembered.
-    pub fn is_first(&self, operation: OperationId) -> bool {
-        let now = Instant::now();
+    /// Remembers operations. True if all arrive for the first time, as far as is remembered.
+    pub fn are_first(&self, operations: impl IntoIterator<Item = OperationId>) -> bool {
+        let (now, mut are_first) = (Instant::now(), true);
         let mut recent = self.recent.lock();
-        recent.forget(now);
-        let is_first = recent.known.insert(operation);
-        if is_first {
-            recent.by_age.push_back((now, operation));
+        for operation in operations {
+            recent.forget(now);
+            match recent.known.insert(operation) {
+                true => recent.by_age.push_back((now, operation)),
+                false => are_first = false,
+            }
         }
-        is_first
+        are_first
     }
 }
 
@@ -63,12 +66,12 @@ mod tests {
     async fn an_operation_is_known_for_a_while_and_memory_is_bounded() {
         let forwarded = Forwarded::default();
         let operation = OperationId::new(1);
-        assert!(forwarded.is_first(operation));
-        assert!(!forwarded.is_first(operation));
+        assert!(forwarded.are_first([operation]));
+        assert!(!forwarded.are_first([operation]));
         tokio::time::advance(REMEMBERED_FOR).await;
-        assert!(forwarded.is_first(operation));
+        assert!(forwarded.are_first([operation]));
         (2..MAX_REMEMBERED as u128 * 2)
-            .for_each(|i| assert!(forwarded.is_first(OperationId::new(i))));
+            .for_each(|i| assert!(forwarded.are_first([OperationId::new(i)])));
         assert_eq!(forwarded.recent.lock().known.len(), MAX_REMEMBERED);
     }
 }

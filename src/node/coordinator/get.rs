@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
 use crate::coordinator::freshness::{SessionRetries, StalenessPlan};
-use crate::coordinator::read::{Found, Reading};
+use crate::coordinator::inbox::may_gather;
+use crate::coordinator::read::{Found, ReadPlan, Reading};
 use crate::coordinator::{Coordinator, beyond_n};
 use crate::layout::Layout;
 use crate::memory::{Growing, PATIENCE, SMALL_BYTES};
@@ -22,7 +23,8 @@ use starling_protocol::causality::{
 use starling_protocol::operation::{OperationError, Reached};
 use starling_protocol::quorum::{Places, RepairMode};
 use starling_protocol::view::RecordView;
-use starling_types::{KeyPath, Level};
+use starling_telemetry::Scope;
+use starling_types::Level;
 
 /// A GET, and its plan for `max_staleness`.
 struct PlannedGet<'a> {
@@ -52,13 +54,16 @@ impl PlannedGet<'_> {
 
 impl Coordinator {
     /// Reads a key for a client.
-    pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
+    pub async fn get(self: &Arc<Self>, get: &Get) -> Result<GetAnswer, OperationError> {
         let _serving = self.runtime.clients.serve_timed();
         self.get_with(self.plan(get), Growing::default()).await
     }
 
     /// Reads keys for one client request. The results are in the order of `gets`.
-    pub async fn get_all(&self, gets: &[Get]) -> Vec<Result<GetAnswer, OperationError>> {
+    pub async fn get_all<'a>(
+        self: &Arc<Self>,
+        gets: &'a [Get],
+    ) -> Vec<Result<GetAnswer, OperationError>> {
         let plans: Vec<PlannedGet<'_>> = gets.iter().map(|get| self.plan(get)).collect();
         let shortest = plans.iter().find(|it| it.is_proven()).or(plans.first());
         let (terms, layout) = match (self.layout.serving(), shortest) {
@@ -70,8 +75,13 @@ impl Coordinator {
         let assumes_agreement = self.runtime.instruments.has(PlantedBug::AgreementAssumed);
         let level = assumes_agreement.then_some(Level::One);
         let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
-        let prepare = |get| self.reading_for(&layout, get, level).map(|it| readings.push(it));
-        let prepared: Vec<Result<(), OperationError>> = plans.iter().map(prepare).collect();
+        let prepare = |(planned, get): (_, &'a Get)| {
+            let plan = self.plan_get::<ReadRecord>(&layout, planned, level)?;
+            readings.push(plan.of(&get.path, None));
+            Ok(())
+        };
+        let prepared: Vec<Result<(), OperationError>> =
+            plans.iter().zip(gets).map(prepare).collect();
         self.read(&terms, &mut readings).await;
         let (mut answers, mut again) = (Vec::with_capacity(gets.len()), Vec::new());
         let (mut readings, mut small_bytes) = (readings.iter_mut(), 0);
@@ -131,7 +141,7 @@ impl Coordinator {
 
     /// Reads a key. Retries if memory is short, the epoch changes, or the session is ahead of the replicas.
     async fn get_with(
-        &self,
+        self: &Arc<Self>,
         mut planned: PlannedGet<'_>,
         mut share: Growing,
     ) -> Result<GetAnswer, OperationError> {
@@ -173,7 +183,7 @@ impl Coordinator {
     }
 
     async fn get_at(
-        &self,
+        self: &Arc<Self>,
         layout: &Layout,
         planned: &PlannedGet<'_>,
         share: &mut Growing,
@@ -185,8 +195,25 @@ impl Coordinator {
         {
             return Ok(answer);
         }
-        let mut reading = self.reading_for(layout, planned, None)?;
-        let found = self.read_one(&planned.call_terms(layout), &mut reading, share).await?;
+        let (plan, terms) =
+            (self.plan_get::<ReadRecord>(layout, planned, None)?, planned.call_terms(layout));
+        // A lone GET saves the way through the inbox. One that has waited for memory needs a large record.
+        let has_company =
+            self.runtime.clients.are_several() || self.runtime.instruments.gathers_long();
+        let scope = (has_company && share.is_empty()).then(Scope::present);
+        let found = match scope.filter(|scope| may_gather(layout, scope)) {
+            Some(scope) => {
+                let found;
+                (found, *share) = self.read_gathered((get, scope), terms, plan).await;
+                found?
+            }
+            None => {
+                Box::pin(async {
+                    self.read_one(&terms, &mut plan.of(&get.path, None), share).await
+                })
+                .await?
+            }
+        };
         let _parsing = self.runtime.memory.to_parse(planned.memory_to_show(layout, &found)).await;
         self.answer(layout, planned, found, share)
     }
@@ -199,8 +226,9 @@ impl Coordinator {
         planned: &PlannedGet<'_>,
         share: &mut Growing,
     ) -> Result<Option<GetAnswer>, OperationError> {
-        let (terms, mut reading) =
-            (planned.call_terms(layout), self.reading_for(layout, planned, None)?);
+        let (terms, plan) =
+            (planned.call_terms(layout), self.plan_get::<ReadOutline>(layout, planned, None)?);
+        let mut reading = plan.of(&planned.get.path, None);
         let Found { finished, reached, time_ms, needs_repair, .. } =
             self.read_one::<ReadOutline>(&terms, &mut reading, share).await?;
         if needs_repair {
@@ -217,12 +245,12 @@ impl Coordinator {
 
     /// Prepares the read of a GET, with the settings of its bucket. `instead`, if given, overrides the consistency
     /// level.
-    fn reading_for<'a, D: Fetched<Subject = KeyPath>>(
+    fn plan_get<D: Fetched>(
         &self,
         layout: &Layout,
-        PlannedGet { get, staleness }: &PlannedGet<'a>,
+        PlannedGet { get, staleness }: &PlannedGet<'_>,
         instead: Option<Level>,
-    ) -> Result<Reading<'a, D>, OperationError> {
+    ) -> Result<ReadPlan<'static>, OperationError> {
         let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
         if (get.terms.sloppy == Some(true) || get.version.is_some())
             && layout.state.features.has_documents(&get.path.bucket)
@@ -246,12 +274,11 @@ impl Coordinator {
             mode => mode,
         };
         let quorums = self.read_quorums(&set, level);
-        let mut reading =
-            self.reading(&get.path, Cow::Owned(set), quorums, repair, Places::default());
-        if let (Ok(reading), false) = (&mut reading, get.terms.freshness.is_plain()) {
-            reading.demand(self.demand_of_get(get, staleness));
+        let mut plan = self.plan_read(Cow::Owned(set), quorums, repair, Places::default())?;
+        if !get.terms.freshness.is_plain() {
+            plan.demand = self.demand_of_get(get, staleness).map(Box::new);
         }
-        reading
+        Ok(plan)
     }
 
     fn answer(

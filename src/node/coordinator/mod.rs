@@ -9,7 +9,9 @@ pub(crate) mod fetched;
 mod find;
 pub mod forwarded;
 mod freshness;
+mod gathered_reads;
 mod get;
+mod inbox;
 mod list;
 mod pulled;
 mod read;
@@ -21,10 +23,12 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 pub use self::changed::ChangedRecord;
+use self::gathered_reads::ReadBundle;
+use self::inbox::Inbox;
 pub use self::list::KeyDigests;
 pub use self::pulled::{PulledMergeError, PurgeNumbers};
 pub use self::write::WriteOutcome;
-use self::write::{KeyQueues, WriteRound};
+use self::write::{KeyQueues, WriteBundle, WriteRound};
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
@@ -100,6 +104,8 @@ pub struct Coordinator {
     hint_store: HintStore,
     peers: Arc<Peers>,
     hedging: HedgeBudget,
+    reads: Inbox<ReadBundle>,
+    writes: Inbox<WriteBundle>,
     queues: KeyQueues<WriteRound>,
     reach: Reach,
     links: Arc<Links>,
@@ -117,6 +123,8 @@ impl Coordinator {
             replica,
             peers,
             hedging: HedgeBudget::default(),
+            reads: Inbox::default(),
+            writes: Inbox::default(),
             queues: KeyQueues::default(),
             reach: Reach::new(parts),
             links: Arc::clone(links),
@@ -132,6 +140,12 @@ impl Coordinator {
             quorums.drain(..quorums.len() - 1);
         }
         quorums
+    }
+
+    /// Counts a request to one more replica, because another one is slow or silent.
+    fn count_extra_read(&self, is_hedge: bool) {
+        let metrics = &self.runtime.metrics;
+        if is_hedge { metrics.hedged_read() } else { metrics.failed_over_read() }
     }
 
     fn repair_mode(&self, set: &ReplicaSet) -> RepairMode {

@@ -12,7 +12,7 @@ use crate::coordinator::{Coordinator, FAIL_OVER_AFTER};
 use crate::layout::{Layout, ReplicaSet};
 use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::reach::Calls;
-use starling_peer::messages::{Answer, Carried, Part, Refusal, Request};
+use starling_peer::messages::{Answer, Carried, KeyAsk, Part, Refusal};
 use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
 
@@ -92,7 +92,7 @@ impl Coordinator {
                 open += 1;
                 for replica in key.live() {
                     let (path, table) = (key.path.clone(), key.set.vnode_at(replica).table);
-                    let request = Request::Read { path, table, part: Part::Digest, hinted: false };
+                    let request = KeyAsk::Read { path, table, part: Part::Digest };
                     calls.ask(key.set.peer(replica), (keys.len(), replica, digest), request);
                 }
             }

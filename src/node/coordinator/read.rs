@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::coordinator::fetched::Fetched;
@@ -23,6 +24,16 @@ use starling_protocol::quorum::{
     Finished, Get, GetCommand, GetPlan, Places, Quorum, RepairMode, ReplicaAnswer, ReplicaIndex,
     Want,
 };
+use starling_types::RequestId;
+
+/// The replicas that a read asks, and how many of them have to respond.
+pub(super) struct ReadPlan<'a> {
+    set: Cow<'a, ReplicaSet>,
+    core: GetPlan,
+    supplied: Places,
+    /// See [`Reading::demand`].
+    pub demand: Option<Box<Demand>>,
+}
 
 /// The read of one key, or of one page of a partition.
 pub(super) struct Reading<'a, D: Fetched> {
@@ -47,7 +58,16 @@ pub(super) struct Reading<'a, D: Fetched> {
     may_be_purged: bool,
     /// See [`Found::replaced`].
     replaced: SmallVec<[ReplicaIndex; 2]>,
+    is_done: bool,
     outcome: Option<Result<Found<D>, OperationError>>,
+    /// Set if a client's request shares the driver with others.
+    client: Option<ReadClient<D>>,
+}
+
+/// A request that gets its outcome, and the memory reserved for it, without waiting for the driver's other reads.
+pub(super) struct ReadClient<D> {
+    pub request_id: RequestId,
+    pub outcome: oneshot::Sender<(Result<Found<D>, OperationError>, Growing)>,
 }
 
 /// The result of a successful read.
@@ -87,6 +107,7 @@ struct ReadDriver<'r, 'a, D: Fetched> {
     readings: &'r mut [Reading<'a, D>],
     /// How many readings have no outcome yet.
     open: usize,
+    has_failed: bool,
     calls: Calls<ReadCall>,
     /// When to ask one more replica because the others are slow.
     race_at: Instant,
@@ -108,30 +129,25 @@ impl Coordinator {
         repair: RepairMode,
         supplied: Places,
     ) -> Result<Reading<'a, D>, OperationError> {
+        Ok(self.plan_read(set, quorums, repair, supplied)?.of(subject, None))
+    }
+
+    /// Like [`Self::reading`], for a subject that is named later.
+    pub(super) fn plan_read<'a>(
+        &self,
+        set: Cow<'a, ReplicaSet>,
+        quorums: SmallVec<[Quorum; 2]>,
+        repair: RepairMode,
+        supplied: Places,
+    ) -> Result<ReadPlan<'a>, OperationError> {
         refuse_unavailable(&set, &quorums)?;
         let mut candidates = self.candidates(&set);
         if supplied != Places::default() {
             candidates.sort_by_key(|replica| !supplied.has(*replica));
         }
-        let (required, mended, places) = (required_of(&quorums), set.mended(), set.places());
-        let plan =
-            GetPlan { groups: quorums, mended, places, candidates, digests: D::DIGESTS, repair };
-        Ok(Reading {
-            subject,
-            reports: Reports::new(&set),
-            set,
-            share: Growing::default(),
-            supplied,
-            core: Get::new(plan),
-            required,
-            attempt: 0,
-            begun_ms: 0,
-            is_overtaken: false,
-            is_damaged: false,
-            may_be_purged: false,
-            replaced: SmallVec::new(),
-            outcome: None,
-        })
+        let (mended, places) = (set.mended(), set.places());
+        let core = GetPlan { groups: quorums, mended, places, candidates, digests: false, repair };
+        Ok(ReadPlan { set, core, supplied, demand: None })
     }
 
     /// Reads until each reading has an outcome. Non-blocking repairs continue in the background.
@@ -141,18 +157,20 @@ impl Coordinator {
         readings: &mut [Reading<'_, D>],
     ) {
         let open = readings.len();
+        // A batch exceeds a peer's usual latency anyway, so only the reads of single keys are hedged.
+        let is_hedge = D::IS_HEDGED && (open == 1 || readings.iter().any(|it| it.client.is_some()));
         let mut driver = ReadDriver {
             coordinator: self,
             terms,
             readings,
             open,
+            has_failed: false,
             calls: Calls::new(&self.peers, terms.clone(), open),
             race_at: Instant::now() + FAIL_OVER_AFTER,
-            // A request for many keys exceeds a peer's usual latency anyway, so only single reads are hedged.
-            is_hedge: D::IS_HEDGED && open == 1,
+            is_hedge,
         };
-        if driver.is_hedge {
-            self.hedging.earn();
+        if is_hedge {
+            self.hedging.earn(open);
         }
         let now_ms = self.runtime.shared_ms();
         (0..open).for_each(|index| driver.begin(index, now_ms));
@@ -184,6 +202,36 @@ impl Coordinator {
         self.read(terms, std::slice::from_mut(reading)).await;
         *share = std::mem::take(&mut reading.share);
         reading.take_outcome()
+    }
+}
+
+impl<'a> ReadPlan<'a> {
+    pub fn of<D: Fetched>(
+        self,
+        subject: &'a D::Subject,
+        client: Option<ReadClient<D>>,
+    ) -> Reading<'a, D> {
+        let Self { set, core, supplied, demand } = self;
+        let mut reading = Reading {
+            subject,
+            reports: Reports::new(&set),
+            set,
+            share: Growing::default(),
+            supplied,
+            required: required_of(&core.groups),
+            core: Get::new(GetPlan { digests: D::DIGESTS, ..core }),
+            attempt: 0,
+            begun_ms: 0,
+            is_overtaken: false,
+            is_damaged: false,
+            may_be_purged: false,
+            replaced: SmallVec::new(),
+            is_done: false,
+            outcome: None,
+            client,
+        };
+        reading.demand(demand.map(|demand| *demand));
+        reading
     }
 }
 
@@ -237,10 +285,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
     /// Whether to stop waiting: the deadline has passed, or the epoch has changed and a read has failed. That read has
     /// to be retried in the new epoch, and should not wait for slower reads.
     fn is_over(&self) -> bool {
-        let has_failed = |reading: &Reading<'_, D>| matches!(reading.outcome, Some(Err(_)));
         Instant::now() >= self.terms.deadline
-            || (self.coordinator.layout.is_past(&self.terms.at)
-                && self.readings.iter().any(has_failed))
+            || (self.has_failed && self.coordinator.layout.is_past(&self.terms.at))
     }
 
     fn carry_out(&mut self, index: usize, commands: Vec<GetCommand>) {
@@ -274,7 +320,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         }
         let want = if let Purpose::Ask(want) = purpose { want } else { Want::Full };
         let request =
-            D::request(reading.subject, set.vnode_at(replica), want, set.is_stand_in(replica));
+            D::request(reading.subject, set.vnode_at(replica), want, set.is_stand_in(replica))
+                .of(reading.client.as_ref().map(|client| &client.request_id));
         match purpose {
             Purpose::AskAlone => self.calls.ask_alone(peer, call, request),
             _ => self.calls.ask(peer, call, request),
@@ -319,7 +366,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         }
         let is_packed = self.readings.len() > 1;
         let reading = &mut self.readings[index];
-        if reading.attempt != attempt || reading.outcome.is_some() {
+        if reading.attempt != attempt || reading.is_done {
             return;
         }
         match (purpose, answer) {
@@ -386,17 +433,14 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
     fn race(&mut self) {
         self.race_at = Instant::now() + FAIL_OVER_AFTER;
         let is_hedge = std::mem::take(&mut self.is_hedge);
-        if is_hedge && !self.coordinator.hedging.spend() {
-            return;
-        }
         for index in 0..self.readings.len() {
             let reading = &mut self.readings[index];
-            let commands =
-                if reading.outcome.is_none() { reading.core.hedge() } else { Vec::new() };
-            match (commands.is_empty(), is_hedge) {
-                (true, _) => {}
-                (false, true) => self.coordinator.runtime.metrics.hedged_read(),
-                (false, false) => self.coordinator.runtime.metrics.failed_over_read(),
+            if reading.is_done || (is_hedge && !self.coordinator.hedging.spend()) {
+                continue;
+            }
+            let commands = reading.core.hedge();
+            if !commands.is_empty() {
+                self.coordinator.count_extra_read(is_hedge);
             }
             self.carry_out(index, commands);
         }
@@ -456,7 +500,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
 
     fn fail_all(&mut self) {
         for index in 0..self.readings.len() {
-            if self.readings[index].outcome.is_none() {
+            if !self.readings[index].is_done {
                 self.fail(index);
             }
         }
@@ -465,8 +509,13 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
     fn end(&mut self, index: usize, outcome: Result<Found<D>, OperationError>) {
         let reading = &mut self.readings[index];
         reading.core.forget();
-        if reading.outcome.replace(outcome).is_none() {
-            self.open -= 1;
+        self.has_failed |= outcome.is_err();
+        self.open -= usize::from(!std::mem::replace(&mut reading.is_done, true));
+        match reading.client.take() {
+            Some(client) => {
+                drop(client.outcome.send((outcome, std::mem::take(&mut reading.share))))
+            }
+            None => reading.outcome = Some(outcome),
         }
     }
 }

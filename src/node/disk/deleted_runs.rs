@@ -8,11 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use foldhash::HashMap;
 use parking_lot::Mutex;
-use smallvec::SmallVec;
 
 use starling_storage::{Batch, BatchEntry, Space};
 use starling_types::{KeyRange, Order};
@@ -60,12 +59,14 @@ struct RememberedRuns {
     bytes: usize,
     /// The position of the last eviction.
     dropped_at: Bytes,
-    /// The keys that are being written, and by how many batches each.
-    under_way: HashMap<Bytes, u32>,
+    /// The keys of each batch that is being written, the oldest batch first.
+    under_way: VecDeque<Arc<[Bytes]>>,
     /// The number of pending batches that delete ranges.
     ranges_under_way: u32,
-    /// The keys that were written last, the latest at the end.
-    ended: VecDeque<Bytes>,
+    /// The keys of the batches that were written last, the latest at the end.
+    ended: VecDeque<Arc<[Bytes]>>,
+    /// The number of keys in `ended`.
+    ended_keys: usize,
     /// The total number of entries ever added to `ended`.
     count: u64,
 }
@@ -77,24 +78,24 @@ pub(super) struct Moment(u64);
 /// The keys and ranges that a batch writes in `Space::Records`.
 #[derive(Debug, Default)]
 pub(super) struct Written {
-    keys: SmallVec<[Bytes; 1]>,
+    keys: Arc<[Bytes]>,
     has_ranges: bool,
 }
 
 impl Written {
     pub fn by(batch: &Batch) -> Self {
-        let mut written = Self::default();
+        let (mut keys, mut has_ranges) = (Vec::with_capacity(batch.changes().len()), false);
         for change in batch.changes() {
             match change {
                 BatchEntry::Put { space: Space::Records, key, .. }
                 | BatchEntry::Delete { space: Space::Records, key } => {
-                    written.keys.push(key.clone());
+                    keys.push(key.clone());
                 }
-                BatchEntry::DeleteRange { space: Space::Records, .. } => written.has_ranges = true,
+                BatchEntry::DeleteRange { space: Space::Records, .. } => has_ranges = true,
                 _ => {}
             }
         }
-        written
+        Self { keys: keys.into(), has_ranges }
     }
 
     pub fn is_nothing(&self) -> bool {
@@ -106,10 +107,10 @@ impl DeletedRuns {
     /// Call this before a batch is queued.
     pub fn begin(&self, written: &Written) {
         let mut state = self.0.lock();
-        for key in &written.keys {
-            state.forget_run_with(key);
-            *state.under_way.entry(key.clone()).or_default() += 1;
+        if !state.runs.is_empty() {
+            written.keys.iter().for_each(|key| state.forget_run_with(key));
         }
+        state.under_way.push_back(Arc::clone(&written.keys));
         if written.has_ranges {
             // Range deletions only come from large removals such as whole vnodes, so clearing the cache costs little.
             state.runs.clear();
@@ -121,24 +122,22 @@ impl DeletedRuns {
     /// Call this once a batch is visible, or has definitely failed.
     pub fn end(&self, written: Written) {
         let mut state = self.0.lock();
-        for key in written.keys {
-            if let Some(batches) = state.under_way.get_mut(&key) {
-                *batches -= 1;
-                if *batches == 0 {
-                    state.under_way.remove(&key);
-                }
-            }
-            state.ended.push_back(key);
-            state.count += 1;
+        if let Some(at) = state.under_way.iter().position(|keys| Arc::ptr_eq(keys, &written.keys)) {
+            state.under_way.remove(at);
         }
+        state.ended_keys += written.keys.len();
+        state.ended.push_back(written.keys);
+        state.count += 1;
         if written.has_ranges {
             state.ranges_under_way -= 1;
             // Runs that were read before a range deletion can't be validated.
             state.ended.clear();
+            state.ended_keys = 0;
             state.count += 1;
         }
-        let too_many = state.ended.len().saturating_sub(MAX_ENDED);
-        state.ended.drain(..too_many);
+        while state.ended_keys > MAX_ENDED {
+            state.ended_keys -= state.ended.pop_front().map_or(0, |keys| keys.len());
+        }
     }
 
     /// Call this before reading records that may be cached.
@@ -198,9 +197,9 @@ impl RememberedRuns {
 
     fn is_unchanged(&self, Run { lower, upper, .. }: &Run, since: Moment) -> bool {
         let Ok(ended) = usize::try_from(self.count - since.0) else { return false };
-        let is_in_run = |key: &Bytes| lower <= key && key < upper;
+        let is_in_run = |keys: &Arc<[Bytes]>| keys.iter().any(|key| lower <= key && key < upper);
         self.ranges_under_way == 0
-            && !self.under_way.keys().any(is_in_run)
+            && !self.under_way.iter().any(is_in_run)
             && ended <= self.ended.len()
             && !self.ended.iter().rev().take(ended).any(is_in_run)
     }

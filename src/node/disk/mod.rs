@@ -227,6 +227,11 @@ impl Disk {
         }
     }
 
+    /// Whether this node accepts all changes now.
+    pub fn takes_writes(&self) -> bool {
+        matches!(*self.runtime.phase.borrow(), Phase::Serving) && self.refusal().is_none()
+    }
+
     /// Fails unless this node accepts deletions now. A full disk accepts them while the reserve lasts.
     pub fn refuse_deletions(&self) -> Result<(), Refusal> {
         let has_reserve = *self.condition.lock() == Condition::Full;

@@ -21,8 +21,8 @@ use crate::peers::calls::{CallTerms, deadline_of};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
-    Answer, Aside, Asker, Envelope, Gossip, Mark, Packed, Refusal, Reply, Request, decode_with,
-    encode, encode_with,
+    Answer, Aside, Asker, Bundle, BundleForm, Envelope, Gossip, KeyAnswer, Mark, Refusal, Reply,
+    Request, decode_with, encode, encode_with,
 };
 use starling_peer::{Caller, Handler, Lane};
 use starling_protocol::cluster::{Standing, StateStamp};
@@ -67,31 +67,21 @@ impl Handler for Node {
 
 impl ThisNode for Node {
     fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply> {
-        if let Request::Read { path, table, part, hinted: false } = request {
-            return Box::pin(async move {
-                self.answer_read(&self.layout.place(path, table)?, part, &terms).await
-            });
-        }
+        let (request, form) = match request.bundled() {
+            Ok((Request::Bundle(reads), form)) if reads.name() == "read" => {
+                return Box::pin(async move {
+                    form.reply(self.answer_bundle(reads, &self.runtime.settings.id, &terms).await)
+                });
+            }
+            Ok(bundled) => bundled,
+            Err(refusal) => return Box::pin(std::future::ready(Err(refusal))),
+        };
         // Like a peer's request, a local one runs to completion even if the caller stops waiting.
         let node = Arc::clone(&self);
         let answering = self.runtime.tasks.spawn(async move {
-            node.answer_member(request, &node.runtime.settings.id, terms).await
+            node.answer_member((request, form), &node.runtime.settings.id, terms).await
         });
         Box::pin(async { answering.await.unwrap_or(Err(Refusal::StoreFailed)) })
-    }
-
-    fn answer_all(
-        self: Arc<Self>,
-        requests: Vec<Request>,
-        terms: CallTerms,
-    ) -> BoxFuture<'static, Vec<Reply>> {
-        let (node, count) = (Arc::clone(&self), requests.len());
-        let answering = self.runtime.tasks.spawn(async move {
-            node.answer_batch(requests.into_iter().map(Ok), &node.runtime.settings.id, &terms).await
-        });
-        Box::pin(async move {
-            answering.await.unwrap_or_else(|_| vec![Err(Refusal::StoreFailed); count])
-        })
     }
 }
 
@@ -103,16 +93,22 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
     let not_serving: Reply = Err(Refusal::NotServing);
     // Responses to reads carry this node's time, because the coordinator judges expiry by the latest of the nodes'
     // clocks.
-    let is_read = matches!(
-        reply,
-        Ok(Answer::Record(..)
-            | Answer::Outline(_)
-            | Answer::Heads(_)
-            | Answer::Digest(_)
-            | Answer::Listed(_)
-            | Answer::Turn(_)
-            | Answer::Batch(_))
-    );
+    let is_read = match reply {
+        Ok(Answer::Bundle(replies)) => replies
+            .iter()
+            .flatten()
+            .any(|it| !matches!(it, KeyAnswer::Merged | KeyAnswer::Minted(..))),
+        other => matches!(
+            other,
+            Ok(Answer::Record(..)
+                | Answer::Outline(_)
+                | Answer::Heads(_)
+                | Answer::Digest(_)
+                | Answer::Listed(_)
+                | Answer::Turn(_)
+                | Answer::Batch(_))
+        ),
+    };
     let time_ms = is_read.then(|| runtime.shared_ms());
     // Report how much client requests are slowed down here, so that the peer can throttle its bulk transfer. A peer
     // without clients can't measure that slowdown itself.
@@ -144,18 +140,33 @@ fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>
     Some(span)
 }
 
+/// The scope of the clients' requests that have caused a peer's request.
+fn scope_of(envelope: &Envelope, span: Option<&Span>) -> Scope {
+    let scope = Scope::new(envelope.request_id.clone(), span);
+    match &envelope.request {
+        Request::Bundle(Bundle { requests, .. })
+            if requests.iter().any(|it| it.request_id.is_some()) =>
+        {
+            scope.of_requests(requests.iter().filter_map(|it| it.request_id.clone()).collect())
+        }
+        _ => scope,
+    }
+}
+
 impl Node {
     /// Handles a request, in the scope of the client's request that caused it, if any.
     async fn reply(self: &Arc<Self>, caller: &Caller, request: &[u8]) -> Reply {
-        let (envelope, aside): (Envelope, Aside) =
+        let (mut envelope, aside): (Envelope, Aside) =
             decode_with(request, self.runtime.release.messages)?;
         if self.is_outdated(request) {
             return Err(Refusal::NotServing);
         }
         check_caller(&self.layout, caller, &envelope)?;
+        let form;
+        (envelope.request, form) = envelope.request.bundled()?;
         let span = begin_span(&self.runtime, &envelope, aside.trace);
-        let scope = Scope::new(envelope.request_id.clone(), span.as_ref());
-        let reply = scope.run(self.reply_to(envelope, caller, aside)).await;
+        let scope = scope_of(&envelope, span.as_ref());
+        let reply = scope.run(self.reply_to((envelope, form), caller, aside)).await;
         if let (Some(mut span), Err(refusal)) = (span, &reply) {
             span.fail("refused");
             span.note("starling.refusal", refusal.to_string());
@@ -165,7 +176,7 @@ impl Node {
 
     async fn reply_to(
         self: &Arc<Self>,
-        envelope: Envelope,
+        (envelope, form): (Envelope, BundleForm),
         caller: &Caller,
         aside: Aside,
     ) -> Reply {
@@ -175,10 +186,6 @@ impl Node {
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }
-        let batch = match &envelope.request {
-            Request::Batch(packed) => Some(self.unpacked(packed)),
-            _ => None,
-        };
         if envelope.request.asker() != Asker::Member {
             return Box::pin(self.reply_in_any_state(envelope, caller)).await;
         }
@@ -202,38 +209,18 @@ impl Node {
             tracing::debug!(from = %envelope.from, request, "handling a peer's request");
         }
         let terms = CallTerms { at, deadline, request_id };
-        let Some(requests) = batch else {
-            return self.answer_member(envelope.request, &envelope.from, terms).await;
-        };
-        let replies =
-            Box::pin(self.answer_batch(requests.into_iter(), &envelope.from, &terms)).await;
-        Ok(Answer::Batch(replies.iter().map(Packed::of).collect()))
+        self.answer_member((envelope.request, form), &envelope.from, terms).await
     }
 
     /// Answers a member of the cluster, which may be this node itself.
     async fn answer_member(
         self: &Arc<Self>,
-        request: Request,
+        (request, form): (Request, BundleForm),
         from: &NodeId,
         terms: CallTerms,
     ) -> Reply {
         match request {
-            Request::Read { path, table, part, hinted: false } => {
-                self.answer_read(&self.layout.place(path, table)?, part, &terms).await
-            }
-            Request::Merge { path, table, record, .. } => {
-                let place = self.layout.place(path, table)?;
-                let merged =
-                    self.replica.merge(&terms.at, &place, record, from, terms.deadline).await;
-                self.replica.turns.end(&place.path, terms.request_id.as_ref());
-                merged.map(|()| Answer::Merged(None))
-            }
-            Request::Turn { path, table, is_over } => {
-                self.answer_turn(&self.layout.place(path, table)?, is_over, &terms).await
-            }
-            write @ (Request::Write(_) | Request::Mint(_) | Request::MintExtended(_)) => {
-                Box::pin(self.answer_writes(vec![write], &terms)).await.swap_remove(0)
-            }
+            Request::Bundle(bundle) => form.reply(self.answer_bundle(bundle, from, &terms).await),
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
                 .await
                 .map(|it| Answer::Exact(Box::new(it))),
@@ -246,19 +233,11 @@ impl Node {
         }
     }
 
-    /// Decodes the requests of a batch, and rejects duplicate writes.
-    fn unpacked(&self, packed: &[Packed<Request>]) -> Vec<Result<Request, Refusal>> {
-        let open = |packed: &Packed<Request>| {
-            let request = packed.open()?;
-            if self.is_repeated(&request) { Err(Refusal::Repeated) } else { Ok(request) }
-        };
-        packed.iter().map(open).collect()
-    }
-
-    /// Whether a request is a write that was forwarded to this node before.
+    /// Whether a request has a write that was forwarded to this node before.
     fn is_repeated(&self, request: &Request) -> bool {
-        let Some(write) = request.forwarded() else { return false };
-        !self.forwarded.is_first(write.operation)
+        let Request::Bundle(bundle) = request else { return false };
+        request.may_forward()
+            && !self.forwarded.are_first(bundle.forwarded().map(|write| write.operation))
             && !self.runtime.instruments.has(PlantedBug::RepeatedForwardTaken)
     }
 

@@ -18,7 +18,8 @@ use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
 use starling_types::{
-    Bucket, ClusterId, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl, VnodeId,
+    Bucket, ClusterId, FeatureLevel, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl,
+    VnodeId,
 };
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
@@ -36,6 +37,34 @@ pub struct CurrentLayout {
 }
 
 impl Layout {
+    /// Locates a key in the partition table for replication factor `table`. Fails unless this node holds that vnode,
+    /// now or after the running transition.
+    pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
+        let vnode = self.state.vnode_of(&path);
+        let is_next = || {
+            table == self.state.next_factor_of(&path.bucket)
+                && self.is_next(VnodeId { table, ..vnode })
+        };
+        match (table == vnode.table && self.is_present(vnode)) || is_next() {
+            true => Ok(Place::new(VnodeId { table, ..vnode }, path)),
+            false => Err(Refusal::NoReplica),
+        }
+    }
+
+    /// Refuses to write a record in a bucket that is closed or exact. A write may have begun before the bucket became exact.
+    pub fn refuse_closed(&self, bucket: &Bucket) -> Result<(), Refusal> {
+        let features = &self.state.features;
+        let is_closed = features.is_closed(bucket) || features.exact(bucket).is_some();
+        if is_closed { Err(Refusal::Closed) } else { Ok(()) }
+    }
+
+    /// Whether a key belongs to a vnode of this node, now or after the running transition.
+    pub fn is_right(&self, Place { vnode, path, .. }: &Place) -> bool {
+        let is_there =
+            self.state.vnode_of(path) == *vnode || self.state.next_vnode_of(path) == *vnode;
+        is_there && self.has_role(*vnode)
+    }
+
     /// Refuses a session or `max_staleness` while some node's release may not support them.
     pub fn require_sessions(&self) -> Result<(), OperationError> {
         match self.state.features.level() >= SESSIONS_SINCE {
@@ -93,16 +122,9 @@ impl CurrentLayout {
         self.get().is_some_and(is_so)
     }
 
-    /// Refuses a key that does not belong to a vnode, now or after the running transition.
-    pub fn refuse_misplaced(&self, place: &Place) -> Result<(), Refusal> {
-        if self.runtime.instruments.has(PlantedBug::EpochCheckedBeforeCommit) {
-            return Ok(());
-        }
-        let layout = self.get().ok_or(Refusal::NotServing)?;
-        let state = &layout.state;
-        let is_there = state.vnode_of(&place.path) == place.vnode
-            || state.next_vnode_of(&place.path) == place.vnode;
-        if is_there && layout.has_role(place.vnode) { Ok(()) } else { Err(Refusal::NoReplica) }
+    /// The cluster's feature level; the lowest while there is no layout.
+    pub fn level(&self) -> FeatureLevel {
+        self.layout.load().as_ref().map_or(FeatureLevel::new(0), |it| it.state.features.level())
     }
 
     /// The layout, once there is one.
@@ -252,20 +274,6 @@ impl CurrentLayout {
         if layout.stamp == *at { Ok(layout) } else { Err(Refusal::StaleEpoch) }
     }
 
-    /// Refuses to write a record in a bucket that is closed or exact. A write may have begun before the bucket became exact.
-    pub fn refuse_closed(&self, bucket: &Bucket) -> Result<(), Refusal> {
-        let is_closed = |layout: &Arc<Layout>| {
-            let features = &layout.state.features;
-            features.is_closed(bucket) || features.exact(bucket).is_some()
-        };
-        if self.get().as_ref().is_some_and(is_closed) { Err(Refusal::Closed) } else { Ok(()) }
-    }
-
-    /// Whether a bucket has indexes. Called for every update of a record.
-    pub fn has_indexes(&self, bucket: &Bucket) -> bool {
-        self.layout.load().as_ref().is_some_and(|it| !it.state.features.indexes(bucket).is_empty())
-    }
-
     /// Rejects reads of a bucket that is closed for a drop or a change of its kind. Other nodes may already have
     /// finished that change and accepted new writes, which a read here would miss.
     pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
@@ -294,18 +302,8 @@ impl CurrentLayout {
         self.present.change(|present| std::mem::replace(present, stamp) != stamp);
     }
 
-    /// Locates a key in the partition table for replication factor `table`. Fails unless this node holds that vnode,
-    /// now or after the running transition.
+    /// Like [`Layout::place`], in the current layout.
     pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
-        let layout = self.get().ok_or(Refusal::NotServing)?;
-        let vnode = layout.state.vnode_of(&path);
-        let is_next = || {
-            table == layout.state.next_factor_of(&path.bucket)
-                && layout.is_next(VnodeId { table, ..vnode })
-        };
-        match (table == vnode.table && layout.is_present(vnode)) || is_next() {
-            true => Ok(Place::new(VnodeId { table, ..vnode }, path)),
-            false => Err(Refusal::NoReplica),
-        }
+        self.get().ok_or(Refusal::NotServing)?.place(path, table)
     }
 }

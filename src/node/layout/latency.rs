@@ -85,9 +85,9 @@ pub struct HedgeBudget {
 }
 
 impl HedgeBudget {
-    /// Credits one read.
-    pub fn earn(&self) {
-        let earned = |credit: u64| Some((credit + 1).min(MAX_HEDGES * READS_PER_HEDGE));
+    /// Credits reads.
+    pub fn earn(&self, reads: usize) {
+        let earned = |credit: u64| Some((credit + reads as u64).min(MAX_HEDGES * READS_PER_HEDGE));
         let _ = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
@@ -117,9 +117,9 @@ mod tests {
     fn one_read_in_twenty_may_be_hedged() {
         let budget = HedgeBudget::default();
         assert!(!budget.spend());
-        (0..40).for_each(|_| budget.earn());
+        (0..40).for_each(|_| budget.earn(1));
         assert_eq!((0..40).filter(|_| budget.spend()).count(), 2);
-        (0..1_000_000).for_each(|_| budget.earn());
+        (0..1_000_000).for_each(|_| budget.earn(1));
         assert_eq!((0..1_000).filter(|_| budget.spend()).count() as u64, MAX_HEDGES);
     }
 }

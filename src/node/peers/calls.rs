@@ -169,7 +169,7 @@ impl Peers {
     /// Calls a node of the layout, which may be this one. Counts and times calls to others.
     ///
     /// The request is valid in the epoch `at`. If the peer does not know that epoch, this node sends it the cluster
-    /// state and repeats the request, unless it is a forwarded write or a batch. If the peer has a later epoch, this
+    /// state and repeats the request, unless it may have a forwarded write. If the peer has a later epoch, this
     /// node tries to adopt the peer's state, and then returns [`Refusal::StaleEpoch`].
     pub async fn call(
         self: &Arc<Self>,
@@ -186,7 +186,10 @@ impl Peers {
         let (name, lane) = request.kind();
         let begun = Instant::now();
         let to = Some(peer.incarnation);
-        let may_repeat = request.forwarded().is_none() && !matches!(request, Request::Batch(_));
+        let may_repeat = !request.may_forward();
+        // A wait for a turn says nothing about the peer's speed.
+        let is_sample = name == "read"
+            || matches!(&request, Request::Bundle(bundle) if bundle.is_read() && !bundle.may_wait);
         let _step = Scope::begin_step(name, Some(&peer.id));
         let span = Scope::begin_span(|branch| branch.call(name, &peer.id));
         let (speaks_for, trace) = (None, span.as_ref().and_then(Span::parent));
@@ -209,7 +212,7 @@ impl Peers {
         let outcome = match &reply {
             Ok(_) => {
                 peer.latency.note_response(begun + took);
-                if name == "read" {
+                if is_sample {
                     peer.latency.record(took);
                 }
                 "ok"
@@ -321,7 +324,7 @@ impl Peers {
     ) -> Result<Bytes, Unsayable> {
         let Outgoing { to, speaks_for, request, deadline, request_id, trace, .. } = outgoing;
         let mut timeout = deadline.saturating_duration_since(Instant::now());
-        if request.forwarded().is_some() || matches!(request, Request::Batch(_)) {
+        if request.may_forward() {
             // Give the replica a shorter timeout. If the write does not finish, the replica's report of that then
             // arrives before this node's deadline.
             timeout -= FORWARD_MARGIN.min(timeout / 10);
@@ -335,8 +338,10 @@ impl Peers {
             request_id,
             request,
         };
-        let tells_time =
-            matches!(request, Request::Read { .. } | Request::List(_) | Request::Batch(_));
+        let tells_time = match request {
+            Request::Bundle(bundle) => bundle.is_read(),
+            other => matches!(other, Request::Read { .. } | Request::List(_) | Request::Batch(_)),
+        };
         let time_ms = tells_time.then(|| self.runtime.shared_ms());
         let mark = Some(self.starts.own_mark());
         encode_with(&envelope, version, Aside { time_ms, trace: *trace, mark, ..Aside::default() })

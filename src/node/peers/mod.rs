@@ -33,18 +33,11 @@ pub trait Learn: Send + Sync {
 /// Answers the calls that this node makes to itself. They are not encoded, and they need no connection.
 pub trait ThisNode: Send + Sync {
     fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply>;
-
-    /// Answers the requests of a batch.
-    fn answer_all(
-        self: Arc<Self>,
-        requests: Vec<Request>,
-        terms: CallTerms,
-    ) -> BoxFuture<'static, Vec<Reply>>;
 }
 
 pub struct Peers {
     pub runtime: Arc<Runtime>,
-    layout: Arc<CurrentLayout>,
+    pub layout: Arc<CurrentLayout>,
     pub transport: Arc<dyn Transport>,
     pub membership: Membership,
     pub starts: Starts,

@@ -1,4 +1,4 @@
-//! The calls that one client request makes to replicas. Requests about many keys go to each node in one message.
+//! The calls that one driver makes to replicas. Requests about many keys go to each node in one message.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,16 +13,22 @@ use crate::layout::{Peer, ReplicaSet};
 use crate::peers::Peers;
 use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::runtime::Phase;
-use starling_peer::messages::{Answer, Carried, Packed, Part, Refusal, Reply, Request, Versioned};
+use starling_peer::messages::{
+    Answer, Bundle, Carried, KeyAsk, KeyReply, KeyRequest, Packed, Part, Refusal, Reply, Request,
+    Versioned,
+};
 use starling_protocol::quorum::ReplicaIndex;
 use starling_storage::BoxFuture;
-use starling_types::{KeyPath, ReplicationFactor};
+use starling_types::{BUNDLES_SINCE, FeatureLevel, KeyPath, ReplicationFactor, RequestId};
 
 /// The size limit of one message, so that it does not block other messages for long.
 const MAX_BYTES: usize = 1 << 20;
 
 /// A longer request goes in a message of its own.
 const LONGEST_PACKED: usize = 65 << 10;
+
+/// A message has room for this many requests before it grows.
+const USUAL_KEYS: usize = 32;
 
 /// The retry interval for a replica that a transition has just added, and that does not serve yet.
 const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
@@ -36,8 +42,8 @@ pub type Answered = Result<Answer, PeerFailure>;
 pub struct Calls<T: Send + 'static> {
     peers: Arc<Peers>,
     terms: CallTerms,
-    /// The calls are about more than one key.
-    is_packing: bool,
+    /// How many keys the calls are about.
+    keys: usize,
     unsent: Vec<Message<T>>,
     open: FuturesUnordered<BoxFuture<'static, Arrived<T>>>,
     arrived: std::vec::IntoIter<(T, Answered)>,
@@ -55,13 +61,17 @@ struct Message<T> {
     packing: Packing,
     bytes: usize,
     tags: Vec<T>,
-    requests: Vec<Request>,
+    /// The requests of a [`Packing::Bundle`].
+    keys: Vec<KeyRequest>,
+    /// The requests of a [`Packing::List`].
+    lists: Vec<Request>,
 }
 
 /// How requests become one message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Packing {
-    Batch,
+    /// Reads don't share a message with changes, because they would wait for the commit.
+    Bundle { is_read: bool },
     /// List requests share a message only if their vnodes have the same replication factor.
     ///
     /// While a bucket's n changes, a node may hold two vnodes of one partition. A response has a size limit, so in a
@@ -69,13 +79,72 @@ enum Packing {
     List(ReplicationFactor),
 }
 
+/// A request for [`Calls`].
+pub enum Question {
+    Key(KeyRequest),
+    Other(Request),
+}
+
+impl Question {
+    /// Names the client's request, if the calls are for several.
+    #[must_use]
+    pub fn of(mut self, client: Option<&RequestId>) -> Self {
+        if let Self::Key(request) = &mut self {
+            request.request_id = client.cloned();
+        }
+        self
+    }
+
+    /// How the question shares a message, and its size there. `None` if it goes alone.
+    fn packing(&self) -> Option<(Packing, usize)> {
+        let ask = match self {
+            Self::Key(request) => &request.ask,
+            Self::Other(list @ Request::List(ask)) => {
+                return Some((Packing::List(ask.vnodes.first()?.0.table), list.length()));
+            }
+            Self::Other(_) => return None,
+        };
+        let is_read = match ask {
+            KeyAsk::Read { part: Part::Outline, .. } | KeyAsk::Turn { is_over: true, .. } => {
+                return None;
+            }
+            KeyAsk::Read { .. } | KeyAsk::Turn { .. } => true,
+            KeyAsk::Merge { .. } | KeyAsk::Mint(_) => false,
+        };
+        Some((Packing::Bundle { is_read }, ask.length()))
+            .filter(|(_, bytes)| *bytes <= LONGEST_PACKED)
+    }
+
+    async fn ask_alone(self, peers: &Arc<Peers>, terms: &CallTerms, peer: &Peer) -> Answered {
+        match self {
+            Self::Key(request) => {
+                let bundle = Bundle { requests: vec![request], may_wait: true };
+                call_bundle(peers, terms, peer, bundle).await.swap_remove(0)
+            }
+            Self::Other(request) => Box::pin(call(peers, terms, peer, request)).await,
+        }
+    }
+}
+
+impl From<KeyAsk> for Question {
+    fn from(ask: KeyAsk) -> Self {
+        Self::Key(KeyRequest { ask, request_id: None })
+    }
+}
+
+impl From<Request> for Question {
+    fn from(request: Request) -> Self {
+        Self::Other(request)
+    }
+}
+
 impl<T: Send + 'static> Calls<T> {
-    /// Creates an empty set of calls for a request with `keys` keys.
+    /// Creates an empty set of calls about `keys` keys.
     pub fn new(peers: &Arc<Peers>, terms: CallTerms, keys: usize) -> Self {
         Self {
             peers: Arc::clone(peers),
             terms,
-            is_packing: keys > 1,
+            keys,
             unsent: Vec::new(),
             open: FuturesUnordered::new(),
             arrived: Vec::new().into_iter(),
@@ -83,52 +152,75 @@ impl<T: Send + 'static> Calls<T> {
     }
 
     /// Asks a node. The request is sent by [`Self::next`], together with other requests to that node.
-    pub fn ask(&mut self, peer: &Arc<Peer>, tag: T, request: Request) {
-        let Some(packing) = self.is_packing.then(|| Packing::of(&request)).flatten() else {
-            return self.ask_alone(peer, tag, request);
+    pub fn ask(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
+        let question = question.into();
+        let Some((packing, bytes)) = (self.keys > 1).then(|| question.packing()).flatten() else {
+            return self.ask_alone(peer, tag, question);
         };
-        let bytes = request.length();
         let has_room = |message: &Message<T>| {
             Arc::ptr_eq(&message.peer, peer)
                 && message.packing == packing
                 && message.bytes + bytes <= MAX_BYTES
         };
         let at = self.unsent.iter().position(has_room).unwrap_or_else(|| {
-            let (peer, tags, requests) = (Arc::clone(peer), Vec::new(), Vec::new());
-            self.unsent.push(Message { peer, packing, bytes: 0, tags, requests });
+            let (peer, usual) = (Arc::clone(peer), self.keys.min(USUAL_KEYS));
+            let (tags, keys) = (Vec::with_capacity(usual), Vec::with_capacity(usual));
+            self.unsent.push(Message { peer, packing, bytes: 0, tags, keys, lists: Vec::new() });
             self.unsent.len() - 1
         });
         let message = &mut self.unsent[at];
         message.bytes += bytes;
         message.tags.push(tag);
-        message.requests.push(request);
+        match question {
+            Question::Key(request) => message.keys.push(request),
+            Question::Other(request) => message.lists.push(request),
+        }
     }
 
-    /// Sends a request in a message of its own. Unlike a batched request, it may wait on the receiver for a turn or for
-    /// memory.
-    pub fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, request: Request) {
+    /// Sends a request in a message of its own. Only then may it wait on the receiver for a turn or for memory.
+    pub fn ask_alone(&mut self, peer: &Arc<Peer>, tag: T, question: impl Into<Question>) {
         let (peers, peer, terms) = (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
-        self.open.push(Box::pin(async move {
-            let CallTerms { at, deadline, request_id } = terms;
-            Arrived::One(tag, peers.call(&at, &peer, request, deadline, request_id).await)
-        }));
+        let question = question.into();
+        self.run(tag, async move { question.ask_alone(&peers, &terms, &peer).await });
     }
 
     /// Sends a replica a record to merge.
     pub fn give(
         &mut self,
-        (set, replica): (&ReplicaSet, ReplicaIndex),
+        to: (&ReplicaSet, ReplicaIndex),
         tag: T,
         path: KeyPath,
         record: Carried,
     ) {
-        let (peer, table) = (set.peer(replica), set.vnode_at(replica).table);
-        let request = Request::Merge { path, table, record, answers: false };
-        if replica.0 < set.n() {
-            return self.ask(peer, tag, request);
+        let table = to.0.vnode_at(to.1).table;
+        self.ask_replica(to, tag, KeyAsk::Merge { path, table, record }.into());
+    }
+
+    /// Like [`Self::ask`]. A replica that a transition has just added may not serve yet, so it is asked again until the
+    /// deadline.
+    pub fn ask_replica(
+        &mut self,
+        (set, replica): (&ReplicaSet, ReplicaIndex),
+        tag: T,
+        question: Question,
+    ) {
+        let peer = set.peer(replica);
+        match question {
+            Question::Key(request) if replica.0 >= set.n() => {
+                let (peers, peer, terms) =
+                    (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
+                self.run(
+                    tag,
+                    async move { call_new_replica(&peers, &terms, &peer, request).await },
+                );
+            }
+            question => self.ask(peer, tag, question),
         }
-        let (peers, peer, terms) = (Arc::clone(&self.peers), Arc::clone(peer), self.terms.clone());
-        self.run(tag, async move { call_new_replica(&peers, &terms, &peer, request).await });
+    }
+
+    /// Whether a message to this node is yet to be sent, so that one more request costs little.
+    pub fn has_unsent(&self, peer: &Arc<Peer>) -> bool {
+        self.unsent.iter().any(|message| Arc::ptr_eq(&message.peer, peer))
     }
 
     /// Runs `work` alongside the calls, and returns its result like a response.
@@ -158,10 +250,15 @@ impl<T: Send + 'static> Calls<T> {
 
     /// Like [`Self::next`], but also `None` if no answer has come by this time.
     pub async fn next_until(&mut self, until: Instant) -> Option<(T, Answered)> {
-        match self.arrived.next() {
+        match self.next_of_message() {
             Some(answer) => Some(answer),
             None => timeout_at(until, self.next()).await.ok().flatten(),
         }
+    }
+
+    /// The next response in the message that arrived last.
+    pub fn next_of_message(&mut self) -> Option<(T, Answered)> {
+        self.arrived.next()
     }
 
     /// Moves all calls to a background task, which runs until they end or the node stops.
@@ -200,75 +297,79 @@ impl<T: Send + 'static> Drop for Calls<T> {
     }
 }
 
-impl Packing {
-    /// `None` for a request that goes alone.
-    fn of(request: &Request) -> Option<Self> {
-        match request {
-            Request::List(ask) => Some(Self::List(ask.vnodes.first()?.0.table)),
-            _ if request.length() > LONGEST_PACKED => None,
-            Request::Read { part: Part::Outline, .. } => None,
-            Request::Read { hinted: false, .. }
-            | Request::Turn { is_over: false, .. }
-            | Request::Merge { .. }
-            | Request::Write(_)
-            | Request::Mint(_)
-            | Request::MintExtended(_) => Some(Self::Batch),
-            _ => None,
-        }
-    }
-}
-
 impl<T> Message<T> {
     async fn send(self, peers: Arc<Peers>, terms: CallTerms) -> Arrived<T> {
-        let Self { peer, packing, tags, requests, .. } = self;
+        let Self { peer, packing, tags, keys: requests, lists, .. } = self;
         let answers = match packing {
-            Packing::Batch => call_batch(&peers, &terms, &peer, requests).await,
-            Packing::List(_) => call_lists(&peers, &terms, &peer, requests).await,
+            Packing::Bundle { .. } => {
+                call_bundle(&peers, &terms, &peer, Bundle { requests, may_wait: false }).await
+            }
+            Packing::List(_) => Box::pin(call_lists(&peers, &terms, &peer, lists)).await,
         };
         Arrived::Many(tags.into_iter().zip(answers).collect())
     }
 }
 
-async fn call(peers: &Arc<Peers>, terms: &CallTerms, peer: &Peer, request: Request) -> Answered {
-    peers.call(&terms.at, peer, request, terms.deadline, terms.request_id.clone()).await
+fn call<'a>(
+    peers: &'a Arc<Peers>,
+    terms: &'a CallTerms,
+    peer: &'a Peer,
+    request: Request,
+) -> impl Future<Output = Answered> + 'a {
+    peers.call(&terms.at, peer, request, terms.deadline, terms.request_id.clone())
 }
 
-/// Sends many requests in one message. Each has an answer of its own.
-async fn call_batch(
+/// Sends requests about keys in one message. Each has a response of its own.
+async fn call_bundle(
     peers: &Arc<Peers>,
     terms: &CallTerms,
     peer: &Peer,
-    requests: Vec<Request>,
+    bundle: Bundle,
 ) -> Vec<Answered> {
-    if let Some(this) = peers.this_if(peer) {
-        let replies = this.answer_all(requests, terms.clone()).await;
-        return replies.into_iter().map(|reply| reply.map_err(PeerFailure::Refused)).collect();
-    }
-    let batch = Request::Batch(requests.iter().map(Packed::of).collect());
-    let since = batch.since();
-    let failure = match call(peers, terms, peer, batch).await {
-        Ok(Answer::Batch(replies)) if replies.len() == requests.len() => {
-            let answers: Vec<Answered> = replies.iter().map(unpacked).collect();
-            let stale = PeerFailure::Refused(Refusal::StaleEpoch);
-            if answers.iter().any(|answer| answer.as_ref().err() == Some(&stale)) {
-                peers.catch_up(&terms.at, peer, terms.deadline).await;
+    let (count, level) = (bundle.requests.len(), peers.layout.level());
+    let answers = if level < BUNDLES_SINCE && peers.this_if(peer).is_none() {
+        Box::pin(call_unbundled(peers, terms, peer, bundle, level)).await
+    } else {
+        match call(peers, terms, peer, Request::Bundle(bundle)).await {
+            Ok(Answer::Bundle(replies)) if replies.len() == count => {
+                let answered =
+                    |reply: KeyReply| reply.map(Answer::from).map_err(PeerFailure::Refused);
+                replies.into_iter().map(answered).collect()
             }
-            return answers;
+            other => return vec![Err(other.err().unwrap_or(PeerFailure::WrongAnswer)); count],
         }
-        Ok(_) => PeerFailure::WrongAnswer,
-        Err(failure) => failure,
     };
-    let takes_no_batches = failure.is_unbegun() && peers.transport.version(&peer.address()) < since;
-    let was_behind = failure == PeerFailure::Refused(Refusal::Unlearnt);
-    let alone = requests.into_iter().map(async |request| {
-        // Resend each request alone if the peer doesn't support batches, or lacked this epoch. In the second case, skip
-        // forwarded writes: the peer has recorded their operation ids, and would refuse them as duplicates.
-        match takes_no_batches || (was_behind && request.forwarded().is_none()) {
-            true => call(peers, terms, peer, request).await,
-            false => Err(failure.clone()),
+    if answers.iter().any(|it| matches!(it, Err(PeerFailure::Refused(Refusal::StaleEpoch)))) {
+        Box::pin(peers.catch_up(&terms.at, peer, terms.deadline)).await;
+    }
+    answers
+}
+
+/// Sends a bundle in the messages of a feature level that has no bundles.
+async fn call_unbundled(
+    peers: &Arc<Peers>,
+    terms: &CallTerms,
+    peer: &Peer,
+    Bundle { requests, may_wait }: Bundle,
+    level: FeatureLevel,
+) -> Vec<Answered> {
+    let requests: Vec<Request> = requests.into_iter().map(|it| it.ask.unbundled(level)).collect();
+    let alone = |request| call(peers, terms, peer, request);
+    if may_wait || level.get() == 0 {
+        return join_all(requests.into_iter().map(alone)).await;
+    }
+    let failure = match alone(Request::Batch(requests.iter().map(Packed::of).collect())).await {
+        Ok(Answer::Batch(replies)) if replies.len() == requests.len() => {
+            return replies.iter().map(unpacked).collect();
         }
-    });
-    join_all(alone).await
+        other => other.err().unwrap_or(PeerFailure::WrongAnswer),
+    };
+    // The peer has just been sent this epoch. It has recorded the operation ids of forwarded writes, and would refuse
+    // those as duplicates.
+    if failure == PeerFailure::Refused(Refusal::Unlearnt) && !requests[0].may_forward() {
+        return join_all(requests.into_iter().map(alone)).await;
+    }
+    vec![Err(failure); requests.len()]
 }
 
 fn unpacked(reply: &Packed<Reply>) -> Answered {
@@ -300,15 +401,14 @@ async fn call_lists(
     }
 }
 
-/// A replica that was just added may not serve yet, so it is asked again until the deadline.
 async fn call_new_replica(
     peers: &Arc<Peers>,
     terms: &CallTerms,
     peer: &Peer,
-    request: Request,
+    request: KeyRequest,
 ) -> Answered {
     loop {
-        let answer = call(peers, terms, peer, request.clone()).await;
+        let answer = Question::Key(request.clone()).ask_alone(peers, terms, peer).await;
         let is_not_there_yet = match &answer {
             Err(PeerFailure::Transport(error)) => error.is_not_sent(),
             Err(PeerFailure::Refused(refusal)) => *refusal == Refusal::NotServing,

@@ -9,9 +9,9 @@ use futures_util::StreamExt;
 use crate::layout::Place;
 use crate::repair::Repair;
 use crate::repair::purge::CHANGES_AT_ONCE;
+use crate::replica::edit::Look;
 use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
 use crate::replica::reading::warm;
-use crate::replica::sending::Sending;
 use crate::replica::tree_entry::{Deleted, TreeEntry};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
@@ -19,20 +19,6 @@ use starling_protocol::causality::Record;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
 use starling_types::{KeyPath, VnodeId};
-
-/// An edit that changes nothing, and fails while the record is being sent to other replicas.
-struct LookIfIdle<'a> {
-    sending: &'a Sending,
-    place: Place,
-}
-
-impl Edit for LookIfIdle<'_> {
-    type Refused = Refusal;
-
-    fn next(self, _now: &Stored) -> Result<Next, Refusal> {
-        if self.sending.has(&self.place) { Err(Refusal::Later) } else { Ok(Next::Keep) }
-    }
-}
 
 /// Reduces a record to its context, if it holds exactly these tombstones and expired values.
 struct StripTombstones {
@@ -197,13 +183,13 @@ impl Repair {
         vnode: VnodeId,
         keys: &[PurgeKey],
     ) -> Vec<Option<TreeEntry>> {
-        let sending = &self.replica.sending;
-        let look = |(path, _): &PurgeKey| {
-            let place = Place::new(vnode, path.clone());
-            LookIfIdle { sending, place }
+        let looked = self.edit_each(at, vnode, keys, |_| Look).await;
+        // A write counts as being sent before it unlocks its key, so this misses no send of the records just seen.
+        let sending = self.replica.sending.among(keys.iter().map(|(path, _)| path));
+        let entry = |((path, _), looked): (&PurgeKey, Option<Changed>)| {
+            Some(looked.filter(|it| it.health == Health::Sound && !sending.contains(path))?.before)
         };
-        let looked = self.edit_each(at, vnode, keys, look).await.into_iter();
-        looked.map(|looked| Some(looked.filter(|it| it.health == Health::Sound)?.before)).collect()
+        keys.iter().zip(looked).map(entry).collect()
     }
 
     /// For each key, whether this replica has held exactly this record for long enough, and is not sending it. The

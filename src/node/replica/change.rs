@@ -7,6 +7,9 @@
 //! The lock is held until the batch is durable or has failed (correctness, section 2), even if
 //! the caller stops waiting. So no change builds on a batch whose outcome is unknown, and a failed batch
 //! fails only the changes that were grouped with it.
+//!
+//! A plain loop computes the changes of all keys. A key that has to wait for anything leaves the loop, which goes on
+//! when that key is done.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,26 +17,27 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use crate::disk::Disk;
-use crate::layout::Place;
+use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::edit::{
     ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, WhenFull,
 };
-use crate::replica::feed::moves::{EntryMove, EntryMoves};
+use crate::replica::feed::moves::EntryMoves;
 use crate::replica::hints::HintsOfBatch;
 use crate::replica::index::{Indexes, RowBudget};
 use crate::replica::locks::KeyGuard;
+use crate::replica::pass::Pass;
 use crate::replica::reading::Unreadable;
-use crate::replica::sizes::{SizeChange, StoredBytes};
-use crate::replica::staged::{Act, Staged};
+use crate::replica::sizes::SizeChange;
+use crate::replica::staged::{Act, Staged, needs_preparing};
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
-use starling_protocol::causality::{Record, decode_with_digest};
+use starling_protocol::causality::{DecodeError, Record, decode_with_digest};
 use starling_protocol::changes::Expiries;
-use starling_storage::{Batch, CommitError, Space, Syncing};
+use starling_protocol::merkle::Shape;
+use starling_storage::{Batch, Cached, CommitError, ReadError, Space, Syncing};
 use starling_telemetry::Scope;
 use starling_types::NodeId;
 
@@ -65,12 +69,34 @@ struct Changing {
     /// The batch leaves stale index rows behind.
     needs_sweep: bool,
     guard: Arc<KeyGuard>,
+    repeated: BTreeMap<Bytes, Repeated>,
+}
+
+/// An edit that has left the loop over the keys.
+enum Halfway<E> {
+    /// With the result of a look into the cache, if there was one.
+    Unread(E, Option<Result<Cached, ReadError>>),
+    Decided(Box<(Stored, Next)>),
+}
+
+/// A key whose change is being computed.
+struct ChangingKey {
+    place: Place,
+    /// The replicas that get hints.
+    hinted: Vec<NodeId>,
 }
 
 impl Changing {
+    /// The key's record as an earlier edit of this batch has left it.
+    fn known(&self, place: &Place) -> Option<(Box<Record>, TreeEntry)> {
+        let (_, record, tree_entry) = self.repeated.get(place.key())?.as_ref()?;
+        Some((record.clone(), *tree_entry))
+    }
+
     fn new(guard: Arc<KeyGuard>, first: usize, count: usize) -> Self {
         Self {
-            batch: Batch::default(),
+            batch: Batch::with_capacity(2 * (count - first)),
+            repeated: BTreeMap::new(),
             changes: Vec::with_capacity(count - first),
             is_minted: false,
             hints: HintsOfBatch::default(),
@@ -123,38 +149,83 @@ impl Replica {
             Err(refusal) => return refuse_all(count, &refusal),
         };
         let mut changing = Changing::new(Arc::new(guard), 0, count);
-        let (mut repeated, mut all) = (repeated(&edits), Vec::with_capacity(count));
-        for (place, edit) in edits {
+        if changing.guard.has_shared_locks(count) {
+            changing.repeated = repeated(&edits);
+        }
+        let (mut edits, mut all) = (edits.into_iter(), Vec::with_capacity(count));
+        while let Some((key, halfway)) =
+            self.change_usual(&mut edits, &mut changing, &mut all, terms)
+        {
+            all.push(Box::pin(self.change_rare(key, halfway, &mut changing, terms)).await);
+            if all.len() == count {
+                break;
+            }
             if changing.rows.is_spent() {
-                let next = Changing::new(Arc::clone(&changing.guard), all.len(), count);
+                let mut next = Changing::new(Arc::clone(&changing.guard), all.len(), count);
+                next.repeated = changing.repeated.keys().map(|key| (key.clone(), None)).collect();
                 let full = std::mem::replace(&mut changing, next);
                 if let Err(error) = Box::pin(self.queue(full, &mut all, terms)).await.await {
                     all.resize_with(count, || Err(Refusal::StoreFailed.into()));
                     let failed = Box::pin(std::future::ready(Err(error)));
                     return (all, Committing(Some((Arc::clone(&self.runtime), failed))));
                 }
-                repeated.values_mut().for_each(|earlier| *earlier = None);
             }
-            let (targets, earlier) = (edit.hinted().to_vec(), repeated.get_mut(place.key()));
-            let known = earlier.as_deref().and_then(Option::as_ref);
-            let is_repeated = known.is_some();
-            all.push(self.staged(&place, edit, known, terms, &mut changing).await.map(
-                |(mut staged, entry)| {
-                    entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
-                    let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
-                    let hinted = &mut changing.hinted;
-                    match is_repeated.then(|| hinted.iter_mut().find(is_same)).flatten() {
-                        Some((_, earlier)) => earlier.extend(targets),
-                        None if targets.is_empty() => {}
-                        None => hinted.push((place.clone(), targets)),
-                    }
-                    self.add_to(&mut changing, place, &mut staged, earlier);
-                    staged.changed
-                },
-            ));
         }
         let committing = self.queue(changing, &mut all, terms).await;
         (all, committing)
+    }
+
+    /// Computes changes, until an edit has to wait for the disk or for memory. Returns that edit.
+    fn change_usual<E: Edit>(
+        &self,
+        edits: &mut impl Iterator<Item = (Place, E)>,
+        changing: &mut Changing,
+        all: &mut Vec<Result<Changed, E::Refused>>,
+        terms: &ChangeTerms,
+    ) -> Option<(ChangingKey, Halfway<E>)> {
+        let mut pass = Pass::begin(self, &changing.guard);
+        for (place, edit) in edits {
+            let key = ChangingKey { place, hinted: edit.hinted().to_vec() };
+            let (place, features) = (&key.place, &pass.layout.state.features);
+            let has_rows = features.feed(&place.path.bucket).is_some()
+                || !features.indexes(&place.path.bucket).is_empty();
+            if has_rows
+                || terms.verify
+                || edit.is_document()
+                || (pass.has_quarantine && self.quarantine.has(place))
+            {
+                return Some((key, Halfway::Unread(edit, None)));
+            }
+            let (record, tree_entry) =
+                match changing.known(place).map_or_else(|| self.cached(place), Ok) {
+                    Ok(found) => found,
+                    Err(cached) => return Some((key, Halfway::Unread(edit, Some(cached)))),
+                };
+            let is_whole = self.is_whole_in(&pass.vnodes, place.vnode);
+            let stored =
+                Stored { record, tree_entry, health: Health::Sound, is_whole, actor: None };
+            all.push(match self.decide(place, edit, &stored, &pass.layout) {
+                Ok(next) if needs_preparing(place, &stored, &next, &pass) => {
+                    return Some((key, Halfway::Decided(Box::new((stored, next)))));
+                }
+                Ok(next) => match self.stage(place, (stored, next), terms, &mut pass) {
+                    Ok(staged) => Ok(self.add_to(changing, key, staged, &pass.layout)),
+                    Err(refusal) => Err(refusal.into()),
+                },
+                Err(refused) => Err(refused),
+            });
+        }
+        None
+    }
+
+    /// A key's record, if it is in memory and intact. Otherwise the result of the look into the cache.
+    fn cached(&self, place: &Place) -> Result<(Box<Record>, TreeEntry), Result<Cached, ReadError>> {
+        let cached = self.disk.store.get_cached(Space::Records, place.key());
+        match &cached {
+            Ok(Cached::Hit(None)) => Ok((Box::default(), TreeEntry::Absent)),
+            Ok(Cached::Hit(Some(bytes))) => decoded(bytes).map_err(|_| cached),
+            _ => Err(cached),
+        }
     }
 
     /// Queues a batch with its hints. If the store refuses it at once, its edits are refused.
@@ -177,48 +248,51 @@ impl Replica {
         })
     }
 
-    /// Computes one change. `known` is the record as an earlier edit of the same batch left it.
-    async fn staged<E: Edit>(
+    /// Computes the change of a key that has left the loop, with its rows in indexes and in the list of changes.
+    async fn change_rare<E: Edit>(
         self: &Arc<Self>,
-        place: &Place,
-        edit: E,
-        known: Option<&(usize, Box<Record>, TreeEntry)>,
+        key: ChangingKey,
+        halfway: Halfway<E>,
+        changing: &mut Changing,
         terms: &ChangeTerms,
-        Changing { guard: held, rows, .. }: &mut Changing,
-    ) -> Result<(Staged, Option<Box<EntryMove>>), E::Refused> {
-        let mut stored = match known {
-            Some((_, record, tree_entry)) => Stored {
-                record: record.clone(),
-                tree_entry: *tree_entry,
-                health: Health::Sound,
-                actor: None,
-            },
-            None => self.stored(place, terms, held).await?,
+    ) -> Result<Changed, E::Refused> {
+        let (place, layout) = (&key.place, self.layout.get().ok_or(Refusal::NotServing)?);
+        let known = changing.known(place);
+        let is_repeated = known.is_some();
+        let (stored, next) = match halfway {
+            Halfway::Decided(decided) => *decided,
+            Halfway::Unread(edit, cached) => {
+                let mut stored = match known {
+                    Some(known) => self.sound(place, known),
+                    None => self.stored(place, cached, terms, &changing.guard).await?,
+                };
+                let mut _parsing = None;
+                if edit.is_document() {
+                    stored.actor = Some(self.actor_of(place).await?);
+                    let bytes = edit.memory_to_parse(&stored);
+                    _parsing = terms.in_time(self.runtime.memory.to_parse(bytes)).await?;
+                }
+                let next = self.decide(place, edit, &stored, &layout)?;
+                (stored, next)
+            }
         };
-        if edit.needs_actor() {
-            stored.actor = Some(Box::pin(self.actor_of(place)).await?);
-        }
-        let parsing = match edit.memory_to_parse(&stored) {
-            0 => None,
-            bytes => Box::pin(terms.in_time(self.runtime.memory.to_parse(bytes))).await?,
-        };
-        let next = edit.next(&stored)?;
-        drop(parsing);
-        self.prepare(place, &stored, &next, held).await?;
+        self.prepare(place, &stored, &next, &changing.guard).await?;
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
-        let indexed = self.layout.has_indexes(&place.path.bucket).then(|| stored.record.clone());
-        let before = StoredBytes::of(&place.path.key, &stored.record);
-        let mut staged = self.stage(place, stored, next, terms)?;
-        staged.size =
-            SizeChange { before, after: StoredBytes::of(&place.path.key, &staged.changed.record) };
-        refuse_if_full(&self.disk, terms, &staged)?;
+        let has_indexes = !layout.state.features.indexes(&place.path.bucket).is_empty();
+        let indexed = has_indexes.then(|| stored.record.clone());
+        let mut staged =
+            self.stage(place, (stored, next), terms, &mut Pass::begin(self, &changing.guard))?;
         if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
             let records = [&*before, &*staged.changed.record];
-            staged.index_rows = Box::pin(self.changed_rows(place, records, rows, terms)).await?;
+            let rows =
+                Box::pin(self.changed_rows(place, records, &mut changing.rows, terms)).await?;
+            staged.index_rows = Some(Box::new(rows));
         }
-        let entry = self.entry_move(place, &staged, stripped).await?;
-        Ok((staged, entry))
+        if let Some(entry) = self.entry_move(place, &staged, stripped).await? {
+            changing.moves.push(*entry, is_repeated);
+        }
+        Ok(self.add_to(changing, key, staged, &layout))
     }
 
     /// Checks that the cluster state and the disk allow the change. Needs the key's lock.
@@ -237,85 +311,95 @@ impl Replica {
     async fn stored(
         self: &Arc<Self>,
         place: &Place,
+        cached: Option<Result<Cached, ReadError>>,
         terms: &ChangeTerms,
         held: &KeyGuard,
     ) -> Result<Stored, Refusal> {
         if terms.verify {
             self.disk.store.doubt(Space::Records, place.key());
         }
-        let (record, tree_entry) = match self.load(place, |bytes| decode_with_digest(&bytes)).await
-        {
-            Ok(Some((record, digest))) => {
-                let tree_entry = TreeEntry::with_digest(&record, digest);
-                (Box::new(record), tree_entry)
-            }
-            Ok(None) => (Box::default(), TreeEntry::Absent),
+        let cached =
+            cached.unwrap_or_else(|| self.disk.store.get_cached(Space::Records, place.key()));
+        let mut stored = match self.load_after(cached, place, |bytes| decoded(&bytes)).await {
+            Ok(found) => self.sound(place, found.unwrap_or_default()),
             Err(Unreadable::Failed) => return Err(Refusal::StoreFailed),
             Err(Unreadable::Corrupt) => {
                 // Persist the quarantine before the record is overwritten: after a crash the key must not
                 // look complete.
                 Box::pin(self.put_into_quarantine(place, held)).await?;
-                let (record, tree_entry) = (Box::default(), TreeEntry::Absent);
-                return Ok(Stored { record, tree_entry, health: Health::Damaged, actor: None });
+                return Ok(Stored {
+                    health: Health::Damaged,
+                    ..self.sound(place, Default::default())
+                });
             }
         };
-        let mut health = match self.quarantine.has(place) {
-            true => Health::Quarantined,
-            false => Health::Sound,
-        };
+        if self.quarantine.has(place) {
+            stored.health = Health::Quarantined;
+        }
         if terms.verify {
-            let indexed = Box::pin(self.trees.tree_entry_in_indexes(place, Some(tree_entry))).await;
+            let indexed =
+                Box::pin(self.trees.tree_entry_in_indexes(place, Some(stored.tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;
-            if indexed != tree_entry {
-                health = Health::WrongTreeEntry(indexed);
+            if indexed != stored.tree_entry {
+                stored.health = Health::WrongTreeEntry(indexed);
             }
         }
-        Ok(Stored { record, tree_entry, health, actor: None })
+        Ok(stored)
+    }
+
+    fn sound(&self, place: &Place, (record, tree_entry): (Box<Record>, TreeEntry)) -> Stored {
+        let is_whole = self.is_whole(place.vnode);
+        Stored { record, tree_entry, health: Health::Sound, is_whole, actor: None }
     }
 
     /// Adds all writes of a change to the batch.
     fn add_to(
         &self,
         changing: &mut Changing,
-        place: Place,
-        staged: &mut Staged,
-        repeated: Option<&mut Repeated>,
-    ) {
-        let Changing { batch, changes, is_minted, needs_sweep, .. } = changing;
-        *is_minted |= staged.changed.wrote.is_some();
-        match &staged.act {
+        ChangingKey { place, hinted: targets }: ChangingKey,
+        staged: Staged,
+        layout: &Layout,
+    ) -> Changed {
+        let Changing { batch, changes, is_minted, needs_sweep, hinted, repeated, .. } = changing;
+        let change = staged.in_indexes();
+        let Staged { changed, act, ends_quarantine, index_rows, size } = staged;
+        *is_minted |= changed.wrote.is_some();
+        match act {
             Act::Nothing => {}
-            Act::Put(record) => batch.put(Space::Records, place.key().clone(), record.clone()),
+            Act::Put(record) => batch.put(Space::Records, place.key().clone(), record),
             Act::Delete => batch.delete(Space::Records, place.key().clone()),
         }
-        batch.append(std::mem::take(&mut staged.index_rows.batch));
-        if staged.index_rows.needs_sweep {
-            Indexes::mark_for_sweep(batch);
-            *needs_sweep = true;
+        if let Some(rows) = index_rows {
+            batch.append(rows.batch);
+            if rows.needs_sweep {
+                Indexes::mark_for_sweep(batch);
+                *needs_sweep = true;
+            }
         }
-        if staged.ends_quarantine {
+        if ends_quarantine {
             batch.delete(Space::Quarantine, place.key().clone());
         }
-        let change = staged.in_indexes();
-        change.add_to(batch, &place, self.layout.shape(), self.runtime.time());
-        let mut at = changes.len();
-        match repeated.as_deref() {
-            Some(Some((earlier, ..))) => {
-                at = *earlier;
-                changes[at].change.after = change.after;
-                changes[at].size.after = std::mem::take(&mut staged.size.after);
-                changes[at].ends_quarantine |= staged.ends_quarantine;
-            }
-            _ => changes.push(Queued {
-                place,
-                change,
-                ends_quarantine: staged.ends_quarantine,
-                size: std::mem::take(&mut staged.size),
-            }),
+        change.add_to(batch, &place, Shape::of(layout.state.partitions), self.runtime.time());
+        let repeated = repeated.get_mut(place.key());
+        let earlier = repeated.as_deref().and_then(Option::as_ref).map(|(at, ..)| *at);
+        let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
+        match earlier.and_then(|_| hinted.iter_mut().find(is_same)) {
+            Some((_, earlier)) => earlier.extend(targets),
+            None if targets.is_empty() => {}
+            None => hinted.push((place.clone(), targets)),
         }
         if let Some(repeated) = repeated {
-            *repeated = Some((at, staged.changed.record.clone(), staged.changed.after));
+            *repeated =
+                Some((earlier.unwrap_or(changes.len()), changed.record.clone(), changed.after));
         }
+        match earlier.map(|at| &mut changes[at]) {
+            Some(queued) => {
+                (queued.change.after, queued.size.after) = (change.after, size.after);
+                queued.ends_quarantine |= ends_quarantine;
+            }
+            None => changes.push(Queued { place, change, ends_quarantine, size }),
+        }
+        changed
     }
 
     /// Queues a batch. If the store refuses it at once, this fails before any new dot has been exposed.
@@ -375,9 +459,9 @@ impl Replica {
         outcome: &Result<(), CommitError>,
     ) {
         let Err(error) = outcome else {
-            for Queued { place, change, ends_quarantine, size } in changes {
+            self.trees.change(changes.iter().map(|it| (&it.place, it.change)));
+            for Queued { place, ends_quarantine, size, .. } in changes {
                 self.sizes.change(place, size);
-                self.trees.change_tree(place, *change);
                 if *ends_quarantine {
                     self.quarantine.forget_key(place);
                 }
@@ -400,7 +484,7 @@ impl Replica {
     /// Finds out whether a failed batch has changed this record, and updates the tree accordingly.
     async fn settle(&self, place: &Place, change: TreeEntryChange) {
         match self.tree_entry(place).await {
-            Some(found) if found == change.after => self.trees.change_tree(place, change),
+            Some(found) if found == change.after => self.trees.change([(place, change)]),
             Some(found) if found == change.before => {}
             _ => self.trees.doubt(place.vnode),
         }
@@ -427,13 +511,10 @@ impl Replica {
     }
 }
 
-/// Refuses a change that a full disk has no room for.
-fn refuse_if_full(disk: &Disk, terms: &ChangeTerms, staged: &Staged) -> Result<(), Refusal> {
-    match (terms.when_full, &staged.act) {
-        (WhenFull::Done, _) | (_, Act::Nothing) => Ok(()),
-        _ if staged.stores_a_value() => disk.refuse_writes(),
-        _ => disk.refuse_deletions(),
-    }
+fn decoded(bytes: &Bytes) -> Result<(Box<Record>, TreeEntry), DecodeError> {
+    let (record, digest) = decode_with_digest(bytes)?;
+    let tree_entry = TreeEntry::with_digest(&record, digest);
+    Ok((Box::new(record), tree_entry))
 }
 
 fn refuse_all<T, R: From<Refusal>>(
@@ -445,9 +526,6 @@ fn refuse_all<T, R: From<Refusal>>(
 
 /// The keys that occur more than once.
 fn repeated<E>(edits: &[(Place, E)]) -> BTreeMap<Bytes, Repeated> {
-    if edits.len() < 2 {
-        return BTreeMap::new();
-    }
     let mut keys: Vec<&Bytes> = edits.iter().map(|(place, _)| place.key()).collect();
     keys.sort_unstable();
     let twice = keys.windows(2).filter(|two| two[0] == two[1]);

@@ -27,8 +27,8 @@ pub trait Edit: Send {
         &[]
     }
 
-    /// Whether [`Stored::actor`] has to be set.
-    fn needs_actor(&self) -> bool {
+    /// Whether the record is a document. Only then is [`Stored::actor`] set, and [`Self::memory_to_parse`] asked.
+    fn is_document(&self) -> bool {
         false
     }
 
@@ -51,6 +51,8 @@ pub struct Stored {
     pub record: Box<Record>,
     pub tree_entry: TreeEntry,
     pub health: Health,
+    /// The vnode has all acknowledged data, except for keys in quarantine.
+    pub is_whole: bool,
     /// The actor that mints the next version, if the edit needs it.
     pub actor: Option<ActorId>,
 }

@@ -112,7 +112,7 @@ impl HintStore {
             true => self.replica.disk.refuse_writes()?,
             false => self.replica.disk.refuse_deletions()?,
         }
-        self.replica.layout.refuse_closed(&place.path.bucket)?;
+        self.replica.layout.get().ok_or(Refusal::NotServing)?.refuse_closed(&place.path.bucket)?;
         // This node may be about to leave the cluster, and its hints would be lost.
         if self.replica.layout.get().is_none_or(|layout| layout.may_go()) {
             return Err(Refusal::HintsFull);

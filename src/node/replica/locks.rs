@@ -28,7 +28,7 @@ pub struct KeyLocks {
 /// Held while a record is changed.
 #[derive(Debug)]
 pub struct KeyGuard {
-    _guards: SmallVec<[OwnedMutexGuard<()>; 1]>,
+    guards: SmallVec<[OwnedMutexGuard<()>; 1]>,
     _gate: OwnedRwLockReadGuard<()>,
 }
 
@@ -36,6 +36,13 @@ pub struct KeyGuard {
 #[derive(Debug)]
 pub struct ClosedGate {
     _gate: OwnedRwLockWriteGuard<()>,
+}
+
+impl KeyGuard {
+    /// Whether some of the `keys` keys that it was taken for share a lock. Otherwise they are all different.
+    pub fn has_shared_locks(&self, keys: usize) -> bool {
+        self.guards.len() < keys
+    }
 }
 
 impl KeyLocks {
@@ -48,17 +55,17 @@ impl KeyLocks {
         &self,
         record_keys: impl Iterator<Item = &'a [u8]>,
     ) -> Option<KeyGuard> {
-        let mut guards = SmallVec::new();
+        let mut guards = SmallVec::with_capacity(record_keys.size_hint().0);
         for key in record_keys {
             guards.push(Arc::clone(&self.stripes[stripe_of(key)]).try_lock_owned().ok()?);
         }
-        Some(KeyGuard { _guards: guards, _gate: Arc::clone(&self.gate).try_read_owned().ok()? })
+        Some(KeyGuard { guards, _gate: Arc::clone(&self.gate).try_read_owned().ok()? })
     }
 
     /// Locks a key, given in its stored form; first come, first served.
     pub async fn lock(&self, record_key: &[u8]) -> KeyGuard {
         let guard = Arc::clone(&self.stripes[stripe_of(record_key)]).lock_owned().await;
-        KeyGuard { _guards: smallvec![guard], _gate: self.open_gate().await }
+        KeyGuard { guards: smallvec![guard], _gate: self.open_gate().await }
     }
 
     /// Locks many keys together.
@@ -69,7 +76,7 @@ impl KeyLocks {
             guards.push(Arc::clone(&self.stripes[stripe]).lock_owned().await);
         }
         // Take the gate only once. A second read lock could deadlock behind a task that is closing the gate.
-        KeyGuard { _guards: guards, _gate: self.open_gate().await }
+        KeyGuard { guards, _gate: self.open_gate().await }
     }
 
     /// Waits until no record is being changed, and blocks changes until the result is dropped.

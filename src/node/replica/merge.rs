@@ -37,24 +37,15 @@ pub struct Received {
     pub(super) record: Box<Record>,
     pub(super) digest: u64,
     pub(super) carried: Carried,
-    pub(super) from: NodeId,
     /// The local record, read before the lock was taken. Only a planted bug of the simulator sets this.
     pub(super) too_early: Option<Box<Record>>,
 }
 
 impl Received {
-    fn decode(carried: Carried, from: &NodeId) -> Result<Self, Refusal> {
+    fn decode(carried: Carried) -> Result<Self, Refusal> {
         let decoded = decode_with_digest(&carried.record);
         let (record, digest) = decoded.map_err(|_| Refusal::Malformed)?;
-        Ok(Self { record: Box::new(record), digest, carried, from: from.clone(), too_early: None })
-    }
-}
-
-impl Edit for Received {
-    type Refused = Refusal;
-
-    fn next(self, _now: &Stored) -> Result<Next, Refusal> {
-        Ok(Next::Merge(self))
+        Ok(Self { record: Box::new(record), digest, carried, too_early: None })
     }
 }
 
@@ -77,42 +68,40 @@ impl Replica {
         from: &NodeId,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let mut received = self.received(at, place, carried, from)?;
-        if self.runtime.instruments.has(PlantedBug::MergeOutsideTheLock) {
-            let early = Box::pin(self.load(place, Record::from_stored_bytes)).await.ok().flatten();
-            received.too_early = early.map(Box::new);
-        }
-        if self.runtime.instruments.has(PlantedBug::EpochCheckedBeforeCommit) {
-            // Imitates a slow disk: the epoch was checked long before the commit.
-            let ms = if self.runtime.random.u64().is_multiple_of(3) { 3_000 } else { 0 };
-            Box::pin(tokio::time::sleep(Duration::from_millis(ms))).await;
-        }
-        let (_, committing) =
-            self.change(place, received, &ChangeTerms::for_clients(*at, deadline)).await?;
-        committing.await.map_err(|_| Refusal::StoreFailed)
+        self.refuse_misplaced(at, place)?;
+        let mut merged = self.merge_many(at, vec![(place.clone(), carried)], from, deadline).await;
+        merged.swap_remove(0).1.map(drop)
     }
 
-    /// Decodes a received record, and checks that its key belongs to this vnode. The epoch is checked again
-    /// under the key's lock.
-    fn received(
-        &self,
-        at: &StateStamp,
-        place: &Place,
-        carried: Carried,
-        from: &NodeId,
-    ) -> Result<Received, Refusal> {
-        let mut received = Received::decode(carried, from)?;
+    /// Checks that a key belongs to its vnode. The epoch is checked under the key's lock.
+    fn refuse_misplaced(&self, at: &StateStamp, place: &Place) -> Result<(), Refusal> {
+        if self.layout.get().ok_or(Refusal::NotServing)?.is_right(place) {
+            return Ok(());
+        }
+        // If the sender's epoch differs, report that instead: the key may belong here in that epoch.
+        self.layout.refuse_stale(at).and(Err(Refusal::NoReplica))
+    }
+
+    fn received(&self, carried: Carried) -> Result<Received, Refusal> {
+        let mut received = Received::decode(carried)?;
         if self.runtime.instruments.has(PlantedBug::ExpiredDropped)
             && received.record.expires_between(0, self.runtime.shared_ms())
         {
             *received.record = Record::absent();
         }
-        self.layout.refuse_misplaced(place).or_else(|refusal| {
-            // If the sender's epoch differs, report that instead: the key may belong here in that epoch.
-            self.layout.refuse_stale(at)?;
-            Err(refusal)
-        })?;
         Ok(received)
+    }
+
+    /// Moves this node's clock past the stamps of received records.
+    fn observe(&self, edits: &[Arriving], from: &NodeId) {
+        let records =
+            edits.iter().filter_map(|(place, it)| Some((place, &*it.as_ref().ok()?.record)));
+        for (place, drift) in self.runtime.observe(records) {
+            // In a shared bucket, the stamp may be of another site, and `from` has only passed it on.
+            if !self.layout.is_shared(&place.path.bucket) {
+                self.runtime.report_drift(from, drift);
+            }
+        }
     }
 
     /// Merges many records of one vnode. They are durable on return, except with [`Syncing::Later`].
@@ -138,7 +127,7 @@ impl Replica {
     ) -> Vec<(VnodeId, Merged)> {
         let place = |vnode, (path, carried)| {
             let place = Place::new(vnode, path);
-            let received = self.received(at, &place, carried, from);
+            let received = self.refuse_misplaced(at, &place).and_then(|()| self.received(carried));
             (place, received)
         };
         let edits: Vec<(VnodeId, Vec<Arriving>)> = records
@@ -148,6 +137,7 @@ impl Replica {
         // Read from disk before the locks are taken, so that clients don't wait for it.
         let places = edits.iter().flat_map(|(_, edits)| edits).map(|(place, _)| place);
         warm(self, places).await;
+        edits.iter().for_each(|(_, edits)| self.observe(edits, from));
         let terms = ChangeTerms { syncing, ..ChangeTerms::for_clients(*at, deadline) };
         let replica = Arc::clone(self);
         // In the foreground, since clients may wait for the keys' locks.
@@ -161,7 +151,7 @@ impl Replica {
         self.runtime.tasks.in_foreground(merging).await
     }
 
-    /// Merges records of many keys in one batch, for clients that wait.
+    /// Merges records in one batch, for clients that wait. Their places are those of the epoch `at`.
     pub async fn merge_many(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -169,11 +159,21 @@ impl Replica {
         from: &NodeId,
         deadline: Instant,
     ) -> Merged {
-        let edits = records.into_iter().map(|(place, carried)| {
-            let received = self.received(at, &place, carried, from);
-            (place, received)
-        });
-        let edits: Vec<Arriving> = edits.collect();
+        let mut edits: Vec<Arriving> =
+            records.into_iter().map(|(place, carried)| (place, self.received(carried))).collect();
+        self.observe(&edits, from);
+        if self.runtime.instruments.has(PlantedBug::MergeOutsideTheLock) {
+            for (place, received) in &mut edits {
+                let early =
+                    Box::pin(self.load(place, Record::from_stored_bytes)).await.ok().flatten();
+                received.iter_mut().for_each(|it| it.too_early = early.clone().map(Box::new));
+            }
+        }
+        if self.runtime.instruments.has(PlantedBug::EpochCheckedBeforeCommit) {
+            // Imitates a slow disk: the epoch was checked long before the commit.
+            let ms = if self.runtime.random.u64().is_multiple_of(3) { 3_000 } else { 0 };
+            Box::pin(tokio::time::sleep(Duration::from_millis(ms))).await;
+        }
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm(self, edits.iter().map(|(place, _)| place)).await;
         self.merge_together(edits, &ChangeTerms::for_clients(*at, deadline)).await

@@ -16,6 +16,7 @@ mod listing;
 pub mod locks;
 pub mod merge;
 mod overtaken;
+mod pass;
 mod past_roots;
 pub mod quarantine;
 pub mod reading;

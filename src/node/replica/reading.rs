@@ -8,6 +8,7 @@ use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Look};
 use crate::replica::tree_entry::TreeEntry;
+use crate::replica::vnodes::VnodesView;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{DecodeError, Record, Summary};
@@ -35,7 +36,18 @@ impl Replica {
         place: &Place,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, Unreadable> {
-        let bytes = match self.disk.store.get_cached(Space::Records, place.key()) {
+        self.load_after(self.disk.store.get_cached(Space::Records, place.key()), place, decode)
+            .await
+    }
+
+    /// Like [`Self::load`], after a look into the cache.
+    pub(super) async fn load_after<T>(
+        &self,
+        cached: Result<Cached, ReadError>,
+        place: &Place,
+        decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, Unreadable> {
+        let bytes = match cached {
             Ok(Cached::Hit(bytes)) => Ok(bytes),
             Ok(Cached::Miss) => {
                 self.disk.store.get_uncached(Space::Records, place.key().clone()).await
@@ -77,42 +89,46 @@ impl Replica {
         record.map(|record| (record, purge)).map_err(|why| self.unreadable(place, why))
     }
 
-    /// Reads many keys for reads that count towards R. Returns `None` for keys that have to be read individually, and
-    /// for all keys after the byte limit.
-    pub async fn read_many<T: Default>(
+    /// Reads many keys in one pass, for reads that count towards R. `take` gets a key's index, its stored record and the
+    /// purge number under which that was read, and returns whether to go on. Keys that have to be read individually
+    /// are left out.
+    pub async fn read_many<'a>(
         &self,
         at: &StateStamp,
-        places: &[Place],
-        most_bytes: usize,
-        decode: impl Fn(Bytes) -> Result<T, DecodeError>,
-    ) -> Vec<Option<T>> {
-        let mut read: Vec<Option<T>> = Vec::with_capacity(places.len());
-        let findings = self.vnodes.findings();
-        let is_stale = self.layout.refuse_stale(at).is_err();
-        let counts =
-            |place: &Place| self.refuse_incomplete(place).is_ok() && self.is_whole(place.vnode);
-        let whole = places.iter().map(|place| !is_stale && counts(place));
-        let whole: Vec<bool> = whole.collect();
-        let mut bytes = 0;
-        while read.len() < places.len() && bytes <= most_bytes {
-            let rest = read.len()..;
-            let keys = places[rest.clone()].iter().map(|place| place.key().clone()).collect();
-            let found = self.disk.store.get_first(Space::Records, keys, READ_AT_ONCE).await;
-            for (is_whole, found) in whole[rest].iter().zip(found) {
-                read.push(found.ok().filter(|_| *is_whole).and_then(|found| {
-                    let Some(found) = found else { return Some(T::default()) };
-                    bytes += found.len();
-                    decode(found).ok()
-                }));
+        places: impl ExactSizeIterator<Item = &'a Place>,
+        mut take: impl FnMut(usize, Option<Bytes>, PurgeNumber) -> bool,
+    ) {
+        let (findings, vnodes) = (self.vnodes.findings(), self.vnodes.view());
+        let has_quarantine = self.quarantine.count() > 0;
+        let (mut keys, mut counted) =
+            (Vec::with_capacity(places.len()), Vec::with_capacity(places.len()));
+        for (index, place) in places.enumerate() {
+            if self.is_whole_in(&vnodes, place.vnode)
+                && !(has_quarantine && self.quarantine.has(place))
+            {
+                keys.push(place.key().clone());
+                counted.push((index, vnodes.purge_number(place.vnode)));
             }
         }
-        // Vnodes may have been dropped, or records found damaged, while they were read.
-        let has_found = self.refuse_if_found_since(findings).is_err();
-        if has_found || self.layout.refuse_stale(at).is_err() {
-            read.clear();
+        drop(vnodes);
+        let mut done = 0;
+        while done < keys.len() {
+            let found = self
+                .disk
+                .store
+                .get_first(Space::Records, keys[done..].to_vec(), READ_AT_ONCE)
+                .await;
+            // Vnodes may have been dropped, or records found damaged, while they were read.
+            if self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_err() {
+                return;
+            }
+            for (&(index, purge), found) in counted[done..].iter().zip(found) {
+                done += 1;
+                if found.is_ok_and(|stored| !take(index, stored, purge)) {
+                    return;
+                }
+            }
         }
-        read.resize_with(places.len(), || None);
-        read
     }
 
     /// The stored record of a key, to be sent to other nodes. Does not count towards R.
@@ -148,7 +164,12 @@ impl Replica {
     /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then do its records count towards
     /// a quorum without further checks.
     pub fn is_whole(&self, vnode: VnodeId) -> bool {
-        let is_complete = !self.vnodes.is_incomplete(vnode)
+        self.is_whole_in(&self.vnodes.view(), vnode)
+    }
+
+    /// Like [`Self::is_whole`], by a view of the vnodes.
+    pub fn is_whole_in(&self, vnodes: &VnodesView, vnode: VnodeId) -> bool {
+        let is_complete = !vnodes.is_incomplete(vnode)
             || self.runtime.instruments.has(PlantedBug::IncompleteCounts);
         is_complete && !self.is_uncompared(vnode)
     }

@@ -2,57 +2,47 @@
 //! "Strip"). Keys are tracked regardless of their vnode: while a bucket's n changes, a write that was minted in one
 //! vnode may continue in another.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use foldhash::HashMap;
+use foldhash::HashSet;
 use parking_lot::Mutex;
 
-use crate::layout::Place;
 use starling_types::{Bucket, KeyPath};
 
-#[derive(Debug, Default)]
-pub struct Sending {
-    keys: Arc<Mutex<HashMap<KeyPath, u32>>>,
-}
+/// The keys of each bundle, by a number that no other bundle here has.
+type Bundles = Arc<Mutex<BTreeMap<u64, Vec<KeyPath>>>>;
 
-/// Held while a key's record is being sent.
+#[derive(Debug, Default)]
+pub struct Sending(Bundles);
+
+/// Held while the records of a bundle are being sent.
 #[derive(Debug)]
-pub struct SendGuard {
-    keys: Arc<Mutex<HashMap<KeyPath, u32>>>,
-    path: KeyPath,
-}
+pub struct SendGuard(Bundles, u64);
 
 impl Sending {
-    /// Marks a key's record as being sent until the guard is dropped.
-    pub fn begin(&self, path: &KeyPath) -> SendGuard {
-        let path = path.clone();
-        let mut keys = self.keys.lock();
-        *keys.entry(path.clone()).or_default() += 1;
-        drop(keys);
-        SendGuard { keys: Arc::clone(&self.keys), path }
+    /// Marks records as being sent until the guard is dropped. The caller holds their keys' locks.
+    pub fn begin(&self, paths: Vec<KeyPath>) -> SendGuard {
+        let mut bundles = self.0.lock();
+        let number = bundles.last_key_value().map_or(0, |(last, _)| last + 1);
+        bundles.insert(number, paths);
+        SendGuard(Arc::clone(&self.0), number)
     }
 
-    /// Whether a key's record is being sent.
-    pub fn has(&self, place: &Place) -> bool {
-        let keys = self.keys.lock();
-        keys.contains_key(&place.path)
+    /// The keys among `paths` whose records are being sent.
+    pub fn among<'a>(&self, paths: impl Iterator<Item = &'a KeyPath>) -> HashSet<KeyPath> {
+        let asked: HashSet<&KeyPath> = paths.collect();
+        self.0.lock().values().flatten().filter(|path| asked.contains(path)).cloned().collect()
     }
 
     /// Whether any record of a bucket is being sent.
     pub fn has_key_of(&self, bucket: &Bucket) -> bool {
-        let keys = self.keys.lock();
-        keys.keys().any(|path| path.bucket == *bucket)
+        self.0.lock().values().flatten().any(|path| path.bucket == *bucket)
     }
 }
 
 impl Drop for SendGuard {
     fn drop(&mut self) {
-        let mut keys = self.keys.lock();
-        if let Some(count) = keys.get_mut(&self.path) {
-            *count -= 1;
-            if *count == 0 {
-                keys.remove(&self.path);
-            }
-        }
+        let _paths = self.0.lock().remove(&self.1);
     }
 }

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::layout::Place;
+use crate::layout::{Layout, Place};
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
+use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored, WhenFull, Wrote};
 use crate::replica::index::ChangedRows;
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
-use crate::replica::sizes::SizeChange;
+use crate::replica::pass::Pass;
+use crate::replica::sizes::{SizeChange, StoredBytes};
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
-use crate::replica::vnodes::{Minter, PurgeStanding};
+use crate::replica::vnodes::Minter;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
@@ -31,7 +32,7 @@ pub(super) struct Staged {
     pub act: Act,
     pub ends_quarantine: bool,
     /// The changes in the indexes that the bucket declares.
-    pub index_rows: ChangedRows,
+    pub index_rows: Option<Box<ChangedRows>>,
     pub size: SizeChange,
 }
 
@@ -51,7 +52,7 @@ impl Staged {
             changed,
             act: Act::Nothing,
             ends_quarantine: false,
-            index_rows: ChangedRows::default(),
+            index_rows: None,
             size: SizeChange::default(),
         }
     }
@@ -73,7 +74,27 @@ impl Staged {
 }
 
 impl Replica {
-    /// Persists any state that has to be on disk before the change is computed. Most changes need none.
+    /// Asks an edit for its change.
+    pub(super) fn decide<E: Edit>(
+        &self,
+        place: &Place,
+        edit: E,
+        stored: &Stored,
+        layout: &Layout,
+    ) -> Result<Next, E::Refused> {
+        let next = edit.next(stored)?;
+        let is_checked = match next {
+            Next::Write { .. } => true,
+            Next::Merge(_) => !self.runtime.instruments.has(PlantedBug::MergesNotRefused),
+            _ => false,
+        };
+        if is_checked {
+            layout.refuse_closed(&place.path.bucket)?;
+        }
+        Ok(next)
+    }
+
+    /// Persists the state that has to be on disk before a change is computed. See [`needs_preparing`].
     pub(super) async fn prepare(
         self: &Arc<Self>,
         place: &Place,
@@ -83,50 +104,55 @@ impl Replica {
     ) -> Result<(), Refusal> {
         match next {
             Next::Write { seen, .. } => {
-                self.layout.refuse_closed(&place.path.bucket)?;
                 // Don't mark the vnode as incomplete: this context comes from a client, and can be forged in a cluster
                 // without a secret. The next record from a peer shows whether history is lost.
                 self.check_for_lost_history(place, &stored.record, seen);
-                if self.vnodes.current(place.vnode).is_none() {
-                    Box::pin(self.draw_minter(place)).await?;
-                }
+                self.actor_of(place).await?;
             }
-            Next::Merge(Received { record: incoming, carried, from, too_early, .. }) => {
-                if !self.runtime.instruments.has(PlantedBug::MergesNotRefused) {
-                    self.layout.refuse_closed(&place.path.bucket)?;
-                }
-                if self.vnodes.purge_standing(place.vnode, carried.purge) != PurgeStanding::Current
-                {
-                    Box::pin(self.meet_number_of(place, carried.purge)).await?;
-                }
-                // In a shared bucket, the stamp may be of another site, and `from` has only passed it on.
-                if let Some(drift) = self.runtime.observe(incoming)
-                    && !self.layout.is_shared(&place.path.bucket)
-                {
-                    self.runtime.report_drift(from, drift);
-                }
+            Next::Merge(Received { record: incoming, carried, too_early, .. }) => {
+                self.meet_number_of(place, carried.purge).await?;
                 let here = too_early.as_deref().unwrap_or(&stored.record);
                 if self.check_for_lost_history(place, here, incoming.context()) {
-                    Box::pin(self.mark_incomplete(place.vnode)).await?;
+                    self.mark_incomplete(place.vnode).await?;
                 }
             }
-            Next::Quarantine => Box::pin(self.put_into_quarantine(place, held)).await?,
+            Next::Quarantine => self.put_into_quarantine(place, held).await?,
             Next::Keep | Next::Strip | Next::Remove | Next::EndQuarantine => {}
         }
         Ok(())
     }
 
-    /// Computes what an edit changes.
+    /// Computes what an edit changes, unless the disk has no room for it.
     pub(super) fn stage(
         &self,
         place: &Place,
-        stored: Stored,
-        next: Next,
+        (stored, next): (Stored, Next),
         terms: &ChangeTerms,
+        pass: &mut Pass<'_>,
+    ) -> Result<Staged, Refusal> {
+        let before = StoredBytes::of(&place.path.key, &stored.record);
+        let mut staged = self.compute(place, (stored, next), terms, pass)?;
+        staged.size =
+            SizeChange { before, after: StoredBytes::of(&place.path.key, &staged.changed.record) };
+        match (terms.when_full, &staged.act) {
+            (WhenFull::Done, _) | (_, Act::Nothing) => {}
+            _ if pass.takes_writes => {}
+            _ if staged.stores_a_value() => self.disk.refuse_writes()?,
+            _ => self.disk.refuse_deletions()?,
+        }
+        Ok(staged)
+    }
+
+    fn compute(
+        &self,
+        place: &Place,
+        (stored, next): (Stored, Next),
+        terms: &ChangeTerms,
+        pass: &mut Pass<'_>,
     ) -> Result<Staged, Refusal> {
         match next {
-            Next::Write { new, seen } => self.stage_write(place, stored, (new, seen), terms),
-            Next::Merge(received) => Ok(self.stage_merge(place, stored, received)),
+            Next::Write { new, seen } => stage_write(place, stored, (new, seen), terms, pass),
+            Next::Merge(received) => Ok(self.stage_merge(place, stored, received, pass)),
             Next::Keep => {
                 if matches!(stored.health, Health::WrongTreeEntry(_)) {
                     self.runtime.metrics.alarm("wrong-tree");
@@ -161,7 +187,7 @@ impl Replica {
                     record,
                     tree_entry,
                     health: Health::Damaged,
-                    actor: None,
+                    ..stored
                 }))
             }
             Next::EndQuarantine => {
@@ -172,53 +198,25 @@ impl Replica {
         }
     }
 
-    /// Gives a new version its dot.
-    fn stage_write(
-        &self,
-        place: &Place,
-        stored: Stored,
-        (new, seen): (New, Context),
-        terms: &ChangeTerms,
-    ) -> Result<Staged, Refusal> {
-        // `prepare` ensured an actor. If another key's failed batch has retired it since, no dot is minted.
-        let Minter { actor, floor } =
-            self.vnodes.current(place.vnode).ok_or(Refusal::StoreFailed)?;
-        if terms.deadline.is_some_and(|at| self.runtime.is_too_late(at, terms.suspended)) {
-            return Err(Refusal::TooLate);
-        }
-        let mut staged = Staged::keeping(stored);
-        let record = &mut staged.changed.record;
-        let replaced = seen.intersect(record.dots());
-        let stamp = self.runtime.next_stamp(new.after_s);
-        let dot = record.update(&seen, new, stamp, actor, floor);
-        let (bytes, digest) = encode_with_digest(record);
-        staged.changed.after = TreeEntry::with_digest(record, digest);
-        let purge = self.vnodes.purge_number(place.vnode);
-        staged.changed.carried = Some(Carried { record: bytes.clone(), purge });
-        staged.changed.wrote = Some(Wrote { dot, seen, replaced });
-        staged.act = Act::Put(bytes);
-        Ok(staged)
-    }
-
-    /// The actor of a place's vnode. Creates one if there is none.
+    /// The actor of a place's vnode. If there is none, persists one for every local vnode that lacks one.
     pub(super) async fn actor_of(&self, place: &Place) -> Result<ActorId, Refusal> {
         if self.vnodes.current(place.vnode).is_none() {
-            self.draw_minter(place).await?;
+            let own = self.layout.get().map(|layout| layout.own_vnodes()).unwrap_or_default();
+            let vnodes = own.into_iter().filter(|vnode| *vnode != place.vnode).chain([place.vnode]);
+            let drawn = self.vnodes.draw_actors(vnodes, &self.runtime.random).await;
+            drawn.map_err(|_| Refusal::StoreFailed)?;
         }
         self.vnodes.current(place.vnode).map(|minter| minter.actor).ok_or(Refusal::StoreFailed)
     }
 
-    /// Creates and persists an actor for this vnode, and for every other local vnode that lacks one. If that fails, no
-    /// dot is minted.
-    async fn draw_minter(&self, place: &Place) -> Result<(), Refusal> {
-        let own = self.layout.get().map(|layout| layout.own_vnodes()).unwrap_or_default();
-        let vnodes = own.into_iter().filter(|vnode| *vnode != place.vnode).chain([place.vnode]);
-        let drawn = self.vnodes.draw_actors(vnodes, &self.runtime.random).await;
-        drawn.map_err(|_| Refusal::StoreFailed)
-    }
-
     /// Merges another replica's record into the stored one.
-    fn stage_merge(&self, place: &Place, stored: Stored, received: Received) -> Staged {
+    fn stage_merge(
+        &self,
+        place: &Place,
+        stored: Stored,
+        received: Received,
+        pass: &Pass<'_>,
+    ) -> Staged {
         let Received { record: incoming, digest: their_digest, carried, too_early, .. } = received;
         let mut staged = Staged::keeping(stored);
         let record = &mut staged.changed.record;
@@ -234,7 +232,7 @@ impl Replica {
             false => (carried.record, their_digest),
         };
         if differs {
-            let purge = self.vnodes.purge_number(place.vnode);
+            let purge = pass.vnodes.purge_number(place.vnode);
             staged.changed.carried = Some(Carried { record: bytes.clone(), purge });
         }
         if merge.changed {
@@ -243,4 +241,49 @@ impl Replica {
         }
         staged
     }
+}
+
+/// Whether [`Replica::prepare`] has anything to do. For most changes it has not.
+pub(super) fn needs_preparing(
+    place: &Place,
+    stored: &Stored,
+    next: &Next,
+    pass: &Pass<'_>,
+) -> bool {
+    let minter = pass.vnodes.current(place.vnode);
+    let lacks = |there| {
+        minter.is_some_and(|it| stored.record.context().lacks_history_of(it.actor, it.floor, there))
+    };
+    match next {
+        Next::Write { seen, .. } => minter.is_none() || lacks(seen),
+        Next::Merge(Received { record, carried, .. }) => {
+            carried.purge != pass.vnodes.purge_number(place.vnode) || lacks(record.context())
+        }
+        Next::Quarantine => true,
+        Next::Keep | Next::Strip | Next::Remove | Next::EndQuarantine => false,
+    }
+}
+
+/// Gives a new version its dot.
+fn stage_write(
+    place: &Place,
+    stored: Stored,
+    (new, seen): (New, Context),
+    terms: &ChangeTerms,
+    pass: &mut Pass<'_>,
+) -> Result<Staged, Refusal> {
+    // `prepare` ensured an actor. If another key's failed batch has retired it since, no dot is minted.
+    let Minter { actor, floor } = pass.vnodes.current(place.vnode).ok_or(Refusal::StoreFailed)?;
+    let stamp = pass.next_stamp(new.after_s, terms).ok_or(Refusal::TooLate)?;
+    let mut staged = Staged::keeping(stored);
+    let record = &mut staged.changed.record;
+    let replaced = seen.intersect(record.dots());
+    let dot = record.update(&seen, new, stamp, actor, floor);
+    let (bytes, digest) = encode_with_digest(record);
+    staged.changed.after = TreeEntry::with_digest(record, digest);
+    let purge = pass.vnodes.purge_number(place.vnode);
+    staged.changed.carried = Some(Carried { record: bytes.clone(), purge });
+    staged.changed.wrote = Some(Wrote { dot, seen, replaced });
+    staged.act = Act::Put(bytes);
+    Ok(staged)
 }

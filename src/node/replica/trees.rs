@@ -71,17 +71,6 @@ impl Trees {
         }
     }
 
-    /// Changes a tree, and the counts of deleted records.
-    pub fn change(&self, shape: Shape, place: &Place, change: TreeEntryChange) {
-        let in_leaf = change.of_leaf(place);
-        if in_leaf != 0 {
-            let leaf = place.leaf(shape);
-            self.with(place.vnode, shape, |tree| tree.change(leaf, in_leaf));
-        }
-        self.count(place.vnode, change.before, -1);
-        self.count(place.vnode, change.after, 1);
-    }
-
     /// Works on one tree.
     pub fn with<T>(&self, vnode: VnodeId, shape: Shape, work: impl FnOnce(&mut Tree) -> T) -> T {
         work(self.trees.lock().entry(vnode).or_insert_with(|| Tree::empty(shape)))
@@ -305,14 +294,22 @@ impl Trees {
         Ok(())
     }
 
-    /// Updates the tree of a record that has changed.
-    pub fn change_tree(&self, place: &Place, change: TreeEntryChange) {
-        if self.runtime.instruments.has(PlantedBug::TreeNotUpdated)
-            && change.before != TreeEntry::Absent
-        {
-            return;
+    /// Updates the trees of records that have changed, and the counts of deleted records.
+    pub fn change<'a>(&self, changes: impl IntoIterator<Item = (&'a Place, TreeEntryChange)>) {
+        let (shape, mut trees) = (self.layout.shape(), self.trees.lock());
+        let skips = self.runtime.instruments.has(PlantedBug::TreeNotUpdated);
+        for (place, change) in changes {
+            if skips && change.before != TreeEntry::Absent {
+                continue;
+            }
+            let in_leaf = change.of_leaf(place);
+            if in_leaf != 0 {
+                let tree = trees.entry(place.vnode).or_insert_with(|| Tree::empty(shape));
+                tree.change(place.leaf(shape), in_leaf);
+            }
+            self.count(place.vnode, change.before, -1);
+            self.count(place.vnode, change.after, 1);
         }
-        self.change(self.layout.shape(), place, change);
     }
 
     /// Lists the keys and digests of each leaf. Stops after the leaf that brings the total to `enough` keys.

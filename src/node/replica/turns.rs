@@ -5,6 +5,7 @@
 //! reaches that replica. If the writer is lost, its turn expires after one second, and siblings are possible.
 
 use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use starling_types::{KeyPath, RequestId};
 /// How long a turn lasts at most while others wait.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// `begin` removes expired turns only once at least this many keys have a turn.
+/// Expired turns are removed only once at least this many keys have a turn.
 const MANY: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -53,24 +54,22 @@ enum Writer {
 /// The turn of a write that this node mints. Dropping it ends the turn.
 #[derive(Debug)]
 pub struct OwnTurn {
-    keys: Arc<Mutex<Keys>>,
+    /// `None` once the turn has ended.
+    keys: Option<Arc<Mutex<Keys>>>,
     path: KeyPath,
     writer: Writer,
 }
 
 impl Turns {
-    /// Takes a turn if nobody has one.
-    pub fn take_now(&self, path: &KeyPath, writer: &RequestId) -> bool {
-        self.take_if_free(path, Writer::Remote(writer.clone()))
-    }
-
-    fn take_if_free(&self, path: &KeyPath, writer: Writer) -> bool {
-        let mut keys = self.keys.lock();
-        let is_free = !keys.turns.contains_key(path);
-        if is_free {
-            keys.begin(path, writer);
-        }
-        is_free
+    /// Takes the turn of each key that has none. Returns for each key whether it did.
+    pub fn take_free<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a KeyPath>,
+        writer: &RequestId,
+    ) -> Vec<bool> {
+        let (writer, now, mut keys) =
+            (Writer::Remote(writer.clone()), Instant::now(), self.keys.lock());
+        paths.into_iter().map(|path| keys.take_if_free(path, &writer, now)).collect()
     }
 
     /// Waits for a turn, first come, first served. False if there was none before the deadline.
@@ -82,7 +81,7 @@ impl Turns {
         let mut granted = {
             let mut keys = self.keys.lock();
             let Some(turn) = keys.turns.get_mut(path) else {
-                keys.begin(path, writer);
+                keys.take_if_free(path, &writer, Instant::now());
                 return true;
             };
             let (grant, granted) = oneshot::channel();
@@ -105,11 +104,23 @@ impl Turns {
         }
     }
 
-    /// Like [`Turns::take_now`], for a write that this node mints.
-    pub fn take_own_now(&self, path: &KeyPath, writer: &RequestId) -> Option<OwnTurn> {
-        let writer = Writer::Own(writer.clone());
-        let is_taken = self.take_if_free(path, writer.clone());
-        is_taken.then(|| OwnTurn { keys: Arc::clone(&self.keys), path: path.clone(), writer })
+    /// Like [`Turns::take_free`], for writes that this node mints.
+    pub fn take_own_free<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a KeyPath>,
+        writer: &RequestId,
+    ) -> Vec<Option<OwnTurn>> {
+        let (writer, now, mut keys) =
+            (Writer::Own(writer.clone()), Instant::now(), self.keys.lock());
+        let own = |path: &KeyPath| OwnTurn {
+            keys: Some(Arc::clone(&self.keys)),
+            path: path.clone(),
+            writer: writer.clone(),
+        };
+        paths
+            .into_iter()
+            .map(|path| keys.take_if_free(path, &writer, now).then(|| own(path)))
+            .collect()
     }
 
     /// Like [`Turns::take`], for a write that this node mints.
@@ -119,17 +130,29 @@ impl Turns {
         writer: &RequestId,
         deadline: Instant,
     ) -> Option<OwnTurn> {
-        let (keys, writer) = (Arc::clone(&self.keys), Writer::Own(writer.clone()));
+        let (keys, writer) = (Some(Arc::clone(&self.keys)), Writer::Own(writer.clone()));
         let own = OwnTurn { keys, path: path.clone(), writer: writer.clone() };
         self.wait_for_turn(path, writer, deadline).await.then_some(own)
     }
 
-    /// Ends the turn of another node's write, if it has one.
-    pub fn end(&self, path: &KeyPath, writer: Option<&RequestId>) {
-        if let Some(writer) = writer {
-            self.keys
-                .lock()
-                .end_if(path, |turn| matches!(&turn.writer, Writer::Remote(id) if id == writer));
+    /// Ends the turns that another node's writes have.
+    pub fn end<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a KeyPath>,
+        writer: Option<&RequestId>,
+    ) {
+        let is_theirs =
+            |turn: &KeyTurn| matches!(&turn.writer, Writer::Remote(id) if Some(id) == writer);
+        let mut keys = self.keys.lock();
+        paths.into_iter().for_each(|path| keys.end_if(path, is_theirs));
+    }
+
+    /// Does the same as dropping these turns, under one lock.
+    pub fn end_own(&self, turns: impl Iterator<Item = OwnTurn>) {
+        let mut keys = self.keys.lock();
+        for mut own in turns {
+            own.keys = None;
+            keys.end_if(&own.path, |turn| turn.writer == own.writer);
         }
     }
 }
@@ -141,14 +164,18 @@ impl Default for Keys {
 }
 
 impl Keys {
-    fn begin(&mut self, path: &KeyPath, writer: Writer) {
-        let now = Instant::now();
+    fn take_if_free(&mut self, path: &KeyPath, writer: &Writer, now: Instant) -> bool {
         if self.turns.len() >= self.many {
             self.turns.retain(|_, turn| turn.until > now || !turn.waiting.is_empty());
             self.many = MANY.max(2 * self.turns.len());
         }
-        let turn = KeyTurn { writer, until: now + LONGEST, waiting: VecDeque::new() };
-        self.turns.insert(path.clone(), turn);
+        let Entry::Vacant(free) = self.turns.entry(path.clone()) else { return false };
+        free.insert(KeyTurn {
+            writer: writer.clone(),
+            until: now + LONGEST,
+            waiting: VecDeque::new(),
+        });
+        true
     }
 
     /// Ends the key's current turn if `is_meant` returns true for it, and starts the next one.
@@ -168,7 +195,9 @@ impl Keys {
 
 impl Drop for OwnTurn {
     fn drop(&mut self) {
-        self.keys.lock().end_if(&self.path, |turn| turn.writer == self.writer);
+        if let Some(keys) = &self.keys {
+            keys.lock().end_if(&self.path, |turn| turn.writer == self.writer);
+        }
     }
 }
 
@@ -193,30 +222,30 @@ mod tests {
         let (turns, key) = (Turns::default(), key("k"));
         let late = Instant::now() + 10 * LONGEST;
         let first = turns.take_own(&key, &writer(1), late).await.expect("nobody else is there");
-        assert!(!turns.take_now(&key, &writer(9)));
+        assert!(!turns.take_free([&key], &writer(9))[0]);
         let writers = [writer(2), writer(3)];
         let mut second = Box::pin(turns.take(&key, &writers[0], late));
         let mut third = Box::pin(turns.take(&key, &writers[1], late));
         assert!((&mut second).now_or_never().is_none() && (&mut third).now_or_never().is_none());
-        turns.end(&key, Some(&writer(3)));
+        turns.end([&key], Some(&writer(3)));
         assert!((&mut second).now_or_never().is_none(), "it was not the third one's turn");
         drop(first);
         assert!((&mut third).now_or_never().is_none());
         assert_eq!((&mut second).now_or_never(), Some(true));
-        turns.end(&key, Some(&writer(2)));
+        turns.end([&key], Some(&writer(2)));
         assert_eq!((&mut third).now_or_never(), Some(true));
-        turns.end(&key, Some(&writer(3)));
+        turns.end([&key], Some(&writer(3)));
         assert!(turns.keys.lock().turns.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_read_repair_of_the_same_request_does_not_end_an_own_turn() {
         let (turns, key) = (Turns::default(), key("k"));
-        let own = turns.take_own_now(&key, &writer(1)).expect("nobody else is there");
-        turns.end(&key, Some(&writer(1)));
-        assert!(!turns.take_now(&key, &writer(2)));
+        let own = turns.take_own_free([&key], &writer(1)).remove(0).expect("nobody else is there");
+        turns.end([&key], Some(&writer(1)));
+        assert!(!turns.take_free([&key], &writer(2))[0]);
         drop(own);
-        assert!(turns.take_now(&key, &writer(2)));
+        assert!(turns.take_free([&key], &writer(2))[0]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -237,7 +266,7 @@ mod tests {
         let turns = Turns::default();
         for round in 0..10 {
             for i in 0..MANY {
-                assert!(turns.take_now(&key(&format!("{round}-{i}")), &writer(1)));
+                assert!(turns.take_free([&key(&format!("{round}-{i}"))], &writer(1))[0]);
             }
             tokio::time::advance(2 * LONGEST).await;
         }

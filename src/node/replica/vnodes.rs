@@ -96,13 +96,32 @@ impl Retirement {
 pub struct Vnodes {
     disk: Arc<Disk>,
     boot: BootNumber,
-    metas: Mutex<HashMap<VnodeId, Meta>>,
+    /// Copied on a change if a view of it exists.
+    metas: Mutex<Arc<HashMap<VnodeId, Meta>>>,
     /// The purge numbers of the vnodes when this run began.
     purges_before: BTreeMap<VnodeId, PurgeNumber>,
     /// Counts detected data losses. A repair that began before the latest loss can't mark its vnode as complete.
     findings: AtomicU64,
     /// Held while a vnode's persisted part changes, so that changes reach the store in order.
     changing: tokio::sync::Mutex<()>,
+}
+
+/// The metadata of all vnodes at one moment.
+pub struct VnodesView(Arc<HashMap<VnodeId, Meta>>);
+
+impl VnodesView {
+    pub fn current(&self, vnode: VnodeId) -> Option<Minter> {
+        let meta = self.0.get(&vnode)?;
+        meta.actor.map(|(actor, _)| Minter { actor, floor: meta.floor })
+    }
+
+    pub fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
+        self.0.get(&vnode).map(|meta| meta.purge).unwrap_or_default()
+    }
+
+    pub fn is_incomplete(&self, vnode: VnodeId) -> bool {
+        self.0.get(&vnode).is_some_and(|meta| meta.is_incomplete)
+    }
 }
 
 impl Vnodes {
@@ -126,7 +145,7 @@ impl Vnodes {
         Ok(Self {
             disk: Arc::clone(disk),
             boot,
-            metas: Mutex::new(metas),
+            metas: Mutex::new(Arc::new(metas)),
             purges_before,
             findings: AtomicU64::new(0),
             changing: tokio::sync::Mutex::default(),
@@ -164,8 +183,12 @@ impl Vnodes {
 
     /// The actor that mints at this vnode, if there is one.
     pub fn current(&self, vnode: VnodeId) -> Option<Minter> {
-        let meta = self.meta(vnode);
-        meta.actor.map(|(actor, _)| Minter { actor, floor: meta.floor })
+        self.view().current(vnode)
+    }
+
+    /// The metadata of all vnodes as it is now, for work on many keys.
+    pub fn view(&self) -> VnodesView {
+        VnodesView(Arc::clone(&self.metas.lock()))
     }
 
     /// Retires the actor in memory, so that the next mint creates a new one. Returns whether there was one. The actor
@@ -402,10 +425,10 @@ impl Vnodes {
     }
 
     fn meta(&self, vnode: VnodeId) -> Meta {
-        self.with(|metas| metas.get(&vnode).copied().unwrap_or_default())
+        self.metas.lock().get(&vnode).copied().unwrap_or_default()
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut HashMap<VnodeId, Meta>) -> T) -> T {
-        work(&mut self.metas.lock())
+        work(Arc::make_mut(&mut self.metas.lock()))
     }
 }

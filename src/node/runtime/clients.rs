@@ -106,6 +106,11 @@ impl Clients {
         serving
     }
 
+    /// Whether more than one request is being served.
+    pub fn are_several(&self) -> bool {
+        self.in_flight.load(Relaxed) > 1
+    }
+
     /// How many requests have begun so far.
     pub(super) fn begun(&self) -> u64 {
         self.begun.load(Relaxed)

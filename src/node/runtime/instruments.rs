@@ -3,6 +3,7 @@
 //! Instruments have an effect only in tests, and with the feature `sim`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use starling_protocol::causality::{Context, Dot, TokenRoom};
 use starling_protocol::cluster::StateStamp;
@@ -182,6 +183,12 @@ pub enum PlantedBug {
     RoundSharesContext,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
+    /// All writes of a gathered bundle go on once one of them has read enough.
+    BundleSharesRead,
+    /// All writes of a gathered bundle are acknowledged once one of them has reached its level.
+    BundleSharesAcknowledgement,
+    /// Requests with any deadlines are gathered, and the latest holds for all.
+    DeadlinesBundled,
     /// A write of a document replaces versions whose contents its minter has not merged.
     UnjoinedVersionsReplaced,
     /// A node keeps using its slot of a document after its actor was retired.
@@ -357,7 +364,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 38] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -393,6 +400,9 @@ impl PlantedBug {
         Self::AddressNotFollowed,
         Self::StopConfirmedFromDisk,
         Self::RoundSharesContext,
+        Self::BundleSharesRead,
+        Self::BundleSharesAcknowledgement,
+        Self::DeadlinesBundled,
     ];
 }
 
@@ -438,6 +448,8 @@ pub struct Instruments {
     pub has_short_lists: bool,
     /// Buckets with a change feed keep deletions only for `gc_grace`.
     pub purges_early: bool,
+    /// How long requests are gathered. In virtual time, requests would otherwise never be simultaneous.
+    pub gathers_for: Duration,
 }
 
 impl Instruments {
@@ -491,6 +503,21 @@ impl Instruments {
     /// Whether buckets with a change feed keep deletions only for `gc_grace`.
     pub(crate) const fn purges_early(&self) -> bool {
         IS_ON && self.purges_early
+    }
+
+    pub(crate) const fn gathers_long(&self) -> bool {
+        IS_ON && !self.gathers_for.is_zero()
+    }
+
+    /// Lets the other tasks run, so that their requests can join a bundle.
+    pub(crate) fn let_others_run(&self) -> impl Future<Output = ()> + use<> {
+        let (pause, is_long) = (self.gathers_for, self.gathers_long());
+        async move {
+            match is_long {
+                true => Box::pin(tokio::time::sleep(pause)).await,
+                false => tokio::task::yield_now().await,
+            }
+        }
     }
 
     /// How many records a list request reads or skips at a time.

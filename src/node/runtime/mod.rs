@@ -188,6 +188,18 @@ impl Runtime {
         hlc.tick_after(self.clock.wall_ms(), after_s)
     }
 
+    /// The latest stamp given out or adopted.
+    pub fn last_stamp(&self) -> HlcStamp {
+        self.hlc.lock().last()
+    }
+
+    /// Records that a copy of the clock, made at the stamp `copied`, has given out stamps up to `last`.
+    pub fn note_stamps(&self, copied: HlcStamp, last: HlcStamp) {
+        let mut hlc = self.hlc.lock();
+        // The copy may have gone back, if the wall clock was set right.
+        *hlc = Hlc::new(if hlc.last() == copied { last } else { hlc.last().max(last) });
+    }
+
     /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the wall time and the
     /// latest stamp seen.
     pub fn shared_ms(&self) -> u64 {
@@ -203,9 +215,18 @@ impl Runtime {
         Some(drift)
     }
 
-    /// Moves the hybrid logical clock past the stamps of a record. Returns the drift instead if they are too far ahead.
-    pub fn observe(&self, record: &Record) -> Option<Drift> {
-        self.adopt(record.versions().iter().map(|version| version.stamp()).max()?)
+    /// Moves the hybrid logical clock past the stamps of records. Returns the records whose stamps are too far ahead
+    /// instead, each by its tag.
+    pub fn observe<'a, T>(
+        &self,
+        records: impl Iterator<Item = (T, &'a Record)>,
+    ) -> Vec<(T, Drift)> {
+        let (mut hlc, wall_ms) = (self.hlc.lock(), self.clock.wall_ms());
+        let observe = |(tag, record): (T, &Record)| {
+            let newest = record.versions().iter().map(|version| version.stamp()).max()?;
+            Some((tag, hlc.observe(newest, wall_ms).err()?))
+        };
+        records.filter_map(observe).collect()
     }
 
     fn adopt(&self, stamp: HlcStamp) -> Option<Drift> {

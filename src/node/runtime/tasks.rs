@@ -38,15 +38,27 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        if size_of::<F>() > MAX_BYTES_MOVED { self.begin(Box::pin(work)) } else { self.begin(work) }
+        self.spawn_in(Scope::present(), work)
     }
 
-    fn begin<F>(&self, work: F) -> JoinHandle<F::Output>
+    /// Like [`Tasks::spawn`], for other requests than those of the present task.
+    pub fn spawn_in<F>(&self, scope: Scope, work: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let work = Scope::present().run(work);
+        match size_of::<F>() > MAX_BYTES_MOVED {
+            true => self.begin(scope, Box::pin(work)),
+            false => self.begin(scope, work),
+        }
+    }
+
+    fn begin<F>(&self, scope: Scope, work: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        let work = scope.run(work);
         match self.process.threads() {
             Some(threads) => self.tracker.spawn_on(work, &threads.foreground),
             None if self.process.is_simulated() => self.tracker.spawn(self.process.run(work)),

@@ -233,7 +233,7 @@ async fn a_write_that_waits_for_its_turn_holds_up_no_other() {
     // On all replicas, give the turn of every third key to a writer that never finishes.
     let lost = RequestId::from_random(1);
     for (i, key) in keys.iter().step_by(3).flat_map(|key| (1..=3).map(move |i| (i, key))) {
-        assert!(world.member(i).node.replica.turns.take_now(key, &lost));
+        assert!(world.member(i).node.replica.turns.take_free([key], &lost)[0]);
     }
     let looking = async {
         tokio::time::sleep(Duration::from_millis(200)).await;

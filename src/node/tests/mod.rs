@@ -6,6 +6,7 @@ mod access;
 mod any;
 mod batches;
 mod buckets;
+mod bundles;
 mod clocks;
 mod comparing;
 mod deletes;

@@ -184,7 +184,7 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     });
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert_eq!(node.replica.trees.known_root(vnode), None, "the rebuild has not finished");
-    node.replica.trees.change_tree(&place, change);
+    node.replica.trees.change([(&place, change)]);
     drop(guard);
     remaking.await.expect("it does not panic").expect("readable");
     assert_eq!(node.wrong_trees().await, Vec::<String>::new());

@@ -4,7 +4,6 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -161,23 +160,16 @@ impl Session {
         }
     }
 
-    /// Starts a request. If the handler completes on its first poll, the response is sent without the cost of a task.
-    /// Otherwise the handler runs to completion in its own task.
+    /// Starts a request in a task of its own. If the connection's task did the work, one peer could keep only one
+    /// processor busy.
     fn begin(self: &Arc<Self>, number: u64, request: Bytes) {
         self.active.fetch_add(1, Ordering::AcqRel);
         let handler = Arc::clone(&self.handler);
         let caller = self.caller.clone();
         let call = std::panic::catch_unwind(AssertUnwindSafe(|| handler.call(caller, request)));
         let Ok(call) = call else { return self.finish(number, None) };
-        let mut call = AssertUnwindSafe(call).catch_unwind();
-        // A no-op waker is enough: a spawned task polls the future again with its own waker.
-        match call.poll_unpin(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(answer) => self.finish(number, answer.ok()),
-            Poll::Pending => {
-                let session = Arc::clone(self);
-                tokio::spawn(async move { session.finish(number, call.await.ok()) });
-            }
-        }
+        let (session, call) = (Arc::clone(self), AssertUnwindSafe(call).catch_unwind());
+        tokio::spawn(async move { session.finish(number, call.await.ok()) });
     }
 
     /// Sends the response. If the handler panicked there is none, and the caller waits until its deadline.

@@ -136,6 +136,8 @@ pub enum Answer {
     PullNotes(Vec<(PullId, PullNote)>),
     /// To [`Request::AllNotes`](super::Request::AllNotes). Since version 15.
     AllNotes(Box<AllNotes>),
+    /// To [`Request::Bundle`](super::Request::Bundle), for each request in turn. Since version 15.
+    Bundle(Vec<super::KeyReply>),
 }
 
 /// A node's keys in some leaves of a vnode.

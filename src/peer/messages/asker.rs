@@ -69,6 +69,7 @@ impl Request {
             | Self::Mint(_)
             | Self::MintExtended(_)
             | Self::Batch(_)
+            | Self::Bundle(_)
             | Self::List(_)
             | Self::Changes(_)
             | Self::Holdings { .. }

@@ -5,7 +5,9 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Answer, Envelope, EnvelopeRef, Gossip, Mark, Packed, Refusal, Reply, Request};
+use super::{
+    Answer, Envelope, EnvelopeRef, Gossip, KeyAnswer, Mark, Packed, Refusal, Reply, Request,
+};
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::register::{Ask, Vote};
 use starling_types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
@@ -139,7 +141,7 @@ impl Versioned for Request {
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::Purge { order: super::PurgeOrder::Holds(_), .. } => 14,
-            Self::AllNotes => 15,
+            Self::AllNotes | Self::Bundle(_) => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -157,6 +159,7 @@ impl Versioned for Request {
             + match self {
                 Self::Merge { record, .. } | Self::Hint { record, .. } => record.record.len(),
                 Self::Batch(requests) => requests.iter().map(Packed::length).sum(),
+                Self::Bundle(bundle) => bundle.requests.iter().map(|it| it.ask.length()).sum(),
                 Self::Exact(request) => request.ask.value_bytes(),
                 other => other
                     .forwarded()
@@ -207,7 +210,7 @@ impl Versioned for Reply {
                 | Answer::Sizes(_)
                 | Answer::PullNotes(_),
             ) => 14,
-            Ok(Answer::AllNotes(_)) => 15,
+            Ok(Answer::AllNotes(_) | Answer::Bundle(_)) => 15,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {
@@ -223,6 +226,9 @@ impl Versioned for Reply {
             + match self {
                 Ok(Answer::Record(Some(record), _)) => record.len(),
                 Ok(Answer::Batch(replies)) => replies.iter().map(Packed::length).sum(),
+                Ok(Answer::Bundle(replies)) => {
+                    replies.iter().flatten().map(KeyAnswer::length).sum()
+                }
                 _ => 0,
             }
     }

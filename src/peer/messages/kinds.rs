@@ -42,6 +42,7 @@ impl Request {
             Self::Keep(_) => ("keep", Lane::Control),
             Self::Upgrade(_) => ("upgrade", Lane::Control),
             Self::Batch(_) => ("batch", Lane::Data),
+            Self::Bundle(bundle) => (bundle.name(), Lane::Data),
             Self::List(_) => ("list", Lane::Data),
             Self::Changes(ask) => (ask.name(), Lane::Data),
             Self::Index(_) => ("index", Lane::Data),

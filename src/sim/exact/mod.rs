@@ -103,6 +103,7 @@ fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
         following: Following::Nobody,
         workload: Workload::Listed,
         has_short_lists: random.random_bool(0.8),
+        gathers_for: std::time::Duration::ZERO,
         are_snapshots_noticed: true,
     }
 }

@@ -98,6 +98,7 @@ impl Scenario {
             following: super::Following::Nobody,
             workload: super::Workload::Listed,
             has_short_lists: false,
+            gathers_for: std::time::Duration::ZERO,
             are_snapshots_noticed: false,
         }
     }

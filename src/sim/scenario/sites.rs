@@ -102,7 +102,11 @@ impl SitesScenario {
         }
         // A purge needs all nodes of all sites, so most runs have few faults.
         let share = [0.05, 0.2, 0.4, 1.0][random.random_range(0..4)];
-        let site = |_| Scenario { workload, ..faulty_site(random, keys.clone(), share) };
+        let site = |_| Scenario {
+            workload,
+            gathers_for: super::gathers_for(seed),
+            ..faulty_site(random, keys.clone(), share)
+        };
         Self {
             sites: (0..count).map(site).collect(),
             clients,
@@ -143,6 +147,7 @@ pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
         following: Following::Nobody,
         workload: Workload::Listed,
         has_short_lists: random.random_bool(0.5),
+        gathers_for: Duration::ZERO,
         are_snapshots_noticed: false,
     }
 }

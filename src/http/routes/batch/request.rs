@@ -158,7 +158,8 @@ fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
 
 fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
     let (mut operations, mut names) = (Vec::new(), 0);
-    let lines = body.split(|byte| *byte == b'\n').zip(1..);
+    let (ends, mut start) = (memchr::memchr_iter(b'\n', body).chain([body.len()]), 0);
+    let lines = ends.map(|end| &body[std::mem::replace(&mut start, end + 1)..end]).zip(1..);
     for (line, number) in lines.filter(|(line, _)| !line.trim_ascii().is_empty()) {
         if operations.len() == MOST_OPERATIONS {
             return Err(unreadable(TOO_MANY));

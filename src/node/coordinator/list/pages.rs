@@ -9,6 +9,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::Fetched;
 use crate::layout::ReplicaSet;
 use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::reach::Question;
 use starling_peer::messages::{Answer, ListAsk, Part, Request};
 use starling_protocol::listing::ListedPage;
 use starling_protocol::operation::OperationError;
@@ -54,7 +55,7 @@ impl Fetched for Pages {
     type Subject = PageJob;
     const IS_HEDGED: bool = false;
 
-    fn request(job: &PageJob, vnode: VnodeId, want: Want, _hinted: bool) -> Request {
+    fn request(job: &PageJob, vnode: VnodeId, want: Want, _hinted: bool) -> Question {
         let is_whole = want == Want::Full || job.part == Part::Heads;
         Request::List(Box::new(ListAsk {
             bucket: job.bucket.clone(),
@@ -64,6 +65,7 @@ impl Fetched for Pages {
             max_records: job.max_records,
             max_bytes: job.max_bytes,
         }))
+        .into()
     }
 
     fn parse(job: &PageJob, answer: Answer) -> Result<Self, PeerFailure> {

@@ -7,18 +7,22 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::coordinator::freshness::{Demand, SessionRetries};
+use crate::coordinator::write::look::Look;
 use crate::coordinator::write::queue::Ticket;
-use crate::coordinator::write::round::{JoinedRequest, WriteRound};
+use crate::coordinator::write::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
 use crate::operation::Write;
 use crate::peers::calls::CallTerms;
+use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::WriteFailure;
+use starling_peer::messages::{KeyAsk, WriteFailure};
 use starling_protocol::causality::{Receipt, Record, Session, Summary};
-use starling_protocol::operation::{OperationError, Reached, WriteAnswer};
+use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
+use starling_storage::BoxFuture;
+use starling_telemetry::{RunningStep, Scope};
 use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
 
 /// The first feature level at which one replica serializes a key's concurrent writes, and `Idempotency-Key` is
@@ -27,26 +31,28 @@ const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
 
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
-/// Writes that pass through the steps together: either one request's writes to distinct keys, or the writes of a round.
-pub(super) struct WriteBundle {
+/// Writes that pass through the steps together. From the queue on, their keys are distinct, except in a round.
+pub(in crate::coordinator) struct WriteBundle {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
     pub terms: CallTerms,
     /// The machine's total time in suspension when the deadline was set. Any later suspension counts against the
     /// deadline.
     pub suspended: Duration,
-    /// Another node has forwarded the writes. That node retries any write that is not begun here.
-    pub is_forwarded: bool,
-    /// The next round of the key waits until this is dropped.
-    pub ticket: Option<Ticket<WriteRound>>,
+    /// The writes come from several requests.
+    pub is_gathered: bool,
     /// The writes have the same key, and come from several requests.
     pub is_round: bool,
-    pub writes: Vec<Writing>,
+    pub(super) writes: Vec<Writing>,
 }
 
 /// One write under way.
 pub(super) struct Writing {
     pub write: Write,
+    /// The scope of its request.
+    pub scope: Scope,
+    /// Another node has forwarded the write. That node retries it if it is not begun here.
+    pub is_forwarded: bool,
     /// W, and whether fallbacks count. Both come from the request, or otherwise from the bucket.
     pub level: Level,
     pub is_sloppy: bool,
@@ -59,14 +65,13 @@ pub(super) struct Writing {
     pub client: Option<oneshot::Sender<WriteOutcome>>,
     pub search: MinterSearch,
     pub turn: WriteTurn,
-    /// The heads that the read before the write found on other replicas.
-    pub read: Option<Summary>,
-    /// The replicas' outcomes in the read before the write. `None` if that read sent no requests.
-    pub reached: Option<Reached>,
+    /// The next round of the key waits until this is dropped.
+    pub ticket: Option<Ticket<WriteRound>>,
+    pub look: Look,
     pub own_record: OwnRecord,
     pub setback: Option<Setback>,
     /// Set while the write is in a round that another write leads.
-    pub joined: Option<Box<JoinedRequest>>,
+    pub joined: Option<RunningStep>,
     /// How many rounds this write has dropped out of without being minted.
     pub left_rounds: u8,
     pub session_retries: SessionRetries,
@@ -96,7 +101,9 @@ pub(super) enum WriteTurn {
     #[default]
     None,
     /// This node granted the turn. Dropping the guard ends it.
-    Own { _turn: OwnTurn },
+    Own(OwnTurn),
+    /// No earlier replica is left to ask, so this node is to grant the turn.
+    Due,
     /// The turn was requested from this replica.
     Asked(ReplicaIndex),
     /// This replica granted the turn. It ends when the write arrives there.
@@ -153,7 +160,8 @@ impl WriteBundle {
     pub fn add(
         &mut self,
         mut write: Write,
-        is_of_batch: bool,
+        (is_of_batch, is_forwarded): (bool, bool),
+        scope: &Scope,
         client: oneshot::Sender<WriteOutcome>,
     ) -> Result<Level, OperationError> {
         let Self { coordinator, layout, .. } = &*self;
@@ -178,6 +186,8 @@ impl WriteBundle {
         self.writes.push(Writing {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
             is_of_batch,
+            is_forwarded,
+            scope: scope.clone().of_request(write.terms.request_id.clone()),
             write,
             level,
             is_sloppy,
@@ -185,8 +195,8 @@ impl WriteBundle {
             client: Some(client),
             search: MinterSearch::default(),
             turn: WriteTurn::None,
-            read: None,
-            reached: None,
+            ticket: None,
+            look: Look::default(),
             own_record: OwnRecord::NotCounted,
             setback: None,
             joined: None,
@@ -196,17 +206,35 @@ impl WriteBundle {
         Ok(level)
     }
 
-    /// Creates another bundle for the same request.
-    pub fn with(&self, writes: Vec<Writing>) -> Self {
+    /// Creates another bundle in the same epoch. It has the earliest deadline of its own writes.
+    pub(super) fn with(&self, writes: Vec<Writing>) -> Self {
+        let mut terms = writes[0].write.terms.of_calls(self.terms.at);
+        writes.iter().for_each(|it| terms.deadline = terms.deadline.min(it.write.terms.deadline));
         Self {
             coordinator: Arc::clone(&self.coordinator),
             layout: Arc::clone(&self.layout),
-            terms: self.terms.clone(),
-            ticket: None,
+            terms,
+            suspended: self.suspended,
+            is_gathered: self.is_gathered && writes.len() > 1,
             is_round: false,
             writes,
-            ..*self
         }
+    }
+
+    /// Does `work` in a task, which logs and times it for the requests of the writes.
+    pub fn spawn(self, work: impl FnOnce(Self) -> BoxFuture<'static, ()>) {
+        let scope = match self.is_gathered {
+            true => Scope::shared(self.writes.iter().map(|writing| &writing.scope)),
+            false => self.writes[0].scope.clone(),
+        };
+        Arc::clone(&self.coordinator.runtime).tasks.spawn_in(scope, work(self));
+    }
+
+    /// A request to a replica on behalf of a write.
+    pub(super) fn question(&self, writing: &Writing, ask: KeyAsk) -> Question {
+        let own = &writing.write.terms.request_id;
+        Question::from(ask)
+            .of((self.is_gathered || Some(own) != self.terms.request_id.as_ref()).then_some(own))
     }
 
     /// Moves the bundle to the epoch of another layout.
@@ -227,22 +255,22 @@ impl WriteBundle {
     }
 
     /// Whether a write has to be minted by the key's first live replica.
-    pub fn needs_first_replica(&self, writing: &Writing) -> bool {
+    pub(super) fn needs_first_replica(&self, writing: &Writing) -> bool {
         let write = &writing.write;
         (!write.mutation.conditions.is_empty() || write.intent.is_some() || writing.is_document)
             && self.writes_meet()
     }
 
-    pub fn demand_of(&self, writing: &Writing) -> Option<Demand> {
+    pub(super) fn demand_of(&self, writing: &Writing) -> Option<Demand> {
         self.coordinator.demand_of(&writing.path().bucket, &writing.write.terms.freshness)
     }
 
     /// The session token to return after a write. It covers the versions in `record`, and those that the read before
     /// the write found on other replicas.
-    pub fn session_after(&self, writing: &Writing, record: &Record) -> Option<String> {
+    pub(super) fn session_after(&self, writing: &Writing, record: &Record) -> Option<String> {
         writing.write.terms.freshness.session.as_ref()?;
         let mut known = Summary::from(record);
-        writing.read.iter().for_each(|read| known.merge_in(read));
+        writing.look.read.iter().for_each(|read| known.merge_in(read));
         let now_ms = self.coordinator.runtime.shared_ms();
         Some(self.coordinator.session_token(&self.layout, writing.path(), &known, now_ms))
     }

@@ -85,7 +85,7 @@ impl WriteBundle {
                 return Err(Setback::Again);
             }
         }
-        self.writes.iter_mut().for_each(|writing| writing.read = None);
+        self.writes.iter_mut().for_each(|writing| writing.look.read = None);
         Ok(())
     }
 }
@@ -114,7 +114,7 @@ impl WriteEdit<'_> {
     pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
         let (coordinator, here) = (&self.bundle.coordinator, &*now.record);
         let (runtime, mut seen) = (&coordinator.runtime, here.context().clone());
-        match &self.writing().read {
+        match &self.writing().look.read {
             Some(read) if runtime.instruments.has(PlantedBug::UnjoinedVersionsReplaced) => {
                 seen.join(read.context());
             }

@@ -18,7 +18,7 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, Calls};
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{
-    Answer, Carried, ExtendedMint, ForwardedWrite, Mint, Minted, Refusal, Request,
+    Answer, Carried, ExtendedMint, ForwardedWrite, KeyAsk, Mint, Minted, Refusal,
 };
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::document::Counters;
@@ -39,7 +39,7 @@ impl WriteBundle {
 
     fn minter_of(&self, writing: &Writing) -> Result<ReplicaIndex, Setback> {
         let Writing { set, level, search, .. } = writing;
-        if !self.is_forwarded {
+        if !writing.is_forwarded {
             self.admit(&writing.path().bucket)?;
         }
         self.check_kind(writing)?;
@@ -49,7 +49,7 @@ impl WriteBundle {
         let minter = available.and_then(|()| {
             search.minter.or_else(|| self.next_minter(writing)).ok_or_else(|| unminted(writing))
         });
-        minter.map_err(|error| match !self.is_forwarded && may_be_kept_as_hint(writing) {
+        minter.map_err(|error| match !writing.is_forwarded && may_be_kept_as_hint(writing) {
             true => Setback::NoMinter,
             false => error.into(),
         })
@@ -77,7 +77,7 @@ impl WriteBundle {
         let set = &writing.set;
         let is_untried =
             |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
-        if self.is_forwarded {
+        if writing.is_forwarded {
             set.local?;
         }
         if self.needs_first_replica(writing)
@@ -86,19 +86,32 @@ impl WriteBundle {
             return Some(earlier);
         }
         let own = set.local.filter(is_untried);
-        if own.is_some() || self.is_forwarded {
+        if own.is_some() || writing.is_forwarded {
             return own;
         }
         self.coordinator.candidates(set).into_iter().find(is_untried)
     }
 
-    /// Splits one minter's writes off into a new bundle. `None` if all writes have the same minter.
-    pub(super) fn split_off_minter(&mut self) -> Option<Self> {
-        let first = self.writes.first()?.minter();
-        let mut others = self.writes.iter().map(Writing::minter);
-        let other = Arc::clone(others.find(|minter| !Arc::ptr_eq(minter, first))?);
-        let writes = self.writes.extract_if(.., |writing| Arc::ptr_eq(writing.minter(), &other));
-        let writes = writes.collect();
+    /// Splits off writes that another node mints. `None` if none is left.
+    ///
+    /// The minter responds to all writes of a message at once. So the writes of different requests share one only if
+    /// they wait for the same replicas. Otherwise a silent replica would hold up keys that don't need it.
+    pub(super) fn split_off_forwarded(&mut self) -> Option<Self> {
+        let at = self.writes.iter().position(|writing| !writing.is_minted_here())?;
+        let mut writes = Vec::with_capacity(self.writes.len() - at);
+        let first = self.writes.remove(at);
+        let goes_along = |writing: &mut Writing| {
+            let is_shared = |peer| first.set.peers.iter().any(|it| Arc::ptr_eq(it, peer));
+            let waits_alike = || {
+                (writing.level, writing.is_sloppy, writing.set.places())
+                    == (first.level, first.is_sloppy, first.set.places())
+                    && writing.set.peers.iter().all(is_shared)
+                    && !(writing.has_demand() || first.has_demand())
+            };
+            Arc::ptr_eq(writing.minter(), first.minter()) && (!self.is_gathered || waits_alike())
+        };
+        writes.extend(self.writes.extract_if(at.., goes_along));
+        writes.insert(0, first);
         Some(self.with(writes))
     }
 
@@ -110,7 +123,11 @@ impl WriteBundle {
             let writing = &self.writes[index];
             match is_too_late {
                 true => self.take_forwarded(index, Err(PeerFailure::Refused(Refusal::TooLate))),
-                false => calls.ask(writing.minter(), index, self.request_for(writing)),
+                false => calls.ask(
+                    writing.minter(),
+                    index,
+                    self.question(writing, self.request_for(writing)),
+                ),
             }
         }
         while let Some((index, answer)) = calls.next().await {
@@ -118,15 +135,12 @@ impl WriteBundle {
         }
     }
 
-    fn request_for(&self, writing: &Writing) -> Request {
+    fn request_for(&self, writing: &Writing) -> KeyAsk {
         let runtime = &self.coordinator.runtime;
         // Replicas refuse an operation id that they have seen, so each attempt has its own.
         let operation = OperationId::new(runtime.random.u128());
         let (mutation, level) = (writing.write.mutation.clone(), writing.level);
         let write = ForwardedWrite { operation, mutation, level, sloppy: writing.is_sloppy };
-        if !self.writes_meet() {
-            return Request::Write(Box::new(write));
-        }
         // If the minter has rejected this write as too late, its clock is ahead. Compute the deadline from that clock.
         let now_ms = writing.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
         let left = self.terms.deadline.saturating_duration_since(Instant::now());
@@ -134,11 +148,9 @@ impl WriteBundle {
         let (intent, lifespan) = (writing.write.intent, writing.write.lifespan);
         let mint = Mint { write, intent, lifespan, deadline_ms };
         let session = writing.write.terms.freshness.session.as_deref().cloned();
-        if !writing.is_document && session.is_none() {
-            return Request::Mint(Box::new(mint));
-        }
-        let (kind, sender) = (writing.write.kind, writing.write.sender);
-        Request::MintExtended(Box::new(ExtendedMint { mint, kind, sender, session }))
+        let (kind, sender) =
+            (writing.write.kind, writing.write.sender.filter(|_| writing.is_document));
+        KeyAsk::Mint(Box::new(ExtendedMint { mint, kind, sender, session }))
     }
 
     fn take_forwarded(&mut self, index: usize, answer: Answered) {

@@ -1,29 +1,31 @@
-//! The steps before the mint: a write takes its turn, and reads the versions that it replaces (correctness, section 2,
+//! The step before the mint: a write takes its turn, and reads the versions that it replaces (correctness, section 2,
 //! "Writes meet").
 //!
 //! The key's first live replica grants the turns, so the second of two concurrent writes sees the first. A plain write
 //! asks that replica for a turn and for its heads. If the replica dies or hangs, the next one is asked. That is safe,
 //! because the request writes nothing. A write with a condition or an `Idempotency-Key` is minted by the first live
 //! replica, and takes its turn there.
+//!
+//! A write that has its turn asks further replicas for their heads, until its level is met. The local record counts
+//! without a request, because the mint reads it. So most bundles need one message to each replica.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::coordinator::fetched::summary_of;
-use crate::coordinator::read::{Found, Reading};
+use crate::coordinator::read::Found;
 use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, WriteTurn, Writing};
 use crate::coordinator::write::retried::refuse_known;
+use crate::coordinator::{FAIL_OVER_AFTER, Reports};
 use crate::peers::calls::CallTerms;
-use crate::reach::Calls;
-use starling_peer::messages::{Answer, Request};
+use crate::reach::{Answered, Calls, Question};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, KeyAsk, Part};
 use starling_protocol::causality::Summary;
-use starling_protocol::operation::{OperationError, Seen};
+use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
 use starling_types::Lifespan;
-
-/// How often to check whether a replica that was asked for a turn is still live.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,8 +33,29 @@ const END_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum time reserved for an error to travel back to the forwarding node.
 const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
-/// The pending requests for turns, each tagged with the write's index and the replica asked.
-type TurnCalls = Calls<(usize, ReplicaIndex)>;
+/// The read before a write.
+#[derive(Clone, Default)]
+pub(super) struct Look {
+    /// Names the write in the calls of its bundle. The numbers rise within a bundle.
+    number: usize,
+    /// The heads that were found on other replicas.
+    pub read: Option<Summary>,
+    /// The replicas that count towards the level: those whose heads were read, and this one.
+    heard: Places,
+    /// The replicas that were asked for their heads, and those of them that have responded or failed.
+    asked: Places,
+    ended: Places,
+    /// The replicas' outcomes, if the read driver has read the key.
+    reached: Option<Box<Reached>>,
+    is_waiting: bool,
+}
+
+/// The requests that are under way, each tagged with the write's number and the replica asked.
+struct LookCalls {
+    calls: Calls<(usize, ReplicaIndex)>,
+    /// The time within which the replicas that were asked usually respond.
+    usual: Duration,
+}
 
 impl WriteBundle {
     /// Call options whose deadline is half of the remaining time, which leaves the other half to later steps.
@@ -42,106 +65,273 @@ impl WriteBundle {
         CallTerms { deadline, ..self.terms.clone() }
     }
 
-    /// The call options for the read before the mint. With a session, the read times out slightly early, so that its
-    /// error reaches the forwarding node in time. Otherwise that node would tell the client that the write may have
-    /// been applied.
+    /// The call options for the read driver. With a session, the read times out slightly early, so that its error
+    /// reaches the forwarding node in time. Otherwise that node would tell the client that the write may have been
+    /// applied.
     pub(super) fn read_terms(&self) -> CallTerms {
-        let mut terms = if self.may_wait() { self.terms.clone() } else { self.half_time() };
+        let mut terms = self.terms.clone();
         if self.writes.iter().any(Writing::has_demand) {
             terms.deadline -= (self.time_left() / 10).min(REFUSAL_TIME);
         }
         terms
     }
 
-    /// Gets each write its turn. A write whose turn has not come within half of its time goes on without one.
-    pub(super) async fn take_turns(&mut self) {
-        if !self.writes_meet() {
-            return;
-        }
-        let mut calls = None;
-        let mut asked = 0;
+    /// Gets each write its turn and its heads. A write whose turn has not come within half of its time goes on without
+    /// one. If a replica is slower than usual, the writes that don't wait for it go on in a bundle of their own.
+    pub(super) async fn look(&mut self) {
+        let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
+        let new_calls = |it: &Self| Calls::new(&coordinator.peers, it.half_time(), it.writes.len());
+        let mut open = LookCalls { calls: new_calls(self), usual: Duration::ZERO };
+        let vnodes = coordinator.replica.vnodes.view();
         for index in 0..self.writes.len() {
-            let writing = &self.writes[index];
-            if writing.write.mutation.seen == Seen::OwnRead && !self.needs_first_replica(writing) {
-                asked += usize::from(self.ask_next_giver(index, &mut calls));
-            }
-        }
-        while asked > 0 {
-            asked -= self.await_turns(&mut calls).await;
-        }
-        for index in 0..self.writes.len() {
-            let writing = &self.writes[index];
+            let needs_own_turn = self.needs_first_replica(&self.writes[index]);
             let needs_turn =
-                writing.write.mutation.seen == Seen::OwnRead || self.needs_first_replica(writing);
-            if !needs_turn || !matches!(writing.turn, WriteTurn::None) || writing.setback.is_some()
-            {
-                continue;
+                self.writes_meet() && self.writes[index].write.mutation.seen == Seen::OwnRead;
+            let writing = &mut self.writes[index];
+            writing.begin_look(index, coordinator.replica.is_whole_in(&vnodes, writing.set.vnode));
+            if needs_own_turn {
+                writing.turn = WriteTurn::Due;
+            } else if needs_turn {
+                self.ask_next_giver(index, &mut open);
             }
-            let (turns, writer) =
-                (&self.coordinator.replica.turns, &writing.write.terms.request_id);
-            let turn = match turns.take_own_now(writing.path(), writer) {
-                None if self.may_wait() => {
-                    let until = self.half_time().deadline;
-                    Box::pin(turns.take_own(writing.path(), writer, until)).await
-                }
-                None => {
-                    self.writes[index].setback = Some(Setback::MustWait);
-                    continue;
-                }
-                turn => turn,
-            };
-            self.writes[index].turn =
-                turn.map_or(WriteTurn::None, |_turn| WriteTurn::Own { _turn });
         }
+        drop(vnodes);
+        coordinator.hedging.earn(self.writes.len());
+        let mut checked: Option<Instant> = None;
+        loop {
+            if self.take_own_turns().await || (checked.is_some() && open.calls.is_empty()) {
+                open.calls = new_calls(self);
+            }
+            (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
+            let is_planted = self.is_gathered
+                && coordinator.runtime.instruments.has(PlantedBug::BundleSharesRead);
+            if is_planted && self.writes.iter().any(|writing| !writing.look.is_waiting) {
+                return self.part_with_setbacks();
+            }
+            if !self.writes.iter().any(|writing| writing.look.is_waiting) {
+                break;
+            }
+            if checked.is_some() {
+                self.let_ready_writes_go();
+            }
+            let check_at = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
+            let mut next = open.calls.next_until(check_at).await;
+            if next.is_none() {
+                self.check_silent(&mut open, checked.is_none());
+                checked = Some(Instant::now());
+            }
+            while let Some(((number, replica), answer)) = next {
+                if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.look.number) {
+                    self.take_look(index, replica, answer, &mut open);
+                }
+                next = open.calls.next_of_message();
+            }
+        }
+        self.end_look().await;
     }
 
     /// Requests a write's turn from the next live replica. Only replicas that precede this node in the replica set are
-    /// asked. Returns false if none is left.
-    fn ask_next_giver(&mut self, index: usize, calls: &mut Option<TurnCalls>) -> bool {
+    /// asked. After them, this node grants the turn itself.
+    fn ask_next_giver(&mut self, index: usize, open: &mut LookCalls) {
         let writing = &self.writes[index];
         let after = if let WriteTurn::Asked(replica) = writing.turn { Some(replica) } else { None };
         let giver = self.coordinator.earlier_live(&writing.set).find(|next| Some(*next) > after);
         if let Some(giver) = giver {
-            let peers = &self.coordinator.peers;
-            let calls =
-                calls.get_or_insert_with(|| Calls::new(peers, self.half_time(), self.writes.len()));
-            calls.ask(writing.set.peer(giver), (index, giver), turn_request(writing, false));
+            open.ask(writing, giver, self.question(writing, turn_request(writing, false)));
         }
-        self.writes[index].turn = giver.map_or(WriteTurn::None, WriteTurn::Asked);
-        giver.is_some()
+        self.writes[index].turn = giver.map_or(WriteTurn::Due, WriteTurn::Asked);
     }
 
-    /// Handles one response, or skips the replicas that are no longer live. Returns how many writes have stopped
-    /// waiting for a turn.
-    async fn await_turns(&mut self, calls: &mut Option<TurnCalls>) -> usize {
-        let open = calls.as_mut().expect("a replica was asked");
-        let Some(((index, giver), answer)) = open.next_until(Instant::now() + LOOK_EVERY).await
-        else {
-            let mut stopped = 0;
-            for index in 0..self.writes.len() {
-                let Writing { turn, set, .. } = &self.writes[index];
-                if matches!(turn, WriteTurn::Asked(giver) if !self.coordinator.is_live(set, *giver))
-                {
-                    stopped += usize::from(!self.ask_next_giver(index, calls));
+    /// Takes the turns that this node grants. True if it had to wait.
+    async fn take_own_turns(&mut self) -> bool {
+        let is_due = |writing: &Writing| matches!(writing.turn, WriteTurn::Due);
+        if !self.writes.iter().any(is_due) {
+            return false;
+        }
+        let (turns, writer) =
+            (&self.coordinator.replica.turns, &self.writes[0].write.terms.request_id);
+        let due = self.writes.iter().filter(|it| is_due(it)).map(Writing::path);
+        let mut taken = turns.take_own_free(due, writer);
+        let has_to_wait = self.may_wait() && taken[0].is_none();
+        if has_to_wait {
+            let (path, until) = (self.writes[0].path(), self.half_time().deadline);
+            taken[0] = Box::pin(turns.take_own(path, writer, until)).await;
+        }
+        for (writing, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
+            writing.setback = (turn.is_none() && !has_to_wait).then_some(Setback::MustWait);
+            writing.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
+        }
+        has_to_wait
+    }
+
+    /// Once a write has its turn, asks as many replicas for their heads as its level still needs. `distrusts_open`
+    /// leaves the replicas that have yet to respond out of that count.
+    fn ask_for_heads(&mut self, index: usize, open: &mut LookCalls, distrusts_open: bool) {
+        let writing = &self.writes[index];
+        let Writing { set, look, turn, setback, .. } = writing;
+        let awaits_turn = matches!(turn, WriteTurn::Asked(_) | WriteTurn::Due);
+        let (mut asked, mut is_waiting) = (look.asked, awaits_turn);
+        if !awaits_turn && setback.is_none() && !self.has_read(writing, look.heard) {
+            let pending = |it: &ReplicaIndex| look.asked.has(*it) && !look.ended.has(*it);
+            let mut expected = look.heard;
+            set.indices()
+                .filter(|it| !distrusts_open && pending(it))
+                .for_each(|it| expected.insert(it));
+            let mut untried = self.coordinator.candidates(set);
+            untried.retain(|it| !look.asked.and(look.heard).has(*it) && self.counts(writing, *it));
+            if let [first, second, ..] = untried[..]
+                && !open.calls.has_unsent(set.peer(first))
+                && open.calls.has_unsent(set.peer(second))
+                && self.coordinator.is_live(set, second)
+            {
+                untried.swap(0, 1);
+            }
+            for replica in untried {
+                if self.has_read(writing, expected) {
+                    break;
                 }
+                let (path, table) = (writing.path().clone(), set.vnode_at(replica).table);
+                open.ask(
+                    writing,
+                    replica,
+                    self.question(writing, KeyAsk::Read { path, table, part: Part::Heads }),
+                );
+                expected.insert(replica);
+                asked.insert(replica);
             }
-            return stopped;
-        };
+            is_waiting |= asked != look.ended;
+        }
+        let look = &mut self.writes[index].look;
+        (look.asked, look.is_waiting) = (asked, is_waiting);
+    }
+
+    /// Whether the heads of these replicas are enough for a write.
+    fn has_read(&self, writing: &Writing, heard: Places) -> bool {
+        let is_met = |quorum: &Quorum| quorum.members.among(heard).count() >= quorum.required;
+        !writing.needs_read()
+            || self.coordinator.read_quorums(&writing.set, writing.level).iter().all(is_met)
+    }
+
+    fn counts(&self, Writing { set, level, .. }: &Writing, replica: ReplicaIndex) -> bool {
+        replica.0 < set.n()
+            || self.coordinator.read_quorums(set, *level).iter().any(|it| it.members.has(replica))
+    }
+
+    fn take_look(
+        &mut self,
+        index: usize,
+        replica: ReplicaIndex,
+        answer: Answered,
+        open: &mut LookCalls,
+    ) {
         let writing = &mut self.writes[index];
-        if !matches!(writing.turn, WriteTurn::Asked(asked) if asked == giver) {
-            return 0;
-        }
-        match answer {
-            Ok(Answer::Turn(Some(heads))) => {
-                (writing.turn, writing.read) =
-                    (WriteTurn::Given(giver), heads.ok().and_then(summary_of));
+        let is_giver = matches!(writing.turn, WriteTurn::Asked(asked) if asked == replica);
+        let heads = match answer {
+            Ok(Answer::Heads(heads)) => {
+                writing.look.ended.insert(replica);
+                summary_of(heads)
             }
-            Ok(Answer::Turn(None)) => {
+            Ok(Answer::Turn(Some(heads))) if is_giver => {
+                writing.turn = WriteTurn::Given(replica);
+                heads.ok().and_then(summary_of)
+            }
+            Ok(Answer::Turn(None)) if is_giver => {
                 (writing.turn, writing.setback) = (WriteTurn::None, Some(Setback::MustWait));
+                None
             }
-            _ => return usize::from(!self.ask_next_giver(index, calls)),
+            _ if is_giver => return self.ask_next_giver(index, open),
+            _ if writing.look.asked.has(replica) => return writing.look.ended.insert(replica),
+            _ => None,
+        };
+        if let Some(heads) = heads {
+            writing.look.heard.insert(replica);
+            writing.look.add(heads);
         }
-        1
+    }
+
+    /// Turns from silent replicas to others. A read does so after the usual time if the hedging budget allows it, and
+    /// later in any case. A turn is asked of the next replica only once the silent one is no longer live.
+    fn check_silent(&mut self, open: &mut LookCalls, is_hedge: bool) {
+        let coordinator = self.coordinator.clone();
+        let is_reading = |it: &Writing| it.look.is_waiting && it.look.asked != it.look.ended;
+        let asks_more =
+            self.writes.iter().any(is_reading) && (!is_hedge || coordinator.hedging.spend());
+        for index in 0..self.writes.len() {
+            let Writing { turn, set, look, .. } = &self.writes[index];
+            let asked = look.asked;
+            if matches!(turn, WriteTurn::Asked(giver) if !coordinator.is_live(set, *giver)) {
+                self.ask_next_giver(index, open);
+            } else if asks_more {
+                self.ask_for_heads(index, open, true);
+            }
+            if self.writes[index].look.asked != asked {
+                coordinator.count_extra_read(is_hedge);
+            }
+        }
+    }
+
+    /// Moves the writes that wait for no replica to a bundle of their own. It keeps the request id, to which their
+    /// turns belong.
+    fn let_ready_writes_go(&mut self) {
+        let ready: Vec<Writing> = self.writes.extract_if(.., |it| !it.look.is_waiting).collect();
+        if !ready.is_empty() {
+            Self { terms: self.terms.clone(), ..self.with(ready) }.spawn(|mut ready| {
+                Box::pin(async move {
+                    ready.end_look().await;
+                    ready.store().await;
+                })
+            });
+        }
+    }
+
+    /// Checks what each write has read. If that is not enough, the write goes alone, and the read driver takes over:
+    /// it knows fallbacks and sessions, and says why a read fails.
+    async fn end_look(&mut self) {
+        for index in 0..self.writes.len() {
+            let writing = &self.writes[index];
+            let covers = |demand| writing.look.read.as_ref().is_some_and(|it| it.covers(&demand));
+            let is_read = self.has_read(writing, writing.look.heard)
+                && self.demand_of(writing).is_none_or(|demand| covers(demand.dots));
+            let outcome = match () {
+                () if writing.setback.is_some() => continue,
+                () if is_read => Ok(()),
+                () if self.may_wait() => {
+                    Box::pin(self.read_alone()).await.map_err(|it| it.of_a_write().into())
+                }
+                () => Err(Setback::MustWait),
+            };
+            let writing = &mut self.writes[index];
+            let now_ms = || self.coordinator.runtime.shared_ms();
+            let refuse = |read| refuse_known(read, &writing.write, now_ms);
+            writing.setback =
+                outcome.and_then(|()| writing.look.read.as_ref().map_or(Ok(()), refuse)).err();
+        }
+        self.part_with_setbacks();
+    }
+
+    /// Reads the heads of the bundle's only key with the read driver. A write with a demand reads all of them again,
+    /// because the driver itself must see the records to check the demand.
+    async fn read_alone(&mut self) -> Result<(), OperationError> {
+        let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
+        let demand = self.demand_of(writing);
+        let supplied = if demand.is_some() { Places::default() } else { writing.look.heard };
+        let (set, quorums) = (
+            writing.counted_set(&self.layout),
+            coordinator.read_quorums(&writing.set, writing.level),
+        );
+        let mut reading =
+            coordinator.reading(writing.path(), set, quorums, RepairMode::Off, supplied)?;
+        reading.demand(demand);
+        coordinator.read(&self.read_terms(), std::slice::from_mut(&mut reading)).await;
+        let Found::<Summary> { finished, reached, .. } = reading.take_outcome()?;
+        drop(reading);
+        let writing = &mut self.writes[0];
+        if writing.has_demand() && writing.own_record == OwnRecord::Counted {
+            writing.own_record = OwnRecord::NotCounted;
+        }
+        writing.look.add(finished.merged);
+        writing.look.reached = Some(Box::new(reached));
+        Ok(())
     }
 
     /// Ends the turns of writes that leave the bundle, and discards their read results.
@@ -150,110 +340,79 @@ impl WriteBundle {
         let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
         for writing in leaving {
             if let WriteTurn::Given(giver) = std::mem::take(&mut writing.turn) {
-                calls.ask(writing.set.peer(giver), (), turn_request(writing, true));
+                calls.ask(
+                    writing.set.peer(giver),
+                    (),
+                    self.question(writing, turn_request(writing, true)),
+                );
             }
-            (writing.read, writing.reached) = (None, None);
+            (writing.look, writing.ticket) = (Look::default(), None);
         }
         // If a call fails, its turn ends by itself.
         calls.finish_elsewhere(|(), _| {});
     }
+}
 
-    /// Reads the heads of each key at the write's own level, if the write has no context or depends on the stored
-    /// state.
-    ///
-    /// Two replicas count toward the quorum without a request, which is often enough. One is this node, whose record
-    /// the mint reads under the key's lock. The other is the replica that sent its heads when it granted the turn. A
-    /// write with a demand skips this shortcut, because the read itself must see the records to check the demand.
-    pub(super) async fn read_before(&mut self) {
-        for writing in &mut self.writes {
-            if writing.own_record != OwnRecord::Distrusted {
-                let counts = needs_read(writing)
-                    && !writing.has_demand()
-                    && self.coordinator.replica.is_whole(writing.set.vnode);
-                writing.own_record =
-                    if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
-            }
-        }
-        let (mut readings, mut outcomes) = (Vec::new(), Vec::new());
-        for (index, writing) in self.writes.iter().enumerate() {
-            match self.reading_for(writing) {
-                Some(Ok(reading)) => {
-                    readings.push(reading);
-                    outcomes.push((index, None));
-                }
-                Some(Err(error)) => outcomes.push((index, Some(Err(error)))),
-                None => {}
-            }
-        }
-        if !readings.is_empty() {
-            let terms = self.read_terms();
-            Box::pin(self.coordinator.read(&terms, &mut readings)).await;
-            let open = outcomes.iter_mut().filter(|(_, outcome)| outcome.is_none());
-            open.zip(&mut readings)
-                .for_each(|((_, it), reading)| *it = Some(reading.take_outcome()));
-        }
-        drop(readings);
-        for (index, outcome) in outcomes {
-            self.take_read(index, outcome.expect("each was read"));
-        }
+impl LookCalls {
+    fn ask(&mut self, writing: &Writing, replica: ReplicaIndex, question: Question) {
+        let peer = writing.set.peer(replica);
+        self.usual = self.usual.max(peer.latency.hedge_after()).min(FAIL_OVER_AFTER);
+        self.calls.ask(peer, (writing.look.number, replica), question);
     }
+}
 
-    /// Prepares the read before a write. `None` if no replica has to be asked.
-    fn reading_for<'a>(
-        &self,
-        writing: &'a Writing,
-    ) -> Option<Result<Reading<'a, Summary>, OperationError>> {
-        let mut supplied = Places::default();
-        if let (Some(own), OwnRecord::Counted) = (writing.set.local, writing.own_record) {
-            supplied.insert(own);
-        }
-        if let (WriteTurn::Given(giver), Some(_)) = (&writing.turn, &writing.read)
-            && !writing.has_demand()
-        {
-            supplied.insert(*giver);
-        }
-        let quorums = self.coordinator.read_quorums(&writing.set, writing.level);
-        let is_met = |quorum: &Quorum| quorum.members.among(supplied).count() >= quorum.required;
-        if !needs_read(writing) || quorums.iter().all(is_met) {
-            return None;
-        }
-        let set = writing.counted_set(&self.layout);
-        let mut reading =
-            self.coordinator.reading(writing.path(), set, quorums, RepairMode::Off, supplied);
-        reading.iter_mut().for_each(|reading| reading.demand(self.demand_of(writing)));
-        Some(reading)
-    }
-
-    fn take_read(&mut self, index: usize, outcome: Result<Found<Summary>, OperationError>) {
-        let may_wait = self.may_wait();
-        let writing = &mut self.writes[index];
-        match outcome {
-            Ok(Found { finished, reached, .. }) => {
-                let mut read = finished.merged;
-                writing.read.iter().for_each(|heads| read.merge_in(heads));
-                let now_ms = || self.coordinator.runtime.shared_ms();
-                writing.setback = refuse_known(&read, &writing.write, now_ms).err();
-                (writing.read, writing.reached) = (Some(read), Some(reached));
-            }
-            Err(OperationError::Timeout { .. }) if !may_wait => {
-                writing.setback = Some(Setback::MustWait);
-            }
-            Err(error) => writing.setback = Some(error.of_a_write().into()),
+impl Look {
+    fn add(&mut self, heads: Summary) {
+        match &mut self.read {
+            Some(read) => read.merge_in(&heads),
+            None => self.read = Some(heads),
         }
     }
 }
 
-pub(super) fn needs_read(writing: &Writing) -> bool {
-    let write = &writing.write;
-    writing.is_document
-        || writing.has_demand()
-        || write.mutation.seen == Seen::OwnRead
-        || !write.mutation.conditions.is_empty()
-        || write.intent.is_some()
-        || write.lifespan == Lifespan::Kept
+impl Writing {
+    /// Whether the write has no context, or depends on the stored state.
+    pub(super) fn needs_read(&self) -> bool {
+        let write = &self.write;
+        self.is_document
+            || self.has_demand()
+            || write.mutation.seen == Seen::OwnRead
+            || !write.mutation.conditions.is_empty()
+            || write.intent.is_some()
+            || write.lifespan == Lifespan::Kept
+    }
+
+    fn begin_look(&mut self, number: usize, is_whole: bool) {
+        self.look.number = number;
+        if self.own_record != OwnRecord::Distrusted {
+            let counts = is_whole && self.needs_read();
+            self.own_record = if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
+        }
+        if let (Some(own), OwnRecord::Counted) = (self.set.local, self.own_record) {
+            self.look.heard.insert(own);
+        }
+    }
+
+    /// The replicas that responded to the read before the write.
+    pub(super) fn reached(&self) -> Reached {
+        if let Some(reached) = &self.look.reached {
+            return (**reached).clone();
+        }
+        let (mut reports, mut heard) = (Reports::new(&self.set), self.look.heard);
+        self.set.local.into_iter().for_each(|own| heard.insert(own));
+        self.set
+            .indices()
+            .filter(|it| heard.has(*it))
+            .for_each(|it| reports.set(it, ReplicaOutcome::Ok));
+        reports.reached(
+            &self.set,
+            heard.among(Places::first(self.set.n())).count(),
+            self.required(),
+        )
+    }
 }
 
 /// Builds the request that asks a current replica for a write's turn. With `is_over`, the request ends the turn.
-fn turn_request(writing: &Writing, is_over: bool) -> Request {
-    Request::Turn { path: writing.path().clone(), table: writing.set.vnode.table, is_over }
+fn turn_request(writing: &Writing, is_over: bool) -> KeyAsk {
+    KeyAsk::Turn { path: writing.path().clone(), table: writing.set.vnode.table, is_over }
 }

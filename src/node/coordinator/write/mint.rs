@@ -44,7 +44,6 @@ pub(super) struct NewVersion {
     pub share: Option<Share>,
     /// Set in a document bucket.
     pub document: Option<DocumentOutcome>,
-    _sending: SendGuard,
 }
 
 /// A write's edit of the local record.
@@ -88,7 +87,7 @@ impl From<Refusal> for MintError {
 
 impl WriteBundle {
     /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
-    pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing) {
+    pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing, SendGuard) {
         // How many writes become one version.
         let together =
             if self.is_round && self.writes[0].is_document { self.writes.len() } else { 1 };
@@ -119,7 +118,8 @@ impl WriteBundle {
         if self.is_round {
             self.pass_turn();
         }
-        (minted, committing)
+        let sent = self.writes.iter().filter(|it| it.setback.is_none()).map(|it| it.path().clone());
+        (minted, committing, self.coordinator.replica.sending.begin(sent.collect()))
     }
 
     /// Updates the records. If there is only one update, and it lacks memory or other replicas' versions, waits for
@@ -204,7 +204,7 @@ impl WriteBundle {
     fn new_version(&self, writing: &Writing, changed: Changed, reserved: Reserved) -> NewVersion {
         let Changed { record, carried, wrote, .. } = changed;
         let Wrote { dot, seen, mut replaced } = wrote.expect("the edit writes a version");
-        replaced.extend(writing.read.iter().flat_map(|read| seen.intersect(read.dots())));
+        replaced.extend(writing.look.read.iter().flat_map(|read| seen.intersect(read.dots())));
         let (request_id, path) = (&writing.write.terms.request_id, writing.path());
         tracing::trace!(%request_id, %dot, "minted");
         self.coordinator.runtime.instruments.minted(|| MintedWrite {
@@ -223,7 +223,6 @@ impl WriteBundle {
             hinted,
             share: share.take_share(),
             document: None,
-            _sending: self.coordinator.replica.sending.begin(path),
         }
     }
 
@@ -253,6 +252,12 @@ impl WriteBundle {
                     coordinator.disk.failure().unwrap_or_else(|| "the node is stopping".into());
                 OperationError::NotReady(format!("{why}; ask another one"))
             }
+            // The deadline that has passed may be another request's.
+            MintError::Refused(Refusal::TooLate)
+                if writing.write.terms.deadline > self.terms.deadline =>
+            {
+                return writing.setback = Some(Setback::MustWait);
+            }
             MintError::Refused(Refusal::TooLate) => {
                 let reached = only_here(writing, ReplicaOutcome::Timeout);
                 OperationError::Timeout { reached, maybe_applied, context }
@@ -270,7 +275,7 @@ impl WriteBundle {
 fn only_here(writing: &Writing, outcome: ReplicaOutcome) -> Reached {
     let mut reports = Reports::new(&writing.set);
     writing.set.local.into_iter().for_each(|own| reports.set(own, outcome));
-    reports.reached(&writing.set, u8::from(outcome == ReplicaOutcome::Ok), writing.required())
+    reports.reached(&writing.set, 0, writing.required())
 }
 
 impl Edit for WriteEdit<'_> {
@@ -280,21 +285,18 @@ impl Edit for WriteEdit<'_> {
         &self.reserved.hinted
     }
 
-    fn needs_actor(&self) -> bool {
+    fn is_document(&self) -> bool {
         self.writing().is_document
     }
 
     fn memory_to_parse(&self, now: &Stored) -> usize {
-        if self.writing().is_document { self.memory_for_document(&now.record) } else { 0 }
+        self.memory_for_document(&now.record)
     }
 
     fn next(mut self, now: &Stored) -> Result<Next, MintError> {
-        let (coordinator, write) = (&self.bundle.coordinator, &self.writing().write);
-        let is_whole = || {
-            !matches!(now.health, Health::Quarantined | Health::Damaged)
-                && coordinator.replica.is_whole(self.writing().set.vnode)
-        };
-        if self.writing().own_record == OwnRecord::Counted && !is_whole() {
+        let write = &self.writing().write;
+        let is_whole = now.is_whole && !matches!(now.health, Health::Quarantined | Health::Damaged);
+        if self.writing().own_record == OwnRecord::Counted && !is_whole {
             return Err(MintError::NotWhole);
         }
         if self.writing().is_document {
@@ -308,7 +310,8 @@ impl Edit for WriteEdit<'_> {
             let checked = self.check_siblings(&now.record, &seen, bytes);
             checked.map_err(|error| MintError::Setback(error.into()))?;
         }
-        let replaced_receipts = self.writing().read.as_ref().map(|it| it.receipts().within(&seen));
+        let replaced_receipts =
+            self.writing().look.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
             content: write.mutation.content.clone(),
             origin: self.origin(),
@@ -355,7 +358,7 @@ impl<'a> WriteEdit<'a> {
     /// The local heads, merged with the result of the read before the write.
     fn known(&self, here: &Record) -> Summary {
         let mut known = Summary::from(here);
-        if let Some(read) = &self.writing().read {
+        if let Some(read) = &self.writing().look.read {
             let _ = known.merge(read);
         }
         known
@@ -366,7 +369,7 @@ impl<'a> WriteEdit<'a> {
         let mut seen = self.writing().write.mutation.seen.without_a_read();
         if self.writing().write.mutation.seen == Seen::OwnRead {
             seen.clone_from(here.context());
-            if let Some(read) = &self.writing().read {
+            if let Some(read) = &self.writing().look.read {
                 seen.join(read.context());
             }
         }
@@ -396,7 +399,7 @@ impl<'a> WriteEdit<'a> {
 
     /// The last modification time, from the local record and the read before the write.
     fn modified_s(&self, here: &Record) -> Option<u64> {
-        let read = self.writing().read.as_ref().and_then(|read| read.modified(self.now_ms));
+        let read = self.writing().look.read.as_ref().and_then(|read| read.modified(self.now_ms));
         here.modified(self.now_ms).into_iter().chain(read).map(|modified| modified.dated_s).max()
     }
 
@@ -456,8 +459,6 @@ impl<'a> WriteEdit<'a> {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);
-        let reached = self.writing().reached.clone();
-        let reached = reached.unwrap_or_else(|| only_here(self.writing(), ReplicaOutcome::Ok));
-        (ContextToken::seal(&cover, self.writing().path(), key), reached)
+        (ContextToken::seal(&cover, self.writing().path(), key), self.writing().reached())
     }
 }

@@ -1,15 +1,15 @@
 //! The driver of quorum writes, for one key or many (correctness, sections 2 and 3).
 //!
 //! ```text
-//!                 ┌─ here ──────▶ queue ─▶ turns ─▶ read ─▶ mint ─▶ replicate
-//! choose minters ─┤
-//!                 └─ elsewhere ─▶ probe ─▶ forward
+//!                           ┌─ here ──────▶ queue ─▶ look ─▶ mint ─▶ replicate
+//! gather ─▶ choose minters ─┤
+//!                           └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
 //! Writes pass through these steps as a [`WriteBundle`], with one message for each node and one commit. A write that
 //! can't proceed gets a [`Setback`] and leaves its bundle, so that it blocks no other write. It then fails, or restarts
-//! in a new bundle. A PUT is a bundle of one, unless it has to wait for its key: the waiting writes then share a
-//! *round*.
+//! in a new bundle. A request begins as a bundle of its own, and simultaneous requests are gathered into one. Writes
+//! that have to wait for their key share a *round*.
 //!
 //! Each bundle runs in its own task, so a client's disconnect does not cancel it. Sends that the client did not wait
 //! for continue until the deadline.
@@ -17,8 +17,8 @@
 mod bundle;
 mod document;
 mod forward;
+mod look;
 mod mint;
-mod prepare;
 mod probe;
 mod queue;
 mod replicate;
@@ -31,11 +31,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(super) use self::bundle::WriteBundle;
 pub use self::bundle::WriteOutcome;
-use self::bundle::{Setback, WriteBundle, Writing, begun, unbegun};
+use self::bundle::{Setback, Writing, begun, unbegun};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
+use crate::coordinator::inbox::{Gathered, may_gather};
 use crate::coordinator::{Coordinator, Reports, required_of};
 use crate::layout::Layout;
 use crate::operation::Write;
@@ -43,13 +45,16 @@ use crate::peers::calls::CallTerms;
 use starling_peer::messages::Refusal;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::operation::{OperationError, WriteAnswer};
-use starling_storage::BoxFuture;
+use starling_telemetry::Scope;
 
 /// How long after its deadline a client's write may still report why it failed.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 
 /// The margin for a forwarded write. Its sender waits only a little longer than the deadline.
 const FORWARDED_MARGIN: Duration = Duration::from_millis(5);
+
+/// A gathered bundle has room for this many writes before it grows.
+const USUAL_WRITES: usize = 16;
 
 impl Coordinator {
     /// Writes distinct keys for one client request.
@@ -107,18 +112,32 @@ impl Coordinator {
             layout: Arc::clone(layout),
             terms: CallTerms { at: layout.stamp, deadline, request_id },
             suspended: self.runtime.suspended(),
-            is_forwarded,
-            ticket: None,
+            is_gathered: false,
             is_round: false,
             writes: Vec::with_capacity(writes.len()),
         };
         let (mut awaited, is_batch) = (Vec::with_capacity(writes.len()), writes.len() > 1);
+        let scope = Scope::present();
         for write in writes {
             let (client, outcome) = oneshot::channel();
             let path = write.mutation.path.clone();
-            awaited.push(bundle.add(write, is_batch, client).map(|level| (path, level, outcome)));
+            let added = bundle.add(write, (is_batch, is_forwarded), &scope, client);
+            awaited.push(added.map(|level| (path, level, outcome)));
         }
-        bundle.start();
+        bundle.is_gathered = bundle
+            .writes
+            .windows(2)
+            .any(|two| two[0].write.terms.request_id != two[1].write.terms.request_id);
+        // A batch is a bundle already, and a large value would delay the others.
+        let is_small = |writing: &Writing| !writing.is_large();
+        if (is_forwarded || !is_batch)
+            && bundle.writes.iter().all(is_small)
+            && may_gather(layout, &scope)
+        {
+            self.writes.add(&self.runtime, bundle);
+        } else {
+            bundle.start();
+        }
         let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };
         let mut outcomes = Vec::with_capacity(awaited.len());
         for awaited in awaited {
@@ -145,52 +164,62 @@ impl Coordinator {
     }
 }
 
-impl WriteBundle {
+impl Gathered for WriteBundle {
+    fn terms(&mut self) -> &mut CallTerms {
+        &mut self.terms
+    }
+
+    fn keys(&self) -> usize {
+        self.writes.len()
+    }
+
+    fn join(&mut self, mut other: Self) {
+        self.suspended = self.suspended.min(other.suspended);
+        self.is_gathered = true;
+        self.writes.reserve(USUAL_WRITES.saturating_sub(self.writes.len()));
+        self.writes.append(&mut other.writes);
+    }
+
     /// Chooses the minter of each write, and starts a task for the writes of each minter.
     fn start(mut self) {
         self.choose_minters();
         self.part_with_setbacks();
-        while let Some(others) = self.split_off_minter() {
-            others.spawn();
+        while let Some(forwarded) = self.split_off_forwarded() {
+            forwarded.spawn(|mut bundle| {
+                Box::pin(async move {
+                    bundle.probe_minter().await;
+                    bundle.part_with_setbacks();
+                    bundle.forward().await;
+                    bundle.part_with_setbacks();
+                })
+            });
         }
+        self.enter_queues();
         if !self.writes.is_empty() {
-            self.spawn();
+            self.write_here();
         }
     }
+}
 
-    /// Starts the task for writes that have the same minter.
-    fn spawn(mut self) {
-        let runtime = Arc::clone(&self.coordinator.runtime);
-        let work: BoxFuture<'static, ()> = match self.writes[0].is_minted_here() {
-            true => match self.enter_queue() {
-                Some(mut bundle) => Box::pin(async move { bundle.write_here().await }),
-                None => return,
-            },
-            false => Box::pin(async move {
-                self.probe_minter().await;
-                self.part_with_setbacks();
-                self.forward().await;
-                self.part_with_setbacks();
-            }),
-        };
-        runtime.tasks.spawn(work);
+impl WriteBundle {
+    fn write_here(self) {
+        self.spawn(|mut bundle| {
+            Box::pin(async move {
+                match bundle.writes[0].ticket.as_ref().is_some_and(Ticket::has_to_wait) {
+                    true => Box::pin(bundle.begin_round()).await,
+                    false => bundle.look().await,
+                }
+                bundle.store().await;
+            })
+        });
     }
 
-    async fn write_here(&mut self) {
-        match self.ticket.as_ref().is_some_and(Ticket::has_to_wait) {
-            true => Box::pin(self.begin_round()).await,
-            false => self.look().await,
+    async fn store(&mut self) {
+        if !self.writes.is_empty() {
+            let (minted, committed, _sending) = self.mint().await;
+            self.part_with_setbacks();
+            self.replicate(minted, committed).await;
         }
-        let (minted, committed) = self.mint().await;
-        self.part_with_setbacks();
-        self.replicate(minted, committed).await;
-    }
-
-    async fn look(&mut self) {
-        self.take_turns().await;
-        self.part_with_setbacks();
-        self.read_before().await;
-        self.part_with_setbacks();
     }
 
     /// Removes the writes with a setback from the bundle, and handles each setback. None of these writes was minted.
@@ -203,23 +232,23 @@ impl WriteBundle {
         self.end_turns(&mut leaving);
         // If the epoch has changed, restart the writes in the new one. Forwarded writes are restarted by their sender
         // instead.
-        let may_start_over = !self.is_forwarded
-            && self.coordinator.layout.is_past(&self.terms.at)
-            && Instant::now() < self.terms.deadline;
-        let tasks = &self.coordinator.runtime.tasks;
+        let may_start_over =
+            self.coordinator.layout.is_past(&self.terms.at) && Instant::now() < self.terms.deadline;
         let (mut again, mut later) = (Vec::new(), Vec::new());
         for mut writing in leaving {
+            writing.joined = None;
             match writing.setback.take().expect("only writes with a setback were removed") {
                 Setback::Done(receipt) => {
-                    let (bundle, scope) = self.alone(writing);
-                    tasks.spawn(scope.run(bundle.answer_retried(receipt)));
+                    self.with(vec![writing]).spawn(|it| Box::pin(it.answer_retried(receipt)));
                 }
                 Setback::LeftRound => self.start_again(writing),
-                _ if may_start_over => later.push(writing),
+                _ if may_start_over && !writing.is_forwarded => later.push(writing),
                 Setback::Closed => later.push(writing),
                 Setback::MustWait => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
-                Setback::NoMinter => drop(tasks.spawn(self.with(vec![writing]).keep_as_hint())),
+                Setback::NoMinter => {
+                    self.with(vec![writing]).spawn(|it| Box::pin(it.keep_as_hint()))
+                }
                 Setback::Failed(error) => self.fail_or_retry(writing, *error),
             }
         }
@@ -227,7 +256,7 @@ impl WriteBundle {
             self.with(again).start();
         }
         if !later.is_empty() {
-            tasks.spawn(self.with(later).start_in_next_epoch());
+            self.with(later).spawn(|it| Box::pin(it.start_in_next_epoch()));
         }
     }
 
@@ -240,10 +269,11 @@ impl WriteBundle {
         else {
             return writing.answer(Err(unbegun(error)));
         };
-        let bundle = self.with(vec![writing]);
-        self.coordinator.runtime.tasks.spawn(async move {
-            sleep(pause).await;
-            bundle.start();
+        self.with(vec![writing]).spawn(|bundle| {
+            Box::pin(async move {
+                sleep(pause).await;
+                bundle.start();
+            })
         });
     }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::write::bundle::WriteBundle;
 use crate::reach::Calls;
-use starling_peer::messages::{Part, Request};
+use starling_peer::messages::{KeyAsk, Part};
 use starling_protocol::operation::ReplicaOutcome;
 
 /// A minter that has responded within this time is not probed, so a busy node sends few probes.
@@ -38,7 +38,7 @@ impl WriteBundle {
         }
         let (path, table) = (writing.path().clone(), set.vnode.table);
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
-        calls.ask(minter, (), Request::Read { path, table, part: Part::Digest, hinted: false });
+        calls.ask(minter, (), KeyAsk::Read { path, table, part: Part::Digest });
         // Keep a minter that is slow but live. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;
         while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {

@@ -52,7 +52,8 @@ struct Waiting<R> {
 
 /// The place of a round in its key's queue. Dropping it lets the next round begin.
 pub(super) struct Ticket<R> {
-    queues: Arc<Mutex<Queues<R>>>,
+    /// `None` once the next round may begin.
+    queues: Option<Arc<Mutex<Queues<R>>>>,
     path: KeyPath,
     number: u64,
     /// `None` once the round may begin.
@@ -60,6 +61,36 @@ pub(super) struct Ticket<R> {
 }
 
 impl<R> KeyQueues<R> {
+    /// Returns a ticket for each key that has no write under way.
+    pub(super) fn enter_free<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a KeyPath>,
+    ) -> Vec<Option<Ticket<R>>> {
+        let mut queues = self.queues.lock();
+        queues.rounds += 1;
+        let number = queues.rounds;
+        let enter = |path: &KeyPath| {
+            let Entry::Vacant(entry) = queues.by_key.entry(path.clone()) else { return None };
+            entry.insert(KeyQueue { running: number, waiting: Vec::new() });
+            Some(Ticket {
+                queues: Some(Arc::clone(&self.queues)),
+                path: path.clone(),
+                number,
+                woken: None,
+            })
+        };
+        paths.map(enter).collect()
+    }
+
+    /// Does the same as dropping these tickets, under one lock.
+    pub(super) fn leave(&self, tickets: impl Iterator<Item = Ticket<R>>) {
+        let mut queues = self.queues.lock();
+        for mut ticket in tickets {
+            ticket.queues = None;
+            queues.leave(&ticket);
+        }
+    }
+
     /// Queues a write. Returns it with a ticket if it leads a round, and `None` if it has joined one.
     pub(super) fn enter(self, path: KeyPath, write: R::Write) -> Option<(R::Write, Ticket<R>)>
     where
@@ -85,7 +116,7 @@ impl<R> KeyQueues<R> {
             }
         };
         drop(queues);
-        Some((write, Ticket { queues: self.queues, path, number, woken }))
+        Some((write, Ticket { queues: Some(self.queues), path, number, woken }))
     }
 }
 
@@ -116,7 +147,7 @@ impl<R> Ticket<R> {
 
     /// Closes the round, and returns the writes that have joined it. Later rounds wait for this one.
     pub fn close(&self) -> Option<R> {
-        let mut queues = self.queues.lock();
+        let mut queues = self.queues.as_ref()?.lock();
         let queue = queues.by_key.get_mut(&self.path)?;
         let round = queue.take(self.number)?;
         queue.running = self.number;
@@ -126,21 +157,26 @@ impl<R> Ticket<R> {
 
 impl<R> Drop for Ticket<R> {
     fn drop(&mut self) {
-        let mut queues = self.queues.lock();
-        let Some(queue) = queues.by_key.get_mut(&self.path) else { return };
-        // A round is left unclosed only if its task was cancelled at shutdown.
-        let abandoned = queue.take(self.number);
-        if queue.running == self.number {
+        if let Some(queues) = &self.queues {
+            queues.lock().leave(self);
+        }
+    }
+}
+
+impl<R> Queues<R> {
+    fn leave(&mut self, Ticket { path, number, .. }: &Ticket<R>) {
+        let Some(queue) = self.by_key.get_mut(path) else { return };
+        // A round is left unclosed only if its task was cancelled at shutdown. Its writes have no tickets.
+        drop(queue.take(*number));
+        if queue.running == *number {
             match queue.waiting.first_mut() {
                 Some(next) => {
                     queue.running = next.number;
                     let _ = next.wake.take().map(|wake| wake.send(()));
                 }
-                None => drop(queues.by_key.remove(&self.path)),
+                None => drop(self.by_key.remove(path)),
             }
         }
-        drop(queues);
-        drop(abandoned);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::reach::{Answered, Calls, RecordSource};
 use crate::replica::edit::Committing;
 use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_peer::messages::{Answer, Carried, KeyAsk, Refusal, Request};
 use starling_protocol::causality::{
     Context, ContextToken, Liveness, Summary, token_cover_after_write,
 };
@@ -190,7 +190,10 @@ impl<'a> Sends<'a> {
                 reports.set(replica, ReplicaOutcome::Timeout);
                 if !(self.is_first && set.local == Some(replica)) {
                     let (path, record) = (writing.path().clone(), version.stored.clone());
-                    self.calls.give((set, replica), call, path, record);
+                    let table = set.vnode_at(replica).table;
+                    let merge =
+                        self.bundle.question(writing, KeyAsk::Merge { path, table, record });
+                    self.calls.ask_replica((set, replica), call, merge);
                 }
             } else if let Some(fallback) = fallbacks.pop_front() {
                 self.calls.ask(&fallback, call, hint_for(writing, replica, &version.stored));
@@ -233,10 +236,14 @@ impl<'a> Sends<'a> {
     }
 
     fn take_own_copy(&mut self, is_stored: bool) {
-        self.bundle.ticket = None;
+        let WriteBundle { coordinator, writes, .. } = &mut *self.bundle;
+        coordinator.replica.turns.end_own(writes.iter_mut().filter_map(|writing| {
+            let WriteTurn::Own(turn) = std::mem::take(&mut writing.turn) else { return None };
+            Some(turn)
+        }));
+        coordinator.queues.leave(writes.iter_mut().filter_map(|writing| writing.ticket.take()));
         for write in 0..self.copies.len() {
-            let writing = &mut self.bundle.writes[write];
-            writing.turn = WriteTurn::None;
+            let writing = &self.bundle.writes[write];
             if let Some(own) = writing.set.local.filter(|_| self.is_first) {
                 let failure = PeerFailure::Refused(Refusal::StoreFailed);
                 self.count(write, own, if is_stored { Ok(()) } else { Err(failure) });
@@ -311,6 +318,17 @@ impl<'a> Sends<'a> {
             .set(replica, sent.as_ref().map_or_else(PeerFailure::outcome, |()| ReplicaOutcome::Ok));
         match if sent.is_ok() { put.acknowledged(replica) } else { put.failed(replica) } {
             PutProgress::Waiting => {}
+            PutProgress::Reached
+                if self.bundle.is_gathered
+                    && self
+                        .bundle
+                        .coordinator
+                        .runtime
+                        .instruments
+                        .has(PlantedBug::BundleSharesAcknowledgement) =>
+            {
+                (0..self.copies.len()).for_each(|write| self.answer(write, true));
+            }
             progress => self.answer(write, progress == PutProgress::Reached),
         }
     }

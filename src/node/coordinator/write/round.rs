@@ -8,12 +8,13 @@
 //! and its response is built from its own record. A write that can't proceed leaves the round, and restarts. The edits
 //! of a document become one version instead (`document.rs`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::coordinator::inbox::Gathered;
 use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
-use crate::coordinator::write::prepare::needs_read;
 use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
 use crate::memory::SMALL_BYTES;
@@ -22,7 +23,7 @@ use starling_protocol::causality::MOST_RECEIPTS;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::document::WriteKind;
 use starling_protocol::operation::Seen;
-use starling_telemetry::{RunningStep, Scope};
+use starling_telemetry::Scope;
 use starling_types::Level;
 
 /// The maximum number of writes in a round. A record has to keep the receipts of all of them.
@@ -52,7 +53,7 @@ pub(in crate::coordinator) struct WriteRound {
     deadline: Instant,
     /// By how much the deadline of a write may differ from the leader's.
     leeway: Duration,
-    followers: Vec<Follower>,
+    followers: Vec<WriteBundle>,
     /// The memory for parsing the round's edits.
     parsing_bytes: usize,
 }
@@ -67,18 +68,6 @@ struct RoundKind {
     needs_first_replica: bool,
     replaces_current: bool,
     needs_read: bool,
-}
-
-/// A write that has joined a round.
-struct Follower {
-    bundle: WriteBundle,
-    request: JoinedRequest,
-}
-
-/// The tracing context of a write that has joined a round. The round itself is traced under its leader's request.
-pub(super) struct JoinedRequest {
-    scope: Scope,
-    _step: Option<RunningStep>,
 }
 
 impl Round for WriteRound {
@@ -98,40 +87,54 @@ impl Round for WriteRound {
             && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MAX_PARSING_BYTES
     }
 
-    fn add(&mut self, bundle: WriteBundle) {
-        let request =
-            JoinedRequest { scope: Scope::present(), _step: Scope::begin_step("round", None) };
-        self.parsing_bytes += bundle.writes[0].memory_to_parse();
-        self.followers.push(Follower { bundle, request });
+    fn add(&mut self, mut bundle: WriteBundle) {
+        let writing = &mut bundle.writes[0];
+        writing.joined = writing.scope.step("round", None);
+        self.parsing_bytes += writing.memory_to_parse();
+        self.followers.push(bundle);
+    }
+}
+
+impl Writing {
+    pub(super) fn is_large(&self) -> bool {
+        self.write.mutation.content.value().is_some_and(|it| it.memory_bytes() > MAX_VALUE_BYTES)
+    }
+
+    fn may_share_round(&self) -> bool {
+        let mutation = &self.write.mutation;
+        // Of a document's writes, only edits without a context may join. A round creates a single version, so the
+        // context returned to a PUT would also cover writes that its client has not seen.
+        let is_plain_edit = self.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
+        // Conditional writes don't join: their error could expose an earlier write of the round that is not durable
+        // yet.
+        self.left_rounds < MAX_LEFT_ROUNDS
+            && !self.is_large()
+            && !self.has_demand()
+            && mutation.conditions.is_empty()
+            && (!self.is_document || is_plain_edit)
+            && self.own_record != OwnRecord::Distrusted
     }
 }
 
 impl WriteBundle {
-    /// Queues a write that may share a round. Returns `None` if it has joined one; that round's leader then completes
-    /// it.
-    pub(super) fn enter_queue(self) -> Option<Self> {
-        let [writing] = &self.writes[..] else { return Some(self) };
-        let mutation = &writing.write.mutation;
-        let is_large =
-            mutation.content.value().is_some_and(|it| it.memory_bytes() > MAX_VALUE_BYTES);
-        // Of a document's writes, only edits without a context may join. A round creates a single version, so the
-        // context returned to a PUT would also cover writes that its client has not seen.
-        let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
-        // Conditional writes don't join: their error could expose an earlier write of the round that is not durable
-        // yet.
-        if writing.left_rounds >= MAX_LEFT_ROUNDS
-            || is_large
-            || writing.has_demand()
-            || !mutation.conditions.is_empty()
-            || (writing.is_document && !is_plain_edit)
-            || writing.own_record == OwnRecord::Distrusted
-        {
-            return Some(self);
+    /// Keeps the writes whose keys have no other write under way here. Each other write joins a round, whose leader then
+    /// completes it, or goes on alone.
+    pub(super) fn enter_queues(&mut self) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let tickets = coordinator.queues.enter_free(self.writes.iter().map(Writing::path));
+        self.writes.iter_mut().zip(tickets).for_each(|(writing, ticket)| writing.ticket = ticket);
+        let busy: Vec<Writing> = self.writes.extract_if(.., |it| it.ticket.is_none()).collect();
+        for writing in busy {
+            let (path, may_share) = (writing.path().clone(), writing.may_share_round());
+            let alone = self.with(vec![writing]);
+            if !may_share {
+                alone.write_here();
+            } else if let Some((mut leader, ticket)) = coordinator.queues.clone().enter(path, alone)
+            {
+                leader.writes[0].ticket = Some(ticket);
+                leader.write_here();
+            }
         }
-        let (queues, path) = (self.coordinator.queues.clone(), mutation.path.clone());
-        let (mut leader, ticket) = queues.enter(path, self)?;
-        leader.ticket = Some(ticket);
-        Some(leader)
     }
 
     fn round_kind(&self) -> RoundKind {
@@ -140,10 +143,10 @@ impl WriteBundle {
             at: self.terms.at,
             level: writing.level,
             is_sloppy: writing.is_sloppy,
-            is_forwarded: self.is_forwarded,
+            is_forwarded: writing.is_forwarded,
             needs_first_replica: self.needs_first_replica(writing),
             replaces_current: writing.write.mutation.seen == Seen::OwnRead,
-            needs_read: needs_read(writing),
+            needs_read: writing.needs_read(),
         }
     }
 
@@ -159,20 +162,19 @@ impl WriteBundle {
     pub(super) async fn begin_round(&mut self) {
         let until = Instant::now() + PATIENCE.min(self.time_left() / 10);
         let joins_late = self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined);
-        let ticket = self.ticket.as_mut().expect("only a write with a ticket waits");
+        let ticket = self.writes[0].ticket.as_mut().expect("only a write with a ticket waits");
         let waiting = Scope::begin_step("queue", None);
         ticket.wait(until).await;
         drop(waiting);
         let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
         self.share_deadline(&followers);
         self.look().await;
-        if joins_late && let Some(ticket) = &self.ticket {
+        if joins_late && let Some(Writing { ticket: Some(ticket), .. }) = self.writes.first() {
             followers = followers_of(ticket);
             self.share_deadline(&followers);
         }
-        for Follower { mut bundle, request } in followers {
+        for mut bundle in followers {
             let mut writing = bundle.writes.pop().expect("a follower is one write");
-            writing.joined = Some(Box::new(request));
             match self.writes.first() {
                 Some(leader) => {
                     self.pass_read(leader, &mut writing);
@@ -185,8 +187,8 @@ impl WriteBundle {
         self.is_round = self.writes.len() > 1;
     }
 
-    fn share_deadline(&mut self, followers: &[Follower]) {
-        for Follower { bundle, .. } in followers {
+    fn share_deadline(&mut self, followers: &[Self]) {
+        for bundle in followers {
             self.terms.deadline = self.terms.deadline.min(bundle.terms.deadline);
             self.suspended = self.suspended.min(bundle.suspended);
         }
@@ -197,37 +199,30 @@ impl WriteBundle {
     fn pass_read(&self, leader: &Writing, follower: &mut Writing) {
         let now_ms = || self.coordinator.runtime.shared_ms();
         let known = |read| refuse_known(read, &follower.write, now_ms).err();
-        follower.setback = leader.read.as_ref().and_then(known).map(|setback| match setback {
+        follower.setback = leader.look.read.as_ref().and_then(known).map(|setback| match setback {
             Setback::Done(_) => setback,
             _ => Setback::LeftRound,
         });
-        follower.read.clone_from(&leader.read);
-        follower.reached.clone_from(&leader.reached);
+        follower.look.clone_from(&leader.look);
         follower.own_record = leader.own_record;
     }
 
-    /// Moves the round's turn to the last minted write, because only that write's record is sent to the replicas.
+    /// Moves the round's turn and ticket to the last minted write, because only that write's record is sent to the replicas.
     pub(super) fn pass_turn(&mut self) {
-        let turn = std::mem::take(&mut self.writes[0].turn);
+        let (turn, ticket) =
+            (std::mem::take(&mut self.writes[0].turn), self.writes[0].ticket.take());
         let last = self.writes.iter().rposition(|writing| writing.setback.is_none());
-        self.writes[last.unwrap_or(0)].turn = turn;
+        let last = &mut self.writes[last.unwrap_or(0)];
+        (last.turn, last.ticket) = (turn, ticket);
     }
 
     /// Restarts a write that has left a round.
     pub(super) fn start_again(&self, mut writing: Writing) {
-        writing.left_rounds += 1;
-        let (bundle, scope) = self.alone(writing);
-        self.coordinator.runtime.tasks.spawn(scope.run(async { bundle.start() }));
-    }
-
-    /// Creates a bundle with only this write and its own deadline. Also returns the scope of its request.
-    pub(super) fn alone(&self, mut writing: Writing) -> (Self, Scope) {
-        let scope = writing.joined.take().map_or_else(Scope::present, |request| request.scope);
-        let terms = writing.write.terms.of_calls(self.terms.at);
-        (Self { terms, ..self.with(vec![writing]) }, scope)
+        (writing.left_rounds, writing.joined) = (writing.left_rounds + 1, None);
+        self.with(vec![writing]).start();
     }
 }
 
-fn followers_of(ticket: &Ticket<WriteRound>) -> Vec<Follower> {
+fn followers_of(ticket: &Ticket<WriteRound>) -> Vec<WriteBundle> {
     ticket.close().map(|round| round.followers).unwrap_or_default()
 }

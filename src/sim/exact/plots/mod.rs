@@ -58,6 +58,7 @@ pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
         upgraded_at_ms: vec![0; nodes],
         durability: Durability::Sync,
         has_short_lists: false,
+        gathers_for: std::time::Duration::ZERO,
         ..scenario(seed, &mut StdRng::seed_from_u64(seed))
     };
     guarded(|| {

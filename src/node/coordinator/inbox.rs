@@ -1,0 +1,94 @@
+//! Gathers simultaneous requests into bundles (correctness, section 3, "Bundles").
+//!
+//! The first request starts a task. That task lets the other tasks run once, and then starts whatever has arrived. No
+//! timer runs, so a lone request does not wait for others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::layout::Layout;
+use crate::peers::calls::CallTerms;
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use starling_telemetry::Scope;
+use starling_types::BUNDLES_SINCE;
+
+/// The most keys that are gathered into one bundle. A larger one saves no more, and its first key waits for its last.
+const MAX_KEYS: usize = 64;
+
+/// A bundle uses the earliest deadline of its requests. So a request joins only if its deadline differs from the first
+/// one's by at most this time, and by at most 1/`DEADLINES_WITHIN` of the time that is left.
+const MAX_LEEWAY: Duration = Duration::from_millis(60);
+const DEADLINES_WITHIN: u32 = 32;
+
+/// How many of the latest bundles a request tries to join.
+const TRIED: usize = 4;
+
+/// Requests that can pass through a driver together.
+pub(super) trait Gathered: Send + 'static {
+    fn terms(&mut self) -> &mut CallTerms;
+
+    /// The number of keys.
+    fn keys(&self) -> usize;
+
+    fn join(&mut self, other: Self);
+
+    fn start(self);
+}
+
+/// The bundles that have not started yet.
+pub(super) struct Inbox<B>(Arc<Mutex<Vec<OpenBundle<B>>>>);
+
+struct OpenBundle<B> {
+    bundle: B,
+    /// The deadline of its first request.
+    deadline: Instant,
+    leeway: Duration,
+}
+
+/// Whether the present task's request may share a bundle. A traced request goes alone, so that its trace has its calls.
+pub(super) fn may_gather(layout: &Layout, scope: &Scope) -> bool {
+    layout.state.features.level() >= BUNDLES_SINCE && !scope.is_traced()
+}
+
+impl<B: Gathered> Inbox<B> {
+    pub fn add(&self, runtime: &Runtime, mut bundle: B) {
+        let (keys, &mut CallTerms { at, deadline, .. }) = (bundle.keys(), bundle.terms());
+        let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
+        let mut all = self.0.lock();
+        for open in all.iter_mut().rev().take(TRIED) {
+            let apart = deadline.max(open.deadline) - deadline.min(open.deadline);
+            if open.bundle.keys() + keys <= MAX_KEYS
+                && open.bundle.terms().at == at
+                && (apart <= open.leeway || is_planted)
+            {
+                let terms = open.bundle.terms();
+                terms.deadline = match is_planted {
+                    true => terms.deadline.max(deadline),
+                    false => terms.deadline.min(deadline),
+                };
+                return open.bundle.join(bundle);
+            }
+        }
+        let left = deadline.saturating_duration_since(Instant::now());
+        all.push(OpenBundle { bundle, deadline, leeway: MAX_LEEWAY.min(left / DEADLINES_WITHIN) });
+        if all.len() == 1 {
+            drop(all);
+            let (all, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
+            runtime.tasks.spawn_in(Scope::default(), async move {
+                others.await;
+                let all = std::mem::take(&mut *all.lock());
+                all.into_iter().for_each(|open| open.bundle.start());
+            });
+        }
+    }
+}
+
+impl<B> Default for Inbox<B> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}

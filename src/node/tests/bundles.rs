@@ -1,0 +1,178 @@
+//! Simultaneous requests for different keys share their messages and commits. Each ends as if it had run alone.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::world::{Request, World, address, id, keys, needs_rule, path, values_of};
+use crate::PlantedBug;
+use crate::layout::Place;
+use starling_protocol::causality::Intent;
+use starling_protocol::operation::{Condition, OperationError};
+use starling_storage::Store;
+use starling_types::{KeyPath, Level, Release, RequestId};
+
+const HOP: Duration = Duration::from_millis(2);
+
+async fn started(world: World) -> World {
+    let world = world.started().await;
+    world.settle().await;
+    for (from, to) in (1..=3).flat_map(|from| (1..=3).map(move |to| (from, to))) {
+        world.network.delay(&address(from), &address(to), HOP..=HOP);
+    }
+    // The first write draws the actors.
+    for i in 1..=3 {
+        world.put(i, &path("b", "first"), "v").ok().await;
+    }
+    sleep(10 * HOP).await;
+    world
+}
+
+/// A PUT through node 1, with a request id of its own.
+fn put<'a>(world: &'a World, (number, key): (usize, &KeyPath), has_intent: bool) -> Request<'a> {
+    let mut request = world.put(1, key, &format!("v{number}"));
+    request.write.terms.request_id = RequestId::from_random(number as u128 + 100);
+    request.write.intent = has_intent.then_some(Intent { key: number as u128, request: 1 });
+    request
+}
+
+fn calls(world: &World) -> f64 {
+    (1..=3).map(|i| world.metric(i, "starling_replica_calls_total")).sum()
+}
+
+fn is_first(world: &World, i: usize, key: &KeyPath) -> bool {
+    world.member(1).node.place_of(key).expect("it serves").1[0] == id(i)
+}
+
+fn silence(world: &World, i: usize) {
+    let long = Duration::from_secs(60);
+    (1..=3).for_each(|other| world.network.delay(&address(i), &address(other), long..=long));
+}
+
+#[tokio::test(start_paused = true)]
+async fn sixty_puts_take_a_few_calls_and_commits_and_so_do_sixty_gets() {
+    for has_intent in [false, true] {
+        let (world, keys) = (started(World::new(3)).await, keys(60));
+        let commits = || world.member(2).store.statistics().batches;
+        let before = (calls(&world), commits());
+        let written =
+            join_all(keys.iter().enumerate().map(|it| put(&world, it, has_intent).ok())).await;
+        sleep(10 * HOP).await;
+        assert!(written.iter().all(|it| it.siblings == 1 && it.acks.got == 2));
+        assert!(keys.iter().all(|key| world.is_everywhere(key)));
+        assert!(calls(&world) - before.0 < 25.0, "{} calls", calls(&world) - before.0);
+        assert!(commits() - before.1 < 8, "{} commits", commits() - before.1);
+        let before = calls(&world);
+        let read = join_all(keys.iter().map(|key| world.get(1, key))).await;
+        assert!(calls(&world) - before < 10.0, "{} calls", calls(&world) - before);
+        for (number, (read, written)) in read.iter().zip(&written).enumerate() {
+            assert_eq!(
+                (values_of(read), read.set),
+                (vec![format!("v{number}")], written.set.unwrap())
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_feature_level_4_each_request_has_its_own_messages() {
+    let (world, keys) = (started(World::new(3).running(Release::FOURTH)).await, keys(20));
+    let before = calls(&world);
+    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).ok())).await;
+    sleep(10 * HOP).await;
+    assert!(calls(&world) - before >= 60.0);
+    assert!(keys.iter().all(|key| world.is_everywhere(key)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_write_takes_two_round_trips() {
+    let world = started(World::new(3)).await;
+    for key in keys(9).iter().enumerate() {
+        let begun = Instant::now();
+        put(&world, key, false).ok().await;
+        assert_eq!(begun.elapsed(), 4 * HOP);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_replica_holds_up_only_the_writes_that_need_it() {
+    for has_intent in [false, true] {
+        let (world, keys) = (started(World::new(3)).await, keys(60));
+        silence(&world, 3);
+        let begun = Instant::now();
+        let write = async |(number, key)| {
+            let level = if number % 4 == 0 { Level::All } else { Level::Quorum };
+            let outcome = put(&world, (number, key), has_intent).level(level).send().await;
+            if level == Level::All {
+                assert!(outcome.is_err());
+            } else if !is_first(&world, 3, key) {
+                assert!(
+                    outcome.is_ok() && begun.elapsed() < Duration::from_millis(300),
+                    "{:?}",
+                    begun.elapsed()
+                );
+            }
+            begun.elapsed()
+        };
+        let took = join_all(keys.iter().enumerate().map(write)).await;
+        // The keys whose turns node 2 grants wait no longer than node 3 usually takes.
+        let unaffected = took.iter().filter(|took| **took < Duration::from_millis(50));
+        assert!(unaffected.count() >= 10, "{took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_replica_holds_up_only_the_reads_that_need_it() {
+    let (world, keys) = (started(World::new(3)).await, keys(40));
+    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).level(Level::All).ok())).await;
+    silence(&world, 3);
+    let begun = Instant::now();
+    let read = async |(number, key): (usize, _)| {
+        let level = [Level::All, Level::Quorum, Level::One][number % 3];
+        let is_read = world.get_at(1, key, level).await.is_ok();
+        match level {
+            Level::All => assert!(!is_read),
+            Level::One => assert!(is_read && begun.elapsed() < HOP),
+            _ => assert!(is_read && begun.elapsed() < Duration::from_millis(300)),
+        }
+    };
+    join_all(keys.iter().enumerate().map(read)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_simultaneous_conditional_writes_one_wins_for_each_key() {
+    let (world, keys) = (started(World::new(3)).await, keys(12));
+    let create = |it| put(&world, it, false).only_if(Condition::NothingLive).send();
+    let outcomes = join_all(keys.iter().cycle().take(48).enumerate().map(create)).await;
+    for (at, key) in keys.iter().enumerate() {
+        let mut won = Vec::new();
+        for (number, outcome) in outcomes.iter().enumerate().skip(at).step_by(12) {
+            match outcome {
+                Ok(_) => won.push(format!("v{number}")),
+                Err(OperationError::PreconditionFailed { reached, .. }) => {
+                    assert_eq!(reached.acks.got, 2)
+                }
+                Err(other) => panic!("{other}"),
+            }
+        }
+        assert_eq!((won.len(), world.values(2, key).await), (1, won));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time() {
+    needs_rule(PlantedBug::DeadlinesBundled, async |world| {
+        let (keys, node) = (keys(2), &world.member(1).node);
+        let place = Place::new(node.place_of(&keys[1]).unwrap().0, keys[1].clone());
+        let held = node.replica.locks.lock(place.key()).await;
+        let hasty = put(&world, (1, &keys[1]), false).within(Duration::from_millis(100)).send();
+        let release = async {
+            sleep(Duration::from_secs(1)).await;
+            drop(held);
+        };
+        let (_, hasty, ()) = tokio::join!(put(&world, (0, &keys[0]), false).ok(), hasty, release);
+        hasty.is_err() && world.stored(1, &keys[1]).is_none()
+    })
+    .await;
+}

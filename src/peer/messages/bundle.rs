@@ -1,0 +1,131 @@
+//! The requests about keys that a coordinator sends to one node in one step, and their responses. Since version 15.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Carried, ExtendedMint, ForwardedWrite, Minted, Part, Refusal};
+use starling_protocol::causality::BodyLengths;
+use starling_protocol::document::Counters;
+use starling_types::{KeyPath, PurgeNumber, ReplicationFactor, RequestId};
+
+/// The usual encoded size of a request or a response, without a record or a value.
+const USUAL_BYTES: usize = 96;
+
+/// Requests about keys. The receiver reads their records in one pass, and stores their changes in one commit.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Bundle {
+    pub requests: Vec<KeyRequest>,
+    /// The request may wait for a turn or for memory, because the sender has no other key that would wait with it.
+    pub may_wait: bool,
+}
+
+/// A request about one key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KeyRequest {
+    pub ask: KeyAsk,
+    /// The client's request, if it is not the one in the envelope.
+    pub request_id: Option<RequestId>,
+}
+
+/// The action of a [`KeyRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum KeyAsk {
+    /// Reads the key's record, or a part of it.
+    Read { path: KeyPath, table: ReplicationFactor, part: Part },
+    /// Asks for the key's turn and its heads. With `is_over`, ends the turn instead. The turn belongs to the request id
+    /// in the envelope.
+    Turn { path: KeyPath, table: ReplicationFactor, is_over: bool },
+    /// Merges a record into the receiver's replica, and ends the key's turn.
+    Merge { path: KeyPath, table: ReplicationFactor, record: Carried },
+    /// Mints a write, or forwards it to an earlier replica.
+    Mint(Box<ExtendedMint>),
+}
+
+/// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum KeyAnswer {
+    Record(Option<Bytes>, PurgeNumber),
+    Outline(Option<(Bytes, BodyLengths)>),
+    Heads(Option<Bytes>),
+    Digest(u64),
+    Turn(Option<Result<Option<Bytes>, Refusal>>),
+    Merged,
+    /// With the counters that the write has incremented, and its session token.
+    Minted(Box<Minted>, Counters, Option<String>),
+}
+
+/// The response to a [`KeyRequest`], or its refusal.
+pub type KeyReply = Result<KeyAnswer, Refusal>;
+
+impl Bundle {
+    /// The writes that the sender forwards.
+    pub fn forwarded(&self) -> impl Iterator<Item = &ForwardedWrite> {
+        self.requests.iter().filter_map(|request| match &request.ask {
+            KeyAsk::Mint(extended) => Some(&extended.mint.write),
+            _ => None,
+        })
+    }
+
+    /// Whether it asks for stored data. The requests of one step either all do, or none does.
+    pub fn is_read(&self) -> bool {
+        matches!(self.name(), "read" | "turn")
+    }
+
+    /// Its name in metrics, logs and traces.
+    pub fn name(&self) -> &'static str {
+        match self.requests.first().map(|request| &request.ask) {
+            Some(KeyAsk::Read { .. }) | None => "read",
+            Some(KeyAsk::Turn { .. }) => "turn",
+            Some(KeyAsk::Merge { .. }) => "merge",
+            Some(KeyAsk::Mint(_)) => "write",
+        }
+    }
+}
+
+impl KeyAsk {
+    /// The estimated encoded size.
+    pub fn length(&self) -> usize {
+        let (path, bytes) = match self {
+            Self::Read { path, .. } | Self::Turn { path, .. } => (path, 0),
+            Self::Merge { path, record, .. } => (path, record.record.len()),
+            Self::Mint(extended) => {
+                let mutation = &extended.mint.write.mutation;
+                (
+                    &mutation.path,
+                    USUAL_BYTES + mutation.content.value().map_or(0, |it| it.memory_bytes()),
+                )
+            }
+        };
+        USUAL_BYTES + path.key.as_bytes().len() + bytes
+    }
+}
+
+impl KeyAnswer {
+    /// The estimated encoded size.
+    pub(super) fn length(&self) -> usize {
+        match self {
+            Self::Record(Some(record), _) => USUAL_BYTES + record.len(),
+            Self::Minted(..) => 2 * USUAL_BYTES,
+            _ => USUAL_BYTES,
+        }
+    }
+}
+
+impl From<KeyAnswer> for Answer {
+    fn from(answer: KeyAnswer) -> Self {
+        match answer {
+            KeyAnswer::Record(record, purge) => Self::Record(record, purge),
+            KeyAnswer::Outline(outline) => Self::Outline(outline),
+            KeyAnswer::Heads(heads) => Self::Heads(heads),
+            KeyAnswer::Digest(digest) => Self::Digest(digest),
+            KeyAnswer::Turn(turn) => Self::Turn(turn),
+            KeyAnswer::Merged => Self::Merged(None),
+            KeyAnswer::Minted(minted, counters, None) if counters.is_empty() => {
+                Self::Minted(minted)
+            }
+            KeyAnswer::Minted(minted, counters, session) => {
+                Self::MintedExtended(minted, counters, session)
+            }
+        }
+    }
+}
