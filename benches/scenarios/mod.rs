@@ -3,6 +3,7 @@
 //! `cargo bench --bench cluster -- --scenario=NAME` runs any of them. The other targets that use this module are the same
 //! program with another default.
 
+mod etcd;
 mod growth;
 mod hints;
 mod join;
@@ -21,10 +22,11 @@ use anyhow::Context as _;
 
 type Scenario = fn() -> anyhow::Result<()>;
 
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 10] = [
     ("cluster", rates::of_three_nodes),
     ("node", rates::of_one_node),
     ("http", rates::of_a_bare_hop),
+    ("etcd", etcd::main),
     ("growth", growth::main),
     ("overload", overload::main),
     ("join", join::main),
