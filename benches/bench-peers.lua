@@ -52,10 +52,9 @@ end
 function init()
     math.randomseed(os.time() + number)
     pool = io.open(env("PEERS") .. "/pool", "rb"):read("*a")
-    if store == "etcd" then pool = base64(pool) end
     for key = 1, keys do
         local name = ("k%05d"):format(key)
-        gets[key] = store == "etcd" and base64(name) or store == "starling" and "/v1/kv/" .. (env("BUCKET") or "bench") .. "/" .. name
+        gets[key] = store == "starling" and "/v1/kv/" .. (env("BUCKET") or "bench") .. "/" .. name
         puts[key] = gets[key] or sign("PUT", "/bench/" .. name)
         gets[key] = gets[key] or sign("GET", "/bench/" .. name)
     end
@@ -66,15 +65,10 @@ local function http(method, path, headers, body)
     return method .. " " .. path .. " HTTP/1.1\r\nHost: 127.0.0.1\r\n" .. headers .. length .. body
 end
 local function get(key)
-    if store ~= "etcd" then return http("GET", gets[key], "Accept: */*\r\n", "") end
-    return http("POST", "/v3/kv/range", "", '{"key":"' .. gets[key] .. '"}')
+    return http("GET", gets[key], "Accept: */*\r\n", "")
 end
 local function put(key)
-    local at = math.random(0, 16000)
-    if store == "etcd" then  -- 1,024 bytes are 1,368 digits
-        local value = pool:sub(4 * at + 1, 4 * at + 1364) .. "AA=="
-        return http("POST", "/v3/kv/put", "", '{"key":"' .. puts[key] .. '","value":"' .. value .. '"}')
-    end
+    local at = math.random(0, #pool - 1024)
     local seen = store == "garage" and "X-Garage-Causality-Token: " .. token() .. "\r\n" or ""
     return http("PUT", puts[key], seen, pool:sub(at + 1, at + 1024))
 end

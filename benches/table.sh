@@ -13,7 +13,8 @@ a table of their speed. Takes four minutes after the builds. The servers that ar
 
 Environment: ETCD (the program etcd; on Debian it is in the package etcd-server), BENCH_SECONDS (6) for each
 figure, CLUSTER_BASE_PORT (7570; etcd takes ports up to 46 above it), CLUSTER_BINARY (a build with the
-profile "dist"), HOP_BINARY (the program of "cargo bench --bench http").
+profile "dist"), HOP_BINARY (the program of "cargo bench --bench http", which also sends the
+requests to etcd).
 USAGE
 }
 
@@ -82,13 +83,17 @@ start_hop() {
     HOP_PORT="${line%%/*}"
 }
 
-# load STORE MIX CONNECTIONS SECONDS: prints the report of wrk. Each thread talks to one node.
+# load STORE MIX CONNECTIONS SECONDS: prints the report of wrk. Each thread talks to one node. Over gRPC, that many
+# simultaneous requests share one connection to each node.
 load() {
-    local store=starling ports="$BASE $((BASE + 10)) $((BASE + 20))" threads=$(($3 < 16 ? 1 : 16))
-    [[ "$1" != etcd ]] || store=etcd ports="$((BASE + 41)) $((BASE + 42)) $((BASE + 43))"
+    if [[ "$1" == etcd ]]; then
+        "$HOP_BINARY" --scenario=etcd "$2" "$3" "$4" $((BASE + 41)) $((BASE + 42)) $((BASE + 43)) || echo "Non-2xx"
+        return
+    fi
+    local ports="$BASE $((BASE + 10)) $((BASE + 20))" threads=$(($3 < 16 ? 1 : 16))
     [[ "$1" != hop ]] || ports="$HOP_PORT"
     [[ "$2" != load ]] || threads=1
-    STORE="$store" BUCKET="$1" PORTS="$ports" MIX="$2" wrk "-t$threads" "-c$3" "-d$4s" --timeout 10s --latency \
+    STORE=starling BUCKET="$1" PORTS="$ports" MIX="$2" wrk "-t$threads" "-c$3" "-d$4s" --timeout 10s --latency \
         -s "$ROOT/benches/bench-peers.lua" "http://127.0.0.1:${ports%% *}"
 }
 
@@ -104,7 +109,7 @@ figure() {
         }'
 }
 
-head -c 65535 /dev/urandom >"$PEERS/pool"
+head -c 16M /dev/urandom >"$PEERS/pool"
 "$ROOT/scripts/cluster.sh" up 3 >/dev/null
 "$CLUSTER_BINARY" bucket set exact --exact true --node "http://127.0.0.1:$BASE" >/dev/null
 start_etcd

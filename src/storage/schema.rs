@@ -214,11 +214,13 @@ impl fmt::Debug for ForeignKey {
 /// The key of a record in `Space::Records`.
 pub fn record_key(vnode: VnodeId, path: &KeyPath) -> Bytes {
     let (bucket, key) = (path.bucket.as_str().as_bytes(), path.key.as_bytes());
-    let mut bytes = with_vnode(vnode, bucket.len() + 1 + key.len());
+    let mut bytes = Vec::with_capacity(VNODE_PREFIX_BYTES + bucket.len() + 1 + key.len());
+    bytes.push(vnode.table.get());
+    bytes.extend_from_slice(&vnode.partition.get().to_be_bytes());
     bytes.extend_from_slice(bucket);
-    bytes.extend_from_slice(&[0]);
+    bytes.push(0);
     bytes.extend_from_slice(key);
-    bytes.freeze()
+    bytes.into()
 }
 
 /// The encoded path within a [`record_key`].

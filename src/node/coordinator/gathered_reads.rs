@@ -1,7 +1,9 @@
 //! Simultaneous GETs that share one read driver, and so their messages to replicas and their passes over the disk.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use futures_util::TryFutureExt;
 use tokio::sync::oneshot;
 
 use crate::coordinator::Coordinator;
@@ -32,19 +34,26 @@ struct GatheredRead {
 }
 
 impl Coordinator {
+    /// Whether a GET is likely to find others in the inbox. If not, it is faster without the way through it.
+    pub(super) fn expects_other_reads(&self) -> bool {
+        self.were_reads_gathered.load(Ordering::Relaxed)
+            || self.runtime.clients.are_several()
+            || self.runtime.instruments.gathers_long()
+    }
+
     /// Reads a key together with simultaneous GETs. Returns as soon as this key is read.
-    pub(super) async fn read_gathered(
+    pub(super) fn read_gathered(
         self: &Arc<Self>,
         (get, scope): (&Get, Scope),
         terms: CallTerms,
         plan: ReadPlan<'static>,
-    ) -> (Result<Found<ReadRecord>, OperationError>, Growing) {
+    ) -> impl Future<Output = (Result<Found<ReadRecord>, OperationError>, Growing)> + use<> {
         let (outcome, read) = oneshot::channel();
         let client = ReadClient { request_id: get.terms.request_id.clone(), outcome };
         let reads =
             vec![GatheredRead { path: get.path.clone(), scope, work: Some((plan, client)) }];
         self.reads.add(&self.runtime, ReadBundle { coordinator: Arc::clone(self), terms, reads });
-        read.await.unwrap_or_else(|_| {
+        read.unwrap_or_else(|_| {
             let message = "the read ended unexpectedly; see the log of the node".into();
             (Err(OperationError::Internal { message, maybe_applied: false }), Growing::default())
         })
@@ -67,6 +76,7 @@ impl Gathered for ReadBundle {
 
     fn start(self) {
         let Self { coordinator, terms, mut reads } = self;
+        coordinator.were_reads_gathered.store(reads.len() > 1, Ordering::Relaxed);
         let scope = Scope::shared(reads.iter().map(|read| &read.scope));
         Arc::clone(&coordinator.runtime).tasks.spawn_in(scope, async move {
             let mut readings = Vec::with_capacity(reads.len());

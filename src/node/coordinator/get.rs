@@ -197,22 +197,15 @@ impl Coordinator {
         }
         let (plan, terms) =
             (self.plan_get::<ReadRecord>(layout, planned, None)?, planned.call_terms(layout));
-        // A lone GET saves the way through the inbox. One that has waited for memory needs a large record.
-        let has_company =
-            self.runtime.clients.are_several() || self.runtime.instruments.gathers_long();
-        let scope = (has_company && share.is_empty()).then(Scope::present);
+        // A GET that has waited for memory needs a large record, and goes alone.
+        let scope = (self.expects_other_reads() && share.is_empty()).then(Scope::present);
         let found = match scope.filter(|scope| may_gather(layout, scope)) {
             Some(scope) => {
                 let found;
                 (found, *share) = self.read_gathered((get, scope), terms, plan).await;
                 found?
             }
-            None => {
-                Box::pin(async {
-                    self.read_one(&terms, &mut plan.of(&get.path, None), share).await
-                })
-                .await?
-            }
+            None => self.read_one(&terms, &mut plan.of(&get.path, None), share).await?,
         };
         let _parsing = self.runtime.memory.to_parse(planned.memory_to_show(layout, &found)).await;
         self.answer(layout, planned, found, share)

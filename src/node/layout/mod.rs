@@ -334,7 +334,7 @@ impl Layout {
         let this = self.this();
         // A node that replaces itself is listed under one name with two data directories.
         table.is_some_and(|table| table.contains(vnode.partition, &this.id))
-            && find(peers, &this.id).is_some_and(|peer| Arc::ptr_eq(peer, this))
+            && peers.iter().any(|peer| Arc::ptr_eq(peer, this))
     }
 
     /// Whether the keys of this bucket go to another table in the running transition.

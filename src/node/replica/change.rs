@@ -138,12 +138,8 @@ impl Replica {
         if count == 0 {
             return (Vec::new(), Committing::default());
         }
-        let keys = || edits.iter().map(|(place, _)| &place.key()[..]);
-        // Rarely awaited futures are boxed, here and below. Otherwise they would enlarge the future of every change.
-        let locked = match self.locks.lock_at_once(keys()) {
-            Some(guard) => Ok(guard),
-            None => Box::pin(terms.in_time(self.locks.lock_all(keys()))).await,
-        };
+        let keys: Vec<&[u8]> = edits.iter().map(|(place, _)| &place.key()[..]).collect();
+        let locked = terms.in_time(self.locks.lock_all(keys.into_iter())).await;
         let guard = match locked.and_then(|guard| self.admit_by(terms, &guard).map(|()| guard)) {
             Ok(guard) => guard,
             Err(refusal) => return refuse_all(count, &refusal),

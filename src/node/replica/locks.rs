@@ -1,35 +1,45 @@
 //! Per-key locks. Every change of a record is read, computed and applied under its key's lock (correctness, section 2,
 //! "One lock").
 //!
-//! Keys share a fixed number of locks, so that memory stays bounded. This can't deadlock: a task
-//! holds one lock, or takes several in a fixed order.
+//! One table has the hashes of all locked keys, so bundles of different keys never wait for each other. This can't
+//! deadlock: a task takes all its locks at once, or one after the other in the order of their hashes.
 //!
 //! The *gate* is a node-wide read-write lock. A task that holds a key's lock also read-locks the gate (holds it open).
 //! To adopt another epoch, the node write-locks (closes) the gate. This waits for running changes, and blocks new ones
 //! until the node knows its new roles (correctness, section 7, rule 3).
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use foldhash::HashMap;
+use parking_lot::Mutex;
 use smallvec::{SmallVec, smallvec};
-use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A power of two. With 64 concurrent writers, about 1 write in 130 collides with another key's lock.
-const STRIPES: usize = 8_192;
+/// The hash of each locked key, with the tasks that wait for it.
+type Table = Arc<Mutex<HashMap<u64, VecDeque<oneshot::Sender<Held>>>>>;
 
 /// All locks of a node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct KeyLocks {
-    stripes: Box<[Arc<Mutex<()>>]>,
+    table: Table,
     gate: Arc<RwLock<()>>,
 }
 
 /// Held while a record is changed.
 #[derive(Debug)]
 pub struct KeyGuard {
-    guards: SmallVec<[OwnedMutexGuard<()>; 1]>,
+    held: Held,
     _gate: OwnedRwLockReadGuard<()>,
+}
+
+/// Locks. Dropping them passes each to the task that has waited longest for it.
+#[derive(Debug)]
+struct Held {
+    table: Table,
+    hashes: SmallVec<[u64; 2]>,
 }
 
 /// Blocks all changes of records while it is held.
@@ -41,54 +51,97 @@ pub struct ClosedGate {
 impl KeyGuard {
     /// Whether some of the `keys` keys that it was taken for share a lock. Otherwise they are all different.
     pub fn has_shared_locks(&self, keys: usize) -> bool {
-        self.guards.len() < keys
+        self.held.hashes.len() < keys
     }
 }
 
 impl KeyLocks {
-    pub fn new() -> Self {
-        Self { stripes: (0..STRIPES).map(|_| Arc::default()).collect(), gate: Arc::default() }
-    }
-
-    /// Tries to lock keys, given in their stored form, without waiting. Fails if a lock is busy or two keys share one.
-    pub fn lock_at_once<'a>(
-        &self,
-        record_keys: impl Iterator<Item = &'a [u8]>,
-    ) -> Option<KeyGuard> {
-        let mut guards = SmallVec::with_capacity(record_keys.size_hint().0);
-        for key in record_keys {
-            guards.push(Arc::clone(&self.stripes[stripe_of(key)]).try_lock_owned().ok()?);
-        }
-        Some(KeyGuard { guards, _gate: Arc::clone(&self.gate).try_read_owned().ok()? })
-    }
-
     /// Locks a key, given in its stored form; first come, first served.
     pub async fn lock(&self, record_key: &[u8]) -> KeyGuard {
-        let guard = Arc::clone(&self.stripes[stripe_of(record_key)]).lock_owned().await;
-        KeyGuard { guards: smallvec![guard], _gate: self.open_gate().await }
+        self.lock_all(std::iter::once(record_key)).await
     }
 
     /// Locks many keys together.
     pub async fn lock_all<'a>(&self, record_keys: impl Iterator<Item = &'a [u8]>) -> KeyGuard {
-        let stripes: BTreeSet<usize> = record_keys.map(stripe_of).collect();
-        let mut guards = SmallVec::with_capacity(stripes.len());
-        for stripe in stripes {
-            guards.push(Arc::clone(&self.stripes[stripe]).lock_owned().await);
+        let mut wanted: SmallVec<[u64; 2]> = record_keys.map(xxh3_64).collect();
+        wanted.sort_unstable();
+        wanted.dedup();
+        let hashes = SmallVec::with_capacity(wanted.len());
+        let mut held = Held { table: Arc::clone(&self.table), hashes };
+        while let Some(passed) = held.take_free(&wanted) {
+            let mut passed = passed.await.expect("a lock is passed on to each task that waits");
+            held.hashes.append(&mut passed.hashes);
         }
         // Take the gate only once. A second read lock could deadlock behind a task that is closing the gate.
-        KeyGuard { guards, _gate: self.open_gate().await }
+        KeyGuard { held, _gate: Arc::clone(&self.gate).read_owned().await }
     }
 
     /// Waits until no record is being changed, and blocks changes until the result is dropped.
     pub async fn close_gate(&self) -> ClosedGate {
         ClosedGate { _gate: Arc::clone(&self.gate).write_owned().await }
     }
+}
 
-    async fn open_gate(&self) -> OwnedRwLockReadGuard<()> {
-        Arc::clone(&self.gate).read_owned().await
+impl Held {
+    /// Takes the next locks of `wanted`. Returns the wait for the first one that is busy.
+    fn take_free(&mut self, wanted: &[u64]) -> Option<oneshot::Receiver<Self>> {
+        let mut table = self.table.lock();
+        for hash in &wanted[self.hashes.len()..] {
+            match table.entry(*hash) {
+                Entry::Vacant(free) => _ = free.insert(VecDeque::new()),
+                Entry::Occupied(busy) => {
+                    let (pass, passed) = oneshot::channel();
+                    busy.into_mut().push_back(pass);
+                    return Some(passed);
+                }
+            }
+            self.hashes.push(*hash);
+        }
+        None
     }
 }
 
-fn stripe_of(record_key: &[u8]) -> usize {
-    xxh3_64(record_key) as usize % STRIPES
+impl Drop for Held {
+    fn drop(&mut self) {
+        let (mut table, mut next) = (self.table.lock(), Vec::new());
+        for hash in &self.hashes {
+            let Entry::Occupied(mut waiting) = table.entry(*hash) else { continue };
+            match std::iter::from_fn(|| waiting.get_mut().pop_front()).find(|it| !it.is_closed()) {
+                Some(pass) => next.push((pass, *hash)),
+                None => drop(waiting.remove()),
+            }
+        }
+        drop(table);
+        for (pass, hash) in next {
+            // If that task has just stopped waiting, the lock is dropped again, and goes to the next one.
+            drop(pass.send(Self { table: Arc::clone(&self.table), hashes: smallvec![hash] }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_task_that_stops_waiting_leaves_no_key_locked() {
+        let locks = KeyLocks::default();
+        let keys = || [&b"a"[..], b"b", b"c", b"a"].into_iter();
+        for is_passed_first in [false, true] {
+            let first = locks.lock(b"b").now_or_never().expect("it is free");
+            let (mut second, mut third) =
+                (locks.lock_all(keys()).boxed(), locks.lock_all(keys()).boxed());
+            assert!(
+                (&mut second).now_or_never().is_none() && (&mut third).now_or_never().is_none()
+            );
+            assert!(locks.lock(b"other").now_or_never().is_some());
+            let first = (!is_passed_first).then_some(first);
+            drop(second);
+            drop(first);
+            assert!(third.now_or_never().expect("it is next").has_shared_locks(4));
+            assert!(locks.table.lock().is_empty());
+        }
+    }
 }

@@ -113,7 +113,7 @@ impl Replica {
             holds: holds::Holds::default(),
             sending: Sending::default(),
             turns: Turns::default(),
-            locks: KeyLocks::new(),
+            locks: KeyLocks::default(),
             past_roots: PastRoots::default(),
             uncompared: Arc::default(),
             is_tainted: AtomicBool::new(false),

@@ -156,7 +156,7 @@ impl Transport for HttpTransport {
     }
 
     fn condition(&self, to: &PeerAddress) -> Condition {
-        self.known(to).map_or(Condition::Good, |peer| peer.condition())
+        self.of_known(to, |peer| peer.condition()).unwrap_or(Condition::Good)
     }
 
     fn heard_from(&self, peer: &PeerAddress) {

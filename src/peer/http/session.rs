@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -25,6 +26,7 @@ pub(super) struct Session {
     active: AtomicUsize,
     max_active: usize,
     max_queue_bytes: usize,
+    has_one_thread: bool,
 }
 
 /// Why a session ended.
@@ -62,6 +64,7 @@ impl Session {
             active: AtomicUsize::new(0),
             max_active: options.max_handlers,
             max_queue_bytes: options.max_queue_bytes,
+            has_one_thread: tokio::runtime::Handle::current().metrics().num_workers() == 1,
         }
     }
 
@@ -161,14 +164,21 @@ impl Session {
     }
 
     /// Starts a request in a task of its own. If the connection's task did the work, one peer could keep only one
-    /// processor busy.
+    /// processor busy. With a single thread, a handler that completes at once saves the cost of a task.
     fn begin(self: &Arc<Self>, number: u64, request: Bytes) {
         self.active.fetch_add(1, Ordering::AcqRel);
         let handler = Arc::clone(&self.handler);
         let caller = self.caller.clone();
         let call = std::panic::catch_unwind(AssertUnwindSafe(|| handler.call(caller, request)));
         let Ok(call) = call else { return self.finish(number, None) };
-        let (session, call) = (Arc::clone(self), AssertUnwindSafe(call).catch_unwind());
+        let mut call = AssertUnwindSafe(call).catch_unwind();
+        // A no-op waker is enough: a spawned task polls the future again with its own waker.
+        if self.has_one_thread
+            && let Poll::Ready(answer) = call.poll_unpin(&mut Context::from_waker(Waker::noop()))
+        {
+            return self.finish(number, answer.ok());
+        }
+        let session = Arc::clone(self);
         tokio::spawn(async move { session.finish(number, call.await.ok()) });
     }
 
