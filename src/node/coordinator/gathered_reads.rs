@@ -1,7 +1,6 @@
 //! Simultaneous GETs that share one read driver, and so their messages to replicas and their passes over the disk.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::TryFutureExt;
 use tokio::sync::oneshot;
@@ -34,13 +33,6 @@ struct GatheredRead {
 }
 
 impl Coordinator {
-    /// Whether a GET is likely to find others in the inbox. If not, it is faster without the way through it.
-    pub(super) fn expects_other_reads(&self) -> bool {
-        self.were_reads_gathered.load(Ordering::Relaxed)
-            || self.runtime.clients.are_several()
-            || self.runtime.instruments.gathers_long()
-    }
-
     /// Reads a key together with simultaneous GETs. Returns as soon as this key is read.
     pub(super) fn read_gathered(
         self: &Arc<Self>,
@@ -76,7 +68,6 @@ impl Gathered for ReadBundle {
 
     fn start(self) {
         let Self { coordinator, terms, mut reads } = self;
-        coordinator.were_reads_gathered.store(reads.len() > 1, Ordering::Relaxed);
         let scope = Scope::shared(reads.iter().map(|read| &read.scope));
         Arc::clone(&coordinator.runtime).tasks.spawn_in(scope, async move {
             let mut readings = Vec::with_capacity(reads.len());

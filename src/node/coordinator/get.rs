@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
 use crate::coordinator::freshness::{SessionRetries, StalenessPlan};
-use crate::coordinator::inbox::may_gather;
 use crate::coordinator::read::{Found, ReadPlan, Reading};
 use crate::coordinator::{Coordinator, beyond_n};
 use crate::layout::Layout;
@@ -198,14 +197,14 @@ impl Coordinator {
         let (plan, terms) =
             (self.plan_get::<ReadRecord>(layout, planned, None)?, planned.call_terms(layout));
         // A GET that has waited for memory needs a large record, and goes alone.
-        let scope = (self.expects_other_reads() && share.is_empty()).then(Scope::present);
-        let found = match scope.filter(|scope| may_gather(layout, scope)) {
-            Some(scope) => {
+        let scope = Scope::present();
+        let found = match share.is_empty() && self.reads.takes(&self.runtime, layout, &scope) {
+            true => {
                 let found;
                 (found, *share) = self.read_gathered((get, scope), terms, plan).await;
                 found?
             }
-            None => self.read_one(&terms, &mut plan.of(&get.path, None), share).await?,
+            false => self.read_one(&terms, &mut plan.of(&get.path, None), share).await?,
         };
         let _parsing = self.runtime.memory.to_parse(planned.memory_to_show(layout, &found)).await;
         self.answer(layout, planned, found, share)

@@ -4,6 +4,7 @@
 //! timer runs, so a lone request does not wait for others.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,7 +41,13 @@ pub(super) trait Gathered: Send + 'static {
 }
 
 /// The bundles that have not started yet.
-pub(super) struct Inbox<B>(Arc<Mutex<Vec<OpenBundle<B>>>>);
+pub(super) struct Inbox<B>(Arc<Waiting<B>>);
+
+struct Waiting<B> {
+    bundles: Mutex<Vec<OpenBundle<B>>>,
+    /// The bundle that started last had several keys.
+    was_shared: AtomicBool,
+}
 
 struct OpenBundle<B> {
     bundle: B,
@@ -49,16 +56,20 @@ struct OpenBundle<B> {
     leeway: Duration,
 }
 
-/// Whether the present task's request may share a bundle. A traced request goes alone, so that its trace has its calls.
-pub(super) fn may_gather(layout: &Layout, scope: &Scope) -> bool {
-    layout.state.features.level() >= BUNDLES_SINCE && !scope.is_traced()
-}
-
 impl<B: Gathered> Inbox<B> {
+    /// Whether a request goes through the inbox. A traced one does not, so that its trace has its calls. Nor does one
+    /// that is unlikely to find others there.
+    pub fn takes(&self, runtime: &Runtime, layout: &Layout, scope: &Scope) -> bool {
+        let expects_others = self.0.was_shared.load(Ordering::Relaxed)
+            || runtime.clients.are_several()
+            || runtime.instruments.gathers_long();
+        expects_others && layout.state.features.level() >= BUNDLES_SINCE && !scope.is_traced()
+    }
+
     pub fn add(&self, runtime: &Runtime, mut bundle: B) {
         let (keys, &mut CallTerms { at, deadline, .. }) = (bundle.keys(), bundle.terms());
         let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
-        let mut all = self.0.lock();
+        let mut all = self.0.bundles.lock();
         for open in all.iter_mut().rev().take(TRIED) {
             let apart = deadline.max(open.deadline) - deadline.min(open.deadline);
             if open.bundle.keys() + keys <= MAX_KEYS
@@ -77,10 +88,11 @@ impl<B: Gathered> Inbox<B> {
         all.push(OpenBundle { bundle, deadline, leeway: MAX_LEEWAY.min(left / DEADLINES_WITHIN) });
         if all.len() == 1 {
             drop(all);
-            let (all, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
+            let (waiting, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
             runtime.tasks.spawn_in(Scope::default(), async move {
                 others.await;
-                let all = std::mem::take(&mut *all.lock());
+                let all = std::mem::take(&mut *waiting.bundles.lock());
+                waiting.was_shared.store(all[0].bundle.keys() > 1, Ordering::Relaxed);
                 all.into_iter().for_each(|open| open.bundle.start());
             });
         }
@@ -89,6 +101,6 @@ impl<B: Gathered> Inbox<B> {
 
 impl<B> Default for Inbox<B> {
     fn default() -> Self {
-        Self(Arc::default())
+        Self(Arc::new(Waiting { bundles: Mutex::default(), was_shared: AtomicBool::new(false) }))
     }
 }

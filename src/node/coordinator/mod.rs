@@ -18,7 +18,6 @@ mod read;
 mod write;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -106,8 +105,6 @@ pub struct Coordinator {
     peers: Arc<Peers>,
     hedging: HedgeBudget,
     reads: Inbox<ReadBundle>,
-    /// The last bundle of reads had several.
-    were_reads_gathered: AtomicBool,
     writes: Inbox<WriteBundle>,
     queues: KeyQueues<WriteRound>,
     reach: Reach,
@@ -127,7 +124,6 @@ impl Coordinator {
             peers,
             hedging: HedgeBudget::default(),
             reads: Inbox::default(),
-            were_reads_gathered: AtomicBool::new(false),
             writes: Inbox::default(),
             queues: KeyQueues::default(),
             reach: Reach::new(parts),

@@ -37,7 +37,7 @@ use self::bundle::{Setback, Writing, begun, unbegun};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
-use crate::coordinator::inbox::{Gathered, may_gather};
+use crate::coordinator::inbox::Gathered;
 use crate::coordinator::{Coordinator, Reports, required_of};
 use crate::layout::Layout;
 use crate::operation::Write;
@@ -128,15 +128,11 @@ impl Coordinator {
             .writes
             .windows(2)
             .any(|two| two[0].write.terms.request_id != two[1].write.terms.request_id);
-        // A batch is a bundle already, and a large value would delay the others.
-        let is_small = |writing: &Writing| !writing.is_large();
-        if (is_forwarded || !is_batch)
-            && bundle.writes.iter().all(is_small)
-            && may_gather(layout, &scope)
-        {
-            self.writes.add(&self.runtime, bundle);
+        // A batch is a bundle already.
+        if is_batch && !is_forwarded {
+            bundle.start()
         } else {
-            bundle.start();
+            bundle.gather()
         }
         let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };
         let mut outcomes = Vec::with_capacity(awaited.len());
@@ -202,6 +198,17 @@ impl Gathered for WriteBundle {
 }
 
 impl WriteBundle {
+    /// Starts the bundle together with simultaneous ones. A large value would delay those.
+    fn gather(self) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let (inbox, runtime) = (&coordinator.writes, &coordinator.runtime);
+        let takes = |first: &Writing| inbox.takes(runtime, &self.layout, &first.scope);
+        match self.writes.first().is_some_and(takes) && !self.writes.iter().any(Writing::is_large) {
+            true => inbox.add(runtime, self),
+            false => self.start(),
+        }
+    }
+
     fn write_here(self) {
         self.spawn(|mut bundle| {
             Box::pin(async move {

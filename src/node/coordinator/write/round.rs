@@ -167,6 +167,12 @@ impl WriteBundle {
         ticket.wait(until).await;
         drop(waiting);
         let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
+        if followers.is_empty() && !joins_late && self.writes[0].left_rounds == 0 {
+            // Two overlapping batches leave many such writes, which can share a bundle again.
+            let mut writing = self.writes.remove(0);
+            (writing.ticket, writing.left_rounds) = (None, 1);
+            return self.with(vec![writing]).gather();
+        }
         self.share_deadline(&followers);
         self.look().await;
         if joins_late && let Some(Writing { ticket: Some(ticket), .. }) = self.writes.first() {
