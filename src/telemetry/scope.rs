@@ -99,6 +99,11 @@ impl Scope {
         PRESENT.scope(self, work)
     }
 
+    /// Like [`Self::run`], for work that does not wait.
+    pub fn enter<T>(self, work: impl FnOnce() -> T) -> T {
+        PRESENT.sync_scope(self, work)
+    }
+
     /// Begins a span for a part of the present task's work; `None` if its request is not traced.
     pub fn begin_span(begin: impl FnOnce(&Branch) -> Span) -> Option<Span> {
         PRESENT.try_with(|scope| scope.branch.as_deref().map(begin)).ok().flatten()

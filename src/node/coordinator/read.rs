@@ -16,7 +16,7 @@ use crate::coordinator::{Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailab
 use crate::layout::ReplicaSet;
 use crate::memory::Growing;
 use crate::peers::calls::{CallTerms, PeerFailure};
-use crate::reach::{Answered, Calls};
+use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
@@ -244,6 +244,10 @@ impl<D: Fetched> Reading<'_, D> {
         }
     }
 
+    fn request_id(&self) -> Option<&RequestId> {
+        self.client.as_ref().map(|client| &client.request_id)
+    }
+
     /// Whether the result lacks a demanded version. An old version is assumed purged only if all replicas responded
     /// themselves, because a fallback knows nothing of their purges.
     fn lacks_its_demand(&self) -> bool {
@@ -321,7 +325,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let want = if let Purpose::Ask(want) = purpose { want } else { Want::Full };
         let request =
             D::request(reading.subject, set.vnode_at(replica), want, set.is_stand_in(replica))
-                .of(reading.client.as_ref().map(|client| &client.request_id));
+                .of(reading.request_id());
         match purpose {
             Purpose::AskAlone => self.calls.ask_alone(peer, call, request),
             _ => self.calls.ask(peer, call, request),
@@ -335,7 +339,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let Some(spare) = reading.set.spares().get(reading.replaced.len()) else { return false };
         reading.replaced.push(replica);
         let request = D::request(reading.subject, reading.set.vnode, Want::Full, true);
-        self.calls.ask_alone(spare, call, request);
+        self.calls.ask_alone(spare, call, request.of(reading.request_id()));
         true
     }
 
@@ -352,7 +356,12 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let Some(merged) = reading.core.merged() else { return };
         let (path, mut record) = merged.repair(reading.subject).expect("only records repair");
         record.record = self.coordinator.runtime.memory.clients.count(record.record);
-        self.calls.give((&reading.set, replica), call, path, record);
+        let to = (&*reading.set, replica);
+        self.calls.ask_replica(
+            to,
+            call,
+            Question::merge(to, path, record).of(reading.request_id()),
+        );
     }
 
     fn take(&mut self, call: ReadCall, answer: Answered) {
@@ -473,7 +482,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
             for &replica in stale {
                 let (attempt, purpose) = (reading.attempt, Purpose::Repair);
                 let call = ReadCall { reading: index, attempt, replica, purpose };
-                self.calls.give((set, replica), call, path.clone(), record.clone());
+                let merge = Question::merge((set, replica), path.clone(), record.clone());
+                self.calls.ask_replica((set, replica), call, merge.of(reading.request_id()));
             }
         }
         let reached = reading.reports.reached(set, finished.got, reading.required);

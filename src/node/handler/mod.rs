@@ -17,12 +17,12 @@ use self::callers::{check_caller, is_stranger};
 use crate::Node;
 use crate::greeting::Greetings;
 use crate::peers::ThisNode;
-use crate::peers::calls::{CallTerms, deadline_of};
+use crate::peers::calls::{CallTerms, deadline_of, narrowed};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
-    Answer, Aside, Asker, Bundle, BundleForm, Envelope, Gossip, KeyAnswer, Mark, Refusal, Reply,
-    Request, decode_with, encode, encode_with,
+    Answer, Aside, Asker, BundleForm, Envelope, Gossip, KeyAnswer, Mark, Refusal, Reply, Request,
+    decode_with, encode, encode_with,
 };
 use starling_peer::{Caller, Handler, Lane};
 use starling_protocol::cluster::{Standing, StateStamp};
@@ -140,19 +140,6 @@ fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>
     Some(span)
 }
 
-/// The scope of the clients' requests that have caused a peer's request.
-fn scope_of(envelope: &Envelope, span: Option<&Span>) -> Scope {
-    let scope = Scope::new(envelope.request_id.clone(), span);
-    match &envelope.request {
-        Request::Bundle(Bundle { requests, .. })
-            if requests.iter().any(|it| it.request_id.is_some()) =>
-        {
-            scope.of_requests(requests.iter().filter_map(|it| it.request_id.clone()).collect())
-        }
-        _ => scope,
-    }
-}
-
 impl Node {
     /// Handles a request, in the scope of the client's request that caused it, if any.
     async fn reply(self: &Arc<Self>, caller: &Caller, request: &[u8]) -> Reply {
@@ -165,7 +152,8 @@ impl Node {
         let form;
         (envelope.request, form) = envelope.request.bundled()?;
         let span = begin_span(&self.runtime, &envelope, aside.trace);
-        let scope = scope_of(&envelope, span.as_ref());
+        let scope =
+            narrowed(Scope::new(envelope.request_id.clone(), span.as_ref()), &envelope.request);
         let reply = scope.run(self.reply_to((envelope, form), caller, aside)).await;
         if let (Some(mut span), Err(refusal)) = (span, &reply) {
             span.fail("refused");

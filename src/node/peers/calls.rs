@@ -218,7 +218,9 @@ impl Peers {
                 "ok"
             }
             Err(failure) => {
-                tracing::debug!(peer = %peer.id, request = name, %failure, "a call failed");
+                narrowed(Scope::present(), &outgoing.request).enter(
+                    || tracing::debug!(peer = %peer.id, request = name, %failure, "a call failed"),
+                );
                 failure.name()
             }
         };
@@ -386,6 +388,16 @@ impl Peers {
                 Err(PeerFailure::Refused(refusal))
             }
         }
+    }
+}
+
+/// Makes a scope name exactly the clients' requests that a bundle is for.
+pub fn narrowed(scope: Scope, request: &Request) -> Scope {
+    match request {
+        Request::Bundle(bundle) if bundle.requests.iter().any(|it| it.request_id.is_some()) => {
+            scope.of_requests(bundle.request_ids())
+        }
+        _ => scope,
     }
 }
 

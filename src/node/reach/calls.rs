@@ -82,27 +82,36 @@ enum Packing {
 /// A request for [`Calls`].
 pub enum Question {
     Key(KeyRequest),
-    Other(Request),
+    /// With the client's request, if it is not the one of the calls.
+    Other(Request, Option<RequestId>),
 }
 
 impl Question {
     /// Names the client's request, if the calls are for several.
     #[must_use]
     pub fn of(mut self, client: Option<&RequestId>) -> Self {
-        if let Self::Key(request) = &mut self {
-            request.request_id = client.cloned();
-        }
+        let (Self::Key(KeyRequest { request_id, .. }) | Self::Other(_, request_id)) = &mut self;
+        *request_id = client.cloned();
         self
+    }
+
+    /// Asks a replica to merge a record.
+    pub fn merge(
+        (set, replica): (&ReplicaSet, ReplicaIndex),
+        path: KeyPath,
+        record: Carried,
+    ) -> Self {
+        KeyAsk::Merge { path, table: set.vnode_at(replica).table, record }.into()
     }
 
     /// How the question shares a message, and its size there. `None` if it goes alone.
     fn packing(&self) -> Option<(Packing, usize)> {
         let ask = match self {
             Self::Key(request) => &request.ask,
-            Self::Other(list @ Request::List(ask)) => {
+            Self::Other(list @ Request::List(ask), _) => {
                 return Some((Packing::List(ask.vnodes.first()?.0.table), list.length()));
             }
-            Self::Other(_) => return None,
+            Self::Other(..) => return None,
         };
         let is_read = match ask {
             KeyAsk::Read { part: Part::Outline, .. } | KeyAsk::Turn { is_over: true, .. } => {
@@ -121,7 +130,10 @@ impl Question {
                 let bundle = Bundle { requests: vec![request], may_wait: true };
                 call_bundle(peers, terms, peer, bundle).await.swap_remove(0)
             }
-            Self::Other(request) => Box::pin(call(peers, terms, peer, request)).await,
+            Self::Other(request, own) => {
+                let request_id = own.or_else(|| terms.request_id.clone());
+                Box::pin(peers.call(&terms.at, peer, request, terms.deadline, request_id)).await
+            }
         }
     }
 }
@@ -134,7 +146,7 @@ impl From<KeyAsk> for Question {
 
 impl From<Request> for Question {
     fn from(request: Request) -> Self {
-        Self::Other(request)
+        Self::Other(request, None)
     }
 }
 
@@ -173,7 +185,7 @@ impl<T: Send + 'static> Calls<T> {
         message.tags.push(tag);
         match question {
             Question::Key(request) => message.keys.push(request),
-            Question::Other(request) => message.lists.push(request),
+            Question::Other(request, _) => message.lists.push(request),
         }
     }
 
@@ -192,8 +204,7 @@ impl<T: Send + 'static> Calls<T> {
         path: KeyPath,
         record: Carried,
     ) {
-        let table = to.0.vnode_at(to.1).table;
-        self.ask_replica(to, tag, KeyAsk::Merge { path, table, record }.into());
+        self.ask_replica(to, tag, Question::merge(to, path, record));
     }
 
     /// Like [`Self::ask`]. A replica that a transition has just added may not serve yet, so it is asked again until the

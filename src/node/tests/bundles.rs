@@ -176,3 +176,53 @@ async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time(
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_always_slow_holds_up_only_the_writes_that_need_it() {
+    let (world, keys) = (started(World::new(3)).await, keys(30));
+    world.network.delay(&address(3), &address(1), 50 * HOP..=50 * HOP);
+    // Node 1 learns how long node 3 usually takes.
+    for _ in 0..140 {
+        world.get_at(1, &keys[0], Level::All).await.unwrap();
+    }
+    let begun = Instant::now();
+    let write = async |(number, key)| {
+        put(&world, (number, key), false).ok().await;
+        assert!(!is_first(&world, 2, key) || begun.elapsed() < 10 * HOP, "{:?}", begun.elapsed());
+    };
+    join_all(keys.iter().enumerate().map(write)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_write_that_waits_for_its_turn_holds_up_no_other() {
+    let world = started(World::new(3)).await;
+    let mut keys = keys(60);
+    keys.retain(|key| is_first(&world, 2, key));
+    let (blocked, lost) = (&keys[keys.len() / 2], RequestId::from_random(1));
+    assert!(world.member(2).node.replica.turns.take_free([blocked], &lost)[0]);
+    let begun = Instant::now();
+    let write = async |(number, key)| {
+        put(&world, (number, key), true).ok().await;
+        assert_eq!(begun.elapsed() > 20 * HOP, key == blocked, "{:?}", begun.elapsed());
+    };
+    join_all(keys.iter().enumerate().map(write)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sloppy_writes_turn_from_a_silent_replica_to_a_fallback() {
+    let mut world = started(World::new(4)).await;
+    world.stop(3).await;
+    sleep(Duration::from_secs(10)).await;
+    let mut keys = keys(200);
+    keys.retain(|key| {
+        is_first(&world, 1, key) && !world.member(1).node.place_of(key).unwrap().1.contains(&id(4))
+    });
+    silence(&world, 2);
+    let begun = Instant::now();
+    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).sloppy().ok())).await;
+    assert!(
+        keys.len() > 1 && begun.elapsed() < Duration::from_millis(300),
+        "{:?}",
+        begun.elapsed()
+    );
+}

@@ -66,6 +66,11 @@ impl Bundle {
         })
     }
 
+    /// The clients' requests that it names. Empty if it is for the request in the envelope.
+    pub fn request_ids(&self) -> Vec<RequestId> {
+        self.requests.iter().filter_map(|request| request.request_id.clone()).collect()
+    }
+
     /// Whether it asks for stored data. The requests of one step either all do, or none does.
     pub fn is_read(&self) -> bool {
         matches!(self.name(), "read" | "turn")

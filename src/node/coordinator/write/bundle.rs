@@ -17,7 +17,7 @@ use crate::peers::calls::CallTerms;
 use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{KeyAsk, WriteFailure};
+use starling_peer::messages::WriteFailure;
 use starling_protocol::causality::{Receipt, Record, Session, Summary};
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
@@ -60,9 +60,11 @@ pub(super) struct Writing {
     pub is_document: bool,
     /// The request has other writes too, so the limit on requests does not bound the memory of such writes.
     pub is_of_batch: bool,
+    /// The write was forwarded in one message with other requests' keys, whose responses wait for its own.
+    pub has_companions: bool,
     pub set: ReplicaSet,
-    /// `None` once the client has its response.
-    pub client: Option<oneshot::Sender<WriteOutcome>>,
+    /// `None` once the client has its response. It gets no outcome if it has to forward the write again, alone.
+    pub client: Option<oneshot::Sender<Option<WriteOutcome>>>,
     pub search: MinterSearch,
     pub turn: WriteTurn,
     /// The next round of the key waits until this is dropped.
@@ -162,7 +164,7 @@ impl WriteBundle {
         mut write: Write,
         (is_of_batch, is_forwarded): (bool, bool),
         scope: &Scope,
-        client: oneshot::Sender<WriteOutcome>,
+        client: oneshot::Sender<Option<WriteOutcome>>,
     ) -> Result<Level, OperationError> {
         let Self { coordinator, layout, .. } = &*self;
         let bucket = coordinator.layout.bucket_settings(layout, &write.mutation.path.bucket);
@@ -186,6 +188,7 @@ impl WriteBundle {
         self.writes.push(Writing {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
             is_of_batch,
+            has_companions: false,
             is_forwarded,
             scope: scope.clone().of_request(write.terms.request_id.clone()),
             write,
@@ -231,9 +234,9 @@ impl WriteBundle {
     }
 
     /// A request to a replica on behalf of a write.
-    pub(super) fn question(&self, writing: &Writing, ask: KeyAsk) -> Question {
+    pub(super) fn question(&self, writing: &Writing, ask: impl Into<Question>) -> Question {
         let own = &writing.write.terms.request_id;
-        Question::from(ask)
+        ask.into()
             .of((self.is_gathered || Some(own) != self.terms.request_id.as_ref()).then_some(own))
     }
 
@@ -278,7 +281,7 @@ impl WriteBundle {
     /// Whether this bundle may block, which requires that it has only one write. Two larger bundles could deadlock,
     /// each holding a turn that the other needs.
     pub fn may_wait(&self) -> bool {
-        self.writes.len() == 1
+        matches!(&self.writes[..], [only] if !only.has_companions)
     }
 }
 
@@ -313,7 +316,7 @@ impl Writing {
     /// Responds to the client, at most once. The write continues even if the client has disconnected.
     pub fn answer(&mut self, outcome: WriteOutcome) {
         if let Some(client) = self.client.take() {
-            drop(client.send(outcome));
+            drop(client.send(Some(outcome)));
         }
     }
 }

@@ -172,6 +172,9 @@ impl WriteBundle {
                 writing.search.clock_ms = Some(theirs_ms);
                 return writing.setback = Some(Setback::Again);
             }
+            Err(PeerFailure::Refused(Refusal::Later)) => {
+                return writing.setback = Some(Setback::MustWait);
+            }
             Err(failure) if failure.is_out_of_reach() => {
                 return writing.pass_minter(ReplicaOutcome::Down, None);
             }

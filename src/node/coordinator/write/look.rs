@@ -33,6 +33,9 @@ const END_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum time reserved for an error to travel back to the forwarding node.
 const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
+/// How long writes that have their turns and heads wait for the rest of their bundle.
+const READY_WAIT: Duration = Duration::from_millis(5);
+
 /// The read before a write.
 #[derive(Clone, Default)]
 pub(super) struct Look {
@@ -77,10 +80,14 @@ impl WriteBundle {
     }
 
     /// Gets each write its turn and its heads. A write whose turn has not come within half of its time goes on without
-    /// one. If a replica is slower than usual, the writes that don't wait for it go on in a bundle of their own.
+    /// one. If a replica is slow, the writes that don't wait for it go on in a bundle of their own.
     pub(super) async fn look(&mut self) {
         let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
-        let new_calls = |it: &Self| Calls::new(&coordinator.peers, it.half_time(), it.writes.len());
+        let new_calls = |it: &Self| {
+            // Calls about one key may wait.
+            let keys = if it.may_wait() { 1 } else { it.writes.len().max(2) };
+            Calls::new(&coordinator.peers, it.half_time(), keys)
+        };
         let mut open = LookCalls { calls: new_calls(self), usual: Duration::ZERO };
         let vnodes = coordinator.replica.vnodes.view();
         for index in 0..self.writes.len() {
@@ -97,28 +104,31 @@ impl WriteBundle {
         }
         drop(vnodes);
         coordinator.hedging.earn(self.writes.len());
-        let mut checked: Option<Instant> = None;
+        let (mut checked, mut ready_until): (Option<Instant>, Option<Instant>) = (None, None);
         loop {
             if self.take_own_turns().await || (checked.is_some() && open.calls.is_empty()) {
                 open.calls = new_calls(self);
             }
             (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
-            let is_planted = self.is_gathered
-                && coordinator.runtime.instruments.has(PlantedBug::BundleSharesRead);
-            if is_planted && self.writes.iter().any(|writing| !writing.look.is_waiting) {
+            let ready = self.writes.iter().filter(|writing| !writing.look.is_waiting).count();
+            let is_planted = coordinator.runtime.instruments.has(PlantedBug::BundleSharesRead);
+            if is_planted && self.is_gathered && ready > 0 {
                 return self.part_with_setbacks();
             }
-            if !self.writes.iter().any(|writing| writing.look.is_waiting) {
+            if ready == self.writes.len() {
                 break;
             }
-            if checked.is_some() {
-                self.let_ready_writes_go();
+            let mut until = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
+            let check_at = until;
+            if ready > 0 {
+                until = until.min(*ready_until.get_or_insert_with(|| Instant::now() + READY_WAIT));
             }
-            let check_at = checked.map_or(begun + open.usual, |at| at + FAIL_OVER_AFTER);
-            let mut next = open.calls.next_until(check_at).await;
-            if next.is_none() {
+            let mut next = open.calls.next_until(until).await;
+            if next.is_none() && (until == check_at || open.calls.is_empty()) {
                 self.check_silent(&mut open, checked.is_none());
                 checked = Some(Instant::now());
+            } else if next.is_none() {
+                self.let_ready_writes_go();
             }
             while let Some(((number, replica), answer)) = next {
                 if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.look.number) {
@@ -165,13 +175,18 @@ impl WriteBundle {
     }
 
     /// Once a write has its turn, asks as many replicas for their heads as its level still needs. `distrusts_open`
-    /// leaves the replicas that have yet to respond out of that count.
+    /// leaves the replicas that have yet to respond out of that count. Fallbacks are left to the read driver.
     fn ask_for_heads(&mut self, index: usize, open: &mut LookCalls, distrusts_open: bool) {
         let writing = &self.writes[index];
         let Writing { set, look, turn, setback, .. } = writing;
         let awaits_turn = matches!(turn, WriteTurn::Asked(_) | WriteTurn::Due);
         let (mut asked, mut is_waiting) = (look.asked, awaits_turn);
-        if !awaits_turn && setback.is_none() && !self.has_read(writing, look.heard) {
+        let has_stand_ins = writing.is_sloppy && set.indices().any(|replica| !set.is_up(replica));
+        if !awaits_turn
+            && !has_stand_ins
+            && setback.is_none()
+            && !self.has_read(writing, look.heard)
+        {
             let pending = |it: &ReplicaIndex| look.asked.has(*it) && !look.ended.has(*it);
             let mut expected = look.heard;
             set.indices()

@@ -68,7 +68,8 @@ impl Coordinator {
         };
         let _serving = self.runtime.clients.serve_timed();
         let outcomes = self.coordinate(&layout, writes, false).await;
-        outcomes.into_iter().map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
+        let outcomes = outcomes.into_iter().map(|it| it.expect("no client's write is sent back"));
+        outcomes.map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
     }
 
     /// Writes keys that another node has forwarded in one message.
@@ -81,7 +82,7 @@ impl Coordinator {
             Ok(layout) => layout,
             Err(refusal) => return vec![Err(refusal); writes.len()],
         };
-        let result_of = |outcome: WriteOutcome| match outcome {
+        let result_of = |outcome: Option<WriteOutcome>| match outcome.ok_or(Refusal::Later)? {
             // The epoch changed before the mint. Tell the forwarding node to retry in the new epoch.
             Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
                 Err(Refusal::StaleEpoch)
@@ -96,13 +97,13 @@ impl Coordinator {
     }
 
     /// Starts a bundle, and waits for the outcome of each write. The outcomes arrive by the deadline, unless a disk
-    /// hangs.
+    /// hangs. A write with companions has none if it would have had to wait.
     async fn coordinate(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         writes: Vec<Write>,
         is_forwarded: bool,
-    ) -> Vec<WriteOutcome> {
+    ) -> Vec<Option<WriteOutcome>> {
         let Some(first) = writes.iter().min_by_key(|write| write.terms.deadline) else {
             return Vec::new();
         };
@@ -128,6 +129,10 @@ impl Coordinator {
             .writes
             .windows(2)
             .any(|two| two[0].write.terms.request_id != two[1].write.terms.request_id);
+        if bundle.is_gathered && bundle.writes.windows(2).any(|two| two[0].path() != two[1].path())
+        {
+            bundle.writes.iter_mut().for_each(|writing| writing.has_companions = true);
+        }
         // A batch is a bundle already.
         if is_batch && !is_forwarded {
             bundle.start()
@@ -138,20 +143,24 @@ impl Coordinator {
         let mut outcomes = Vec::with_capacity(awaited.len());
         for awaited in awaited {
             outcomes.push(match awaited {
-                Err(error) => Err(unbegun(error)),
+                Err(error) => Some(Err(unbegun(error))),
                 Ok((path, level, outcome)) => match timeout_at(until, outcome).await {
                     Ok(Ok(outcome)) => outcome,
                     Ok(Err(_)) => {
                         let message =
                             "the write ended unexpectedly; see the log of the node".into();
-                        Err(begun(OperationError::Internal { message, maybe_applied: true }))
+                        Some(Err(begun(OperationError::Internal { message, maybe_applied: true })))
                     }
                     Err(_) => {
                         let set = layout.replica_set(&path);
                         let required = required_of(&set.write_quorums(level));
                         let reached = Reports::new(&set).reached(&set, 0, required);
                         let (maybe_applied, context) = (true, None);
-                        Err(begun(OperationError::Timeout { reached, maybe_applied, context }))
+                        Some(Err(begun(OperationError::Timeout {
+                            reached,
+                            maybe_applied,
+                            context,
+                        })))
                     }
                 },
             });
@@ -251,6 +260,9 @@ impl WriteBundle {
                 Setback::LeftRound => self.start_again(writing),
                 _ if may_start_over && !writing.is_forwarded => later.push(writing),
                 Setback::Closed => later.push(writing),
+                Setback::MustWait if writing.has_companions => {
+                    writing.client.take().into_iter().for_each(|client| drop(client.send(None)));
+                }
                 Setback::MustWait => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
                 Setback::NoMinter => {

@@ -38,7 +38,11 @@ impl WriteBundle {
         }
         let (path, table) = (writing.path().clone(), set.vnode.table);
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
-        calls.ask(minter, (), KeyAsk::Read { path, table, part: Part::Digest });
+        calls.ask(
+            minter,
+            (),
+            self.question(writing, KeyAsk::Read { path, table, part: Part::Digest }),
+        );
         // Keep a minter that is slow but live. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;
         while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {

@@ -15,11 +15,11 @@ use crate::coordinator::write::mint::NewVersion;
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
 use crate::peers::calls::PeerFailure;
-use crate::reach::{Answered, Calls, RecordSource};
+use crate::reach::{Answered, Calls, Question, RecordSource};
 use crate::replica::edit::Committing;
 use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Carried, KeyAsk, Refusal, Request};
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
 use starling_protocol::causality::{
     Context, ContextToken, Liveness, Summary, token_cover_after_write,
 };
@@ -190,13 +190,14 @@ impl<'a> Sends<'a> {
                 reports.set(replica, ReplicaOutcome::Timeout);
                 if !(self.is_first && set.local == Some(replica)) {
                     let (path, record) = (writing.path().clone(), version.stored.clone());
-                    let table = set.vnode_at(replica).table;
-                    let merge =
-                        self.bundle.question(writing, KeyAsk::Merge { path, table, record });
+                    let merge = self
+                        .bundle
+                        .question(writing, Question::merge((set, replica), path, record));
                     self.calls.ask_replica((set, replica), call, merge);
                 }
             } else if let Some(fallback) = fallbacks.pop_front() {
-                self.calls.ask(&fallback, call, hint_for(writing, replica, &version.stored));
+                let hint = hint_for(writing, replica, &version.stored);
+                self.calls.ask(&fallback, call, self.bundle.question(writing, hint));
             } else {
                 hopeless.insert(replica);
             }
@@ -270,7 +271,7 @@ impl<'a> Sends<'a> {
         match self.copies[write].fallbacks.pop_front() {
             Some(fallback) => {
                 let hint = hint_for(writing, replica, &self.versions[write].stored);
-                self.calls.ask(&fallback, second, hint);
+                self.calls.ask(&fallback, second, self.bundle.question(writing, hint));
             }
             None => self.count(write, replica, Err(failure)),
         }
