@@ -187,7 +187,7 @@ pub enum PlantedBug {
     BundleSharesRead,
     /// All writes of a gathered bundle are acknowledged once one of them has reached its level.
     BundleSharesAcknowledgement,
-    /// Requests with any deadlines are gathered, and the latest holds for all.
+    /// Requests with any deadlines are gathered, and the latest holds for all. A node test covers this bug.
     DeadlinesBundled,
     /// A write of a document replaces versions whose contents its minter has not merged.
     UnjoinedVersionsReplaced,
@@ -364,7 +364,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 37] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -402,7 +402,6 @@ impl PlantedBug {
         Self::RoundSharesContext,
         Self::BundleSharesRead,
         Self::BundleSharesAcknowledgement,
-        Self::DeadlinesBundled,
     ];
 }
 

@@ -1,6 +1,7 @@
-//! Batches: some keys are read and others written, in one request.
+//! Batches: some keys are read and others written, in one request or in simultaneous ones.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use super::{Client, ClientAnswer, NoAnswer, Sending};
 use crate::history::{Claim, ClientOutcome, Request};
@@ -27,14 +28,17 @@ struct Part {
 
 impl Client {
     /// Sends a batch with the step's key and several others. A write with an `Idempotency-Key` is retried individually
-    /// if its outcome is unknown.
+    /// if its outcome is unknown. Half of the time, each operation is a request of its own, and the node gathers them.
     pub(super) async fn batch(&mut self, step: &Step) {
         let parts: Vec<Part> = (0..KEYS).map(|i| self.part(step, i)).collect();
-        let first = parts[0].number;
+        let (first, is_one_request) = (parts[0].number, step.key.is_multiple_of(2));
         let (mut gets, mut writes) = (Vec::new(), Vec::new());
         for Part { number, step, sending } in &parts {
-            let (path, terms) = (self.world.path(step.key), self.terms(step, first));
-            self.world.history.add_to_batch(first, path.clone(), *number);
+            let request = if is_one_request { first } else { *number };
+            let (path, terms) = (self.world.path(step.key), self.terms(step, request));
+            if is_one_request {
+                self.world.history.add_to_batch(first, path.clone(), *number);
+            }
             match sending {
                 None => gets.push(Get { path, version: None, with_bodies: true, terms }),
                 Some(sending) => {
@@ -49,7 +53,13 @@ impl Client {
         let answer = self.send(step, first, move |node| {
             Box::pin(async move {
                 let knows_names = node.cluster().is_ok_and(|cluster| cluster.feature_level > 0);
-                let (read, wrote) = tokio::join!(node.get_all(gets), node.write_all(writes));
+                let (read, wrote) = match is_one_request {
+                    true => tokio::join!(node.get_all(gets), node.write_all(writes)),
+                    false => tokio::join!(
+                        join_all(gets.into_iter().map(|get| node.get(get))),
+                        join_all(writes.into_iter().map(|write| node.write(write))),
+                    ),
+                };
                 ClientAnswer::Done { read, wrote, knows_names }
             })
         });
