@@ -47,7 +47,7 @@ fn is_first(world: &World, i: usize, key: &KeyPath) -> bool {
 
 fn silence(world: &World, i: usize) {
     let long = Duration::from_secs(60);
-    (1..=3).for_each(|other| world.network.delay(&address(i), &address(other), long..=long));
+    (1..=4).for_each(|other| world.network.delay(&address(i), &address(other), long..=long));
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,7 +163,7 @@ async fn of_simultaneous_conditional_writes_one_wins_for_each_key() {
 #[tokio::test(start_paused = true)]
 async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time() {
     needs_rule(PlantedBug::DeadlinesBundled, async |world| {
-        let (keys, node) = (keys(2), &world.member(1).node);
+        let (keys, node) = (keys(3), &world.member(1).node);
         let place = Place::new(node.place_of(&keys[1]).unwrap().0, keys[1].clone());
         let held = node.replica.locks.lock(place.key()).await;
         let hasty = put(&world, (1, &keys[1]), false).within(Duration::from_millis(100)).send();
@@ -171,7 +171,9 @@ async fn a_write_is_not_minted_after_its_deadline_because_another_has_more_time(
             sleep(Duration::from_secs(1)).await;
             drop(held);
         };
-        let (_, hasty, ()) = tokio::join!(put(&world, (0, &keys[0]), false).ok(), hasty, release);
+        // The first request of an idle node goes alone.
+        let [first, patient] = [0, 2].map(|at| put(&world, (at, &keys[at]), false).ok());
+        let (_, _, hasty, ()) = tokio::join!(biased; first, patient, hasty, release);
         hasty.is_err() && world.stored(1, &keys[1]).is_none()
     })
     .await;
@@ -211,17 +213,18 @@ async fn a_forwarded_write_that_waits_for_its_turn_holds_up_no_other() {
 #[tokio::test(start_paused = true)]
 async fn sloppy_writes_turn_from_a_silent_replica_to_a_fallback() {
     let mut world = started(World::new(4)).await;
-    world.stop(3).await;
-    sleep(Duration::from_secs(10)).await;
+    let replicas = |key: &KeyPath| world.member(1).node.place_of(key).expect("it serves").1;
     let mut keys = keys(200);
-    keys.retain(|key| {
-        is_first(&world, 1, key) && !world.member(1).node.place_of(key).unwrap().1.contains(&id(4))
-    });
-    silence(&world, 2);
+    let set = replicas(&keys[0]);
+    keys.retain(|key| replicas(key) == set);
+    let [minter, silent, down] = [0, 1, 2].map(|at| (1..=4).find(|i| id(*i) == set[at]).unwrap());
+    world.stop(down).await;
+    sleep(Duration::from_secs(10)).await;
+    silence(&world, silent);
     let begun = Instant::now();
-    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).sloppy().ok())).await;
+    join_all(keys.iter().map(|key| world.put(minter, key, "v").sloppy().ok())).await;
     assert!(
-        keys.len() > 1 && begun.elapsed() < Duration::from_millis(300),
+        keys.len() > 2 && begun.elapsed() < Duration::from_millis(300),
         "{:?}",
         begun.elapsed()
     );
