@@ -185,7 +185,8 @@ pub enum PlantedBug {
     RunningReadJoined,
     /// All writes of a gathered bundle go on once one of them has read enough.
     BundleSharesRead,
-    /// All writes of a gathered bundle are acknowledged once one of them has reached its level.
+    /// All writes of a gathered bundle are acknowledged once one of them has reached its level. A node test covers this
+    /// bug.
     BundleSharesAcknowledgement,
     /// Requests with any deadlines are gathered, and the latest holds for all. A node test covers this bug.
     DeadlinesBundled,
@@ -364,7 +365,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 36] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -401,7 +402,6 @@ impl PlantedBug {
         Self::StopConfirmedFromDisk,
         Self::RoundSharesContext,
         Self::BundleSharesRead,
-        Self::BundleSharesAcknowledgement,
     ];
 }
 

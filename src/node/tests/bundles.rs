@@ -229,3 +229,18 @@ async fn sloppy_writes_turn_from_a_silent_replica_to_a_fallback() {
         begun.elapsed()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_not_acknowledged_because_another_has_reached_its_level() {
+    needs_rule(PlantedBug::BundleSharesAcknowledgement, async |world| {
+        let keys = keys(3);
+        silence(&world, 3);
+        let write = |at: usize, level| {
+            put(&world, (at, &keys[at]), false).seen_nothing().level(level).send()
+        };
+        let (_, one, all) =
+            tokio::join!(biased; write(0, Level::One), write(1, Level::One), write(2, Level::All));
+        one.is_ok() && all.is_err()
+    })
+    .await;
+}
