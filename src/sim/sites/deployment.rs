@@ -173,6 +173,9 @@ impl Deployment {
     pub fn roll_back(&self, site: usize, snapshots: Vec<MemoryStore>) {
         self.worlds[site].observer.roll_back(&snapshots);
         snapshots.into_iter().enumerate().for_each(|(number, it)| self.restore(site, number, it));
+        // Late messages arrive while all machines are off. No connection outlives the restore, so none may tell the
+        // restored nodes of their future.
+        self.worlds[site].common.network.hurry();
     }
 
     /// Waits until a site has stored that it was rolled back. If a node looks older than its peers, that begins an era.
