@@ -175,8 +175,9 @@ async fn damage_block(site: &mut Site) -> usize {
     site.resume(0).await;
     let mut damaged = 0;
     for key in 0..KEYS {
-        let read = site.cluster.ask(0, Request::get(format!("/v1/kv/carts/{key}"))).await;
-        damaged += usize::from(read.status != 200);
+        let read = || site.cluster.ask(0, Request::get(format!("/v1/kv/carts/{key}")));
+        // A read is also refused if the node finds the damage of the previous key meanwhile.
+        damaged += usize::from(read().await.status != 200 && read().await.status != 200);
     }
     assert!(damaged > 0, "the damage has hit no key");
     damaged
