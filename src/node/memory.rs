@@ -86,6 +86,11 @@ impl Memory {
         waiting(&self.clients) + waiting(&self.writes)
     }
 
+    /// How many requests wait until others have parsed their documents.
+    pub fn waiting_to_parse(&self) -> usize {
+        self.parsing.waiting.load(Ordering::Relaxed)
+    }
+
     /// How many bytes are held now.
     pub fn held_bytes(&self) -> usize {
         let all = [&self.clients, &self.writes, &self.peers, &self.rows, &self.parsing];

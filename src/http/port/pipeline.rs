@@ -131,7 +131,7 @@ impl App {
     }
 
     fn admit(&self, kind: RouteKind) -> Result<Option<Permit<'_>>, Failure> {
-        let idle = self.service.memory().waiting();
+        let idle = self.service.memory().into();
         let admitted = match kind {
             // An overloaded node must still report its health and metrics, and replicate its writes to other sites.
             RouteKind::Operations | RouteKind::Replication => return Ok(None),

@@ -39,7 +39,7 @@ impl App {
         mut stream: Pin<&mut impl AsyncWrite>,
         cx: &mut Context<'_>,
     ) -> io::Result<bool> {
-        let Some(limit) = self.admission.exceeded(self.service.memory().waiting()) else {
+        let Some(limit) = self.admission.exceeded(self.service.memory().into()) else {
             return Ok(false);
         };
         let Some(kind) = simple_kind(came) else { return Ok(false) };

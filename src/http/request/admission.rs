@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use starling_node::memory::Memory;
+
 /// How often the limit is set.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How often the requests in flight are counted in each interval.
@@ -72,6 +74,21 @@ impl Drop for Permit<'_> {
     }
 }
 
+/// Admitted requests that wait in a queue of their own. Its length does not delay other requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Idle {
+    /// These count towards no limit.
+    for_memory: usize,
+    /// These count only towards `max_requests`, which bounds the memory of their texts.
+    for_parsing: usize,
+}
+
+impl From<&Memory> for Idle {
+    fn from(memory: &Memory) -> Self {
+        Self { for_memory: memory.waiting(), for_parsing: memory.waiting_to_parse() }
+    }
+}
+
 /// How busy a node is.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
@@ -92,29 +109,32 @@ impl Admission {
         }
     }
 
-    /// Admits a key request, or fails with the current concurrency limit. `idle` is the number of admitted requests
-    /// that are waiting for memory. Those requests don't count towards the limit.
-    pub(crate) fn admit(&self, idle: usize) -> Result<Permit<'_>, usize> {
+    /// Admits a key request, or fails with the current concurrency limit.
+    pub(crate) fn admit(&self, idle: Idle) -> Result<Permit<'_>, usize> {
         self.admit_within(self.limit.load(Ordering::Relaxed), idle)
     }
 
     /// Like `admit`, but checks against `max_requests` instead of the adaptive limit. Used for requests that must be
     /// served even while key requests are rejected.
-    pub(crate) fn admit_first(&self, idle: usize) -> Result<Permit<'_>, usize> {
+    pub(crate) fn admit_first(&self, idle: Idle) -> Result<Permit<'_>, usize> {
         self.admit_within(self.max_requests, idle)
     }
 
     /// The present limit, if a request for a key would be refused now.
-    pub(crate) fn exceeded(&self, idle: usize) -> Option<usize> {
+    pub(crate) fn exceeded(&self, idle: Idle) -> Option<usize> {
         let limit = self.limit.load(Ordering::Relaxed);
-        (self.in_flight.load(Ordering::Relaxed) >= limit + idle).then_some(limit)
+        (self.in_flight.load(Ordering::Relaxed) >= self.places(limit, idle)).then_some(limit)
     }
 
-    fn admit_within(&self, limit: usize, idle: usize) -> Result<Permit<'_>, usize> {
+    fn admit_within(&self, limit: usize, idle: Idle) -> Result<Permit<'_>, usize> {
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
         // If the request is rejected, dropping the permit undoes the increment above.
         let permit = Permit { in_flight: &self.in_flight, before };
-        if before < limit + idle { Ok(permit) } else { Err(limit) }
+        if before < self.places(limit, idle) { Ok(permit) } else { Err(limit) }
+    }
+
+    fn places(&self, limit: usize, idle: Idle) -> usize {
+        (limit + idle.for_parsing).min(self.max_requests) + idle.for_memory
     }
 
     /// Records a successful request's latency. `before` is the number of requests that were in flight when it was
@@ -252,6 +272,7 @@ mod tests {
 
     const MAX: usize = 1_024;
     const MANY: usize = 100;
+    const NONE: Idle = Idle { for_memory: 0, for_parsing: 0 };
 
     #[test]
     fn a_quiet_node_admits_up_to_the_maximum() {
@@ -287,21 +308,31 @@ mod tests {
     #[test]
     fn requests_are_counted_while_they_are_answered() {
         let admission = Admission::new(2);
-        let held = [admission.admit(0), admission.admit(0)];
+        let held = [admission.admit(NONE), admission.admit(NONE)];
         assert!(held.iter().flatten().map(|permit| permit.before).eq([0, 1]));
-        assert_eq!((admission.admit(0).err(), admission.exceeded(0)), (Some(2), Some(2)));
-        assert!(admission.admit(1).is_ok() && admission.exceeded(1).is_none(), "one only waits");
+        assert_eq!((admission.admit(NONE).err(), admission.exceeded(NONE)), (Some(2), Some(2)));
+        let one = Idle { for_memory: 1, ..NONE };
+        assert!(admission.admit(one).is_ok() && admission.exceeded(one).is_none());
         drop(held);
-        assert!(admission.admit(0).is_ok());
+        assert!(admission.admit(NONE).is_ok());
+    }
+
+    #[test]
+    fn requests_that_wait_to_parse_count_only_towards_the_maximum() {
+        let admission = Admission::new(3);
+        admission.limit.store(1, Ordering::Relaxed);
+        let admitted =
+            [0, 1, 2, 3].map(|for_parsing| admission.admit(Idle { for_parsing, ..NONE }));
+        assert_eq!(admitted.each_ref().map(Result::is_ok), [true, true, true, false]);
     }
 
     #[test]
     fn priority_requests_are_admitted_while_key_requests_are_rejected() {
         let admission = Admission::new(MAX);
         admission.limit.store(1, Ordering::Relaxed);
-        let _held = admission.admit(0);
-        assert!(admission.admit(0).is_err());
-        assert!(admission.admit_first(0).is_ok());
+        let _held = admission.admit(NONE);
+        assert!(admission.admit(NONE).is_err());
+        assert!(admission.admit_first(NONE).is_ok());
     }
 
     #[test]

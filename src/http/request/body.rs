@@ -118,7 +118,7 @@ impl<'a> RequestBody<'a> {
         self.make_room(announced, Allowance::new(announced as u64, self.limits)).await?;
         let whole = self.read_all(announced, max_bytes).await?;
         if had_place && self.permit.is_none() {
-            let admitted = self.admission.admit_first(self.memory.waiting());
+            let admitted = self.admission.admit_first(self.memory.into());
             self.permit = Some(admitted.map_err(App::overloaded)?);
         }
         Ok(match self.share.take() {

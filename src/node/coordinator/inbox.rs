@@ -58,16 +58,12 @@ struct OpenBundle<B> {
 
 impl<B: Gathered> Inbox<B> {
     /// Whether a request goes through the inbox. A traced one does not, so that its trace has its calls. Nor does one
-    /// that is unlikely to find others there, or that has no messages to share.
+    /// that is unlikely to find others there.
     pub fn takes(&self, runtime: &Runtime, layout: &Layout, scope: &Scope) -> bool {
         let expects_others = self.0.was_shared.load(Ordering::Relaxed)
             || runtime.clients.are_several()
             || runtime.instruments.gathers_long();
-        let has_peers = layout.peers.len() > 1;
-        expects_others
-            && has_peers
-            && layout.state.features.level() >= BUNDLES_SINCE
-            && !scope.is_traced()
+        expects_others && layout.state.features.level() >= BUNDLES_SINCE && !scope.is_traced()
     }
 
     pub fn add(&self, runtime: &Runtime, mut bundle: B) {

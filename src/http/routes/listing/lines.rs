@@ -173,7 +173,7 @@ impl Lines {
             let deadline = Instant::now() + timeout;
             listing.list.terms.deadline = deadline;
             let _permit = loop {
-                match admission.admit(service.memory().waiting()) {
+                match admission.admit(service.memory().into()) {
                     Ok(permit) => break permit,
                     Err(limit) if Instant::now() + TRY_AGAIN >= deadline => {
                         return Err(App::overloaded(limit));
