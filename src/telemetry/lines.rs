@@ -14,6 +14,9 @@ use starling_config::LogFormat;
 /// The field with the id.
 const REQUEST_ID: &str = "request_id";
 
+/// The field with the ids of shared work, in a line that concerns only one of them.
+const ONE_OF_REQUESTS: &str = "one_of_requests";
+
 /// Wraps another log format: translates the target, and appends the request id.
 pub(super) struct Lines<F> {
     pub(super) inner: F,
@@ -22,6 +25,21 @@ pub(super) struct Lines<F> {
 }
 
 impl<F> Lines<F> {
+    /// Writes a line with one more field. The characters of `ids` need no escapes.
+    fn write_with(
+        &self,
+        writer: &mut Writer<'_>,
+        line: &str,
+        field: &str,
+        ids: &impl fmt::Display,
+    ) -> fmt::Result {
+        let line = line.trim_end_matches('\n');
+        match (self.format, line.strip_suffix('}')) {
+            (LogFormat::Json, Some(fields)) => writeln!(writer, r#"{fields},"{field}":"{ids}"}}"#),
+            _ => writeln!(writer, "{line} {field}={ids}"),
+        }
+    }
+
     fn translate_target(&self, line: &mut String, target: &str) {
         let Some(public) = public_target(target) else { return };
         let start = match self.format {
@@ -54,18 +72,15 @@ where
         let (scope, has) =
             (Scope::present(), |name| event.metadata().fields().field(name).is_some());
         let ids = scope.request_ids();
-        // Some events have the id as a field, because they happen outside of the request's scope. In shared work, an
-        // event about one key does not concern the other requests.
-        if ids.is_empty() || has(REQUEST_ID) || (ids.len() > 1 && has("key")) {
+        // Some events have the id as a field, because they happen outside of the request's scope.
+        if ids.is_empty() || has(REQUEST_ID) {
             return writer.write_str(&line);
         }
-        let line = line.trim_end_matches('\n');
-        ids.iter().try_for_each(|request_id| match (self.format, line.strip_suffix('}')) {
-            // The characters of an id need no escapes.
-            (LogFormat::Json, Some(fields)) => {
-                writeln!(writer, r#"{fields},"{REQUEST_ID}":"{request_id}"}}"#)
-            }
-            _ => writeln!(writer, "{line} {REQUEST_ID}={request_id}"),
-        })
+        // In shared work, an event about one key concerns only one of the requests.
+        if ids.len() > 1 && has("key") {
+            let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+            return self.write_with(&mut writer, &line, ONE_OF_REQUESTS, &ids.join(","));
+        }
+        ids.iter().try_for_each(|id| self.write_with(&mut writer, &line, REQUEST_ID, id))
     }
 }

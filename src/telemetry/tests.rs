@@ -185,6 +185,7 @@ async fn each_line_about_a_request_has_its_id_once() {
     assert_eq!(ids[..3], [&Value::from("order-17"), &Value::from("told"), &Value::Null]);
     // A line of shared work is written for each request, unless it is about one key.
     assert_eq!(ids[3..], [&Value::from("a"), &Value::from("b"), &Value::Null]);
+    assert_eq!(json[5]["one_of_requests"], "a,b");
     assert_eq!(json[0]["message"], "reading failed");
     assert_eq!(json[0]["key"], "k");
 }
