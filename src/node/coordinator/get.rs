@@ -36,8 +36,11 @@ impl PlannedGet<'_> {
         matches!(self.staleness, StalenessPlan::Proven { .. })
     }
 
-    fn memory_to_show(&self, layout: &Layout, found: &Found<ReadRecord>) -> usize {
-        layout.memory_to_show(&self.get.path, &found.finished.merged.record)
+    /// Whether a read that has failed in a batch is worth a retry. The replicas may soon catch up with the session, and
+    /// one `max_staleness` read may have halved the timeout of the whole batch.
+    fn may_succeed_alone(&self, error: &OperationError) -> bool {
+        matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. })
+            && Instant::now() < self.get.terms.deadline
     }
 
     /// The options for calls to replicas. A single-replica read under `max_staleness` gets half of the remaining time,
@@ -89,49 +92,42 @@ impl Coordinator {
             let found = prepared.and_then(|()| {
                 let reading = readings.next().expect("it was prepared");
                 share = std::mem::take(&mut reading.share);
-                let mut found = reading.take_outcome()?;
-                if assumes_agreement {
-                    found.reached.acks.required = found.reached.acks.n;
-                }
-                let bytes = found.finished.merged.memory_bytes();
-                small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
-                Ok(found)
+                reading.take_outcome()
             });
             let answer = match found {
-                Ok(found) => {
-                    let _parsing =
-                        self.runtime.memory.to_parse(planned.memory_to_show(&layout, &found)).await;
-                    self.answer(&layout, &planned, found, &mut share)
+                Ok(mut found) => {
+                    if assumes_agreement {
+                        found.reached.acks.required = found.reached.acks.n;
+                    }
+                    let bytes = found.finished.merged.memory_bytes();
+                    small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
+                    self.answer(&layout, &planned, found, &mut share).await
                 }
                 Err(error) => Err(error),
-            };
-            let deadline = planned.get.terms.deadline;
-            // These errors are worth a retry. The replicas may soon catch up with the session, and one `max_staleness`
-            // read may have halved the timeout of the whole batch.
-            let may_pass = |error: &OperationError| {
-                matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. })
-                    && Instant::now() < deadline
             };
             if let Err(error) = &answer
                 && (share.is_lacking()
                     || self.starts_over(&layout, &mut planned, error)
-                    || may_pass(error))
+                    || planned.may_succeed_alone(error))
             {
                 let index = answers.len();
                 again.push(async move { (index, Box::pin(self.get_with(planned, share)).await) });
             }
             answers.push(answer);
         }
-        if small_bytes > SMALL_BYTES {
-            // A read reserves no memory for a small value. Together these values may be large, so reserve memory for
-            // their total.
-            let share = Arc::new(self.runtime.memory.clients.take_anyway(small_bytes));
+        self.count_small_values(&mut answers, small_bytes);
+        join_all(again).await.into_iter().for_each(|(index, answer)| answers[index] = answer);
+        answers
+    }
+
+    /// Reserves memory for the total of a batch's small values, because a read reserves none for a small value.
+    fn count_small_values(&self, answers: &mut [Result<GetAnswer, OperationError>], bytes: usize) {
+        if bytes > SMALL_BYTES {
+            let share = Arc::new(self.runtime.memory.clients.take_anyway(bytes));
             for answer in answers.iter_mut().flatten() {
                 answer.share.get_or_insert_with(|| Arc::clone(&share));
             }
         }
-        join_all(again).await.into_iter().for_each(|(index, answer)| answers[index] = answer);
-        answers
     }
 
     fn plan<'a>(&self, get: &'a Get) -> PlannedGet<'a> {
@@ -206,8 +202,7 @@ impl Coordinator {
             }
             false => self.read_one(&terms, &mut plan.of(&get.path, None), share).await?,
         };
-        let _parsing = self.runtime.memory.to_parse(planned.memory_to_show(layout, &found)).await;
-        self.answer(layout, planned, found, share)
+        self.answer(layout, planned, found, share).await
     }
 
     /// Reads a key without fetching the bodies of its values. `None` if a replica needs a repair, because a repair
@@ -273,7 +268,7 @@ impl Coordinator {
         Ok(plan)
     }
 
-    fn answer(
+    async fn answer(
         &self,
         layout: &Layout,
         planned: &PlannedGet<'_>,
@@ -281,7 +276,9 @@ impl Coordinator {
         share: &mut Growing,
     ) -> Result<GetAnswer, OperationError> {
         let Found { finished, reached, time_ms, .. } = found;
-        let mut answer = self.show(layout, planned, (&finished.merged.record, time_ms), reached)?;
+        let (path, record) = (&planned.get.path, &finished.merged.record);
+        let _parsing = self.runtime.memory.to_parse(layout.memory_to_show(path, record)).await;
+        let mut answer = self.show(layout, planned, (record, time_ms), reached)?;
         answer.share = share.take_share().map(Arc::new);
         Ok(answer)
     }

@@ -140,7 +140,8 @@ impl Starts {
         lacks_unnoticed(ends, *restored, self.own_mark().to_witness(), seen)
     }
 
-    /// Like [`Self::lacks_here`], for a peer as of its last greeting. Also `None` until the two have greeted, and while the peer is known to be behind.
+    /// Like [`Self::lacks_here`], for a peer as of its last greeting. Also `None` until the two have greeted, and while
+    /// the peer is known to be behind.
     pub fn lacks_at(&self, peer: &Peer, seen: Witness) -> Option<bool> {
         self.with(peer.incarnation, |KnownStart { note, greeted, .. }| {
             let (_, report) = greeted.as_ref().filter(|_| !note.is_lacking)?;
