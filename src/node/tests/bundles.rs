@@ -1,16 +1,21 @@
 //! Simultaneous requests for different keys share their messages and commits. Each ends as if it had run alone.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::world::{Request, World, address, id, keys, needs_rule, path, values_of};
-use crate::PlantedBug;
+use super::world::{Request, World, address, id, keys, needs_rule, path, reading, values_of};
 use crate::layout::Place;
+use crate::{Node, PlantedBug};
+use starling_peer::messages::{Envelope, KeyAsk, KeyRequest, Request as PeerRequest, decode};
+use starling_peer::{Caller, Handler};
 use starling_protocol::causality::Intent;
 use starling_protocol::operation::{Condition, OperationError};
-use starling_storage::Store;
+use starling_storage::{BoxFuture, Store};
 use starling_types::{KeyPath, Level, Release, RequestId};
 
 const HOP: Duration = Duration::from_millis(2);
@@ -211,6 +216,26 @@ async fn a_forwarded_write_that_waits_for_its_turn_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forwarded_write_behind_others_of_its_key_holds_up_no_other() {
+    let world = started(World::new(3)).await;
+    let mut keys = keys(60);
+    keys.retain(|key| is_first(&world, 2, key));
+    let (blocked, lost) = (&keys[keys.len() / 2], RequestId::from_random(1));
+    assert!(world.member(2).node.replica.turns.take_free([blocked], &lost)[0]);
+    let earlier = async |number: usize| {
+        sleep(HOP * number as u32).await;
+        put(&world, (100 + number, blocked), true).ok().await;
+    };
+    let write = async |(number, key)| {
+        sleep(10 * HOP).await;
+        let begun = Instant::now();
+        put(&world, (number, key), true).ok().await;
+        assert_eq!(begun.elapsed() > 20 * HOP, key == blocked, "{:?}", begun.elapsed());
+    };
+    tokio::join!(join_all([0, 4].map(earlier)), join_all(keys.iter().enumerate().map(write)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn sloppy_writes_turn_from_a_silent_replica_to_a_fallback() {
     let mut world = started(World::new(4)).await;
     let replicas = |key: &KeyPath| world.member(1).node.place_of(key).expect("it serves").1;
@@ -243,4 +268,65 @@ async fn a_write_is_not_acknowledged_because_another_has_reached_its_level() {
         one.is_ok() && all.is_err()
     })
     .await;
+}
+
+/// Passes requests on to a node, and notes the key and the request id of each hint and each merge.
+struct Tap(Arc<Node>, Arc<Mutex<Vec<Tapped>>>);
+
+type Tapped = (&'static str, KeyPath, Option<RequestId>);
+
+impl Handler for Tap {
+    fn call(self: Arc<Self>, caller: Caller, bytes: Bytes) -> BoxFuture<'static, Bytes> {
+        let envelope: Envelope = decode(&bytes, Release::THIS.messages).expect("a request");
+        match envelope.request {
+            PeerRequest::Hint { path, .. } => {
+                self.1.lock().push(("hint", path, envelope.request_id))
+            }
+            PeerRequest::Bundle(bundle) => {
+                for KeyRequest { ask, request_id } in bundle.requests {
+                    if let KeyAsk::Merge { path, .. } = ask {
+                        let named = request_id.or_else(|| envelope.request_id.clone());
+                        self.1.lock().push(("merge", path, named));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Arc::clone(&self.0).call(caller, bytes)
+    }
+
+    fn receive(self: Arc<Self>, caller: &Caller, message: Bytes) {
+        Arc::clone(&self.0).receive(caller, message);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hints_and_read_repairs_name_their_own_request() {
+    let (world, mut keys) = (started(World::new(4)).await, keys(40));
+    let replicas = |key: &KeyPath| world.member(1).node.place_of(key).expect("it serves").1;
+    keys.retain(|key| [1, 4].iter().all(|i| replicas(key).contains(&id(*i))));
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let _transports = [2, 3, 4].map(|i| {
+        let tap = Tap(Arc::clone(&world.member(i).node), Arc::clone(&seen));
+        world.network.attach(address(i), Arc::new(tap))
+    });
+    let assert_named = |kind: &str, first: u128| {
+        let seen = std::mem::take(&mut *seen.lock());
+        for (key, number) in keys.iter().zip(first..) {
+            assert!(seen.contains(&(kind, key.clone(), Some(RequestId::from_random(number)))));
+        }
+    };
+    world.network.refuse(&address(1), &address(4));
+    join_all(keys.iter().enumerate().map(|it| put(&world, it, false).sloppy().ok())).await;
+    sleep(10 * HOP).await;
+    assert_named("hint", 100);
+    world.network.heal(&address(1), &address(4));
+    let read = |(key, number)| {
+        let mut get = reading(key, Level::All);
+        get.terms.request_id = RequestId::from_random(number);
+        world.read(1, get)
+    };
+    assert!(join_all(keys.iter().zip(200..).map(read)).await.iter().all(Result::is_ok));
+    sleep(10 * HOP).await;
+    assert_named("merge", 200);
 }

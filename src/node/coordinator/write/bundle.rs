@@ -313,6 +313,11 @@ impl Writing {
         self.search.minter == self.set.local
     }
 
+    /// Tells the forwarding node to send the write again, alone.
+    pub fn send_back(mut self) {
+        self.client.take().into_iter().for_each(|client| drop(client.send(None)));
+    }
+
     /// Responds to the client, at most once. The write continues even if the client has disconnected.
     pub fn answer(&mut self, outcome: WriteOutcome) {
         if let Some(client) = self.client.take() {

@@ -260,9 +260,7 @@ impl WriteBundle {
                 Setback::LeftRound => self.start_again(writing),
                 _ if may_start_over && !writing.is_forwarded => later.push(writing),
                 Setback::Closed => later.push(writing),
-                Setback::MustWait if writing.has_companions => {
-                    writing.client.take().into_iter().for_each(|client| drop(client.send(None)));
-                }
+                Setback::MustWait if writing.has_companions => writing.send_back(),
                 Setback::MustWait => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
                 Setback::NoMinter => {

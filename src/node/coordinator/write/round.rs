@@ -118,13 +118,19 @@ impl Writing {
 
 impl WriteBundle {
     /// Keeps the writes whose keys have no other write under way here. Each other write joins a round, whose leader then
-    /// completes it, or goes on alone.
+    /// completes it, or goes on alone. A write with companions does neither, because they would wait with it.
     pub(super) fn enter_queues(&mut self) {
         let coordinator = Arc::clone(&self.coordinator);
         let tickets = coordinator.queues.enter_free(self.writes.iter().map(Writing::path));
         self.writes.iter_mut().zip(tickets).for_each(|(writing, ticket)| writing.ticket = ticket);
-        let busy: Vec<Writing> = self.writes.extract_if(.., |it| it.ticket.is_none()).collect();
+        let mut busy =
+            Vec::with_capacity(self.writes.iter().filter(|it| it.ticket.is_none()).count());
+        busy.extend(self.writes.extract_if(.., |it| it.ticket.is_none()));
         for writing in busy {
+            if writing.has_companions {
+                writing.send_back();
+                continue;
+            }
             let (path, may_share) = (writing.path().clone(), writing.may_share_round());
             let alone = self.with(vec![writing]);
             if !may_share {
@@ -179,6 +185,7 @@ impl WriteBundle {
             followers = followers_of(ticket);
             self.share_deadline(&followers);
         }
+        self.writes.reserve(followers.len());
         for mut bundle in followers {
             let mut writing = bundle.writes.pop().expect("a follower is one write");
             match self.writes.first() {
