@@ -357,7 +357,8 @@ impl Client {
         let follows = matches!(step.level, Level::Quorum | Level::All);
         let is_thin = scenario.may_lose_all_of(scenario.keys[step.key].bucket);
         let is_strict = !step.sloppy && step.level != Level::Any && (follows || !may_resize);
-        Reach { required: acks.required, n: acks.n, is_strict: is_strict && !is_thin, is_thin }
+        let Acks { got, required, n } = acks;
+        Reach { required, got, n, is_strict: is_strict && !is_thin, is_thin }
     }
 
     fn take_written(

@@ -72,6 +72,8 @@ pub enum Request {
 pub struct Reach {
     /// R or W.
     pub required: u8,
+    /// The replicas that had responded, according to the response.
+    pub got: u8,
     /// The size of the replica set.
     pub n: u8,
     /// Only replicas were counted, no fallbacks.

@@ -49,6 +49,9 @@ fn reveals(property: &str, bug: PlantedBug) -> bool {
         property.starts_with("P15")
     } else if seeds_for(bug).start == SESSIONS_FROM {
         property.starts_with("P19")
+    } else if bug == PlantedBug::EarlyAcknowledgement {
+        // The response admits this bug, but the checks of the history must find it too.
+        property != ALARM && property != "P1 counted acknowledgements"
     } else {
         property != ALARM || bug == ALARMING
     }

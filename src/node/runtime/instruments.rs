@@ -185,8 +185,7 @@ pub enum PlantedBug {
     RunningReadJoined,
     /// All writes of a gathered bundle go on once one of them has read enough.
     BundleSharesRead,
-    /// All writes of a gathered bundle are acknowledged once one of them has reached its level. A node test covers this
-    /// bug.
+    /// All writes of a gathered bundle are acknowledged once one of them has reached its level.
     BundleSharesAcknowledgement,
     /// Requests with any deadlines are gathered, and the latest holds for all. A node test covers this bug.
     DeadlinesBundled,
@@ -365,7 +364,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -402,6 +401,7 @@ impl PlantedBug {
         Self::StopConfirmedFromDisk,
         Self::RoundSharesContext,
         Self::BundleSharesRead,
+        Self::BundleSharesAcknowledgement,
     ];
 }
 

@@ -10,13 +10,17 @@ use starling_node::Clock;
 use starling_node::operation::{Get, GetAnswer, Service, Write};
 use starling_protocol::causality::{Content, Value};
 use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
-use starling_types::Lifespan;
+use starling_types::{Level, Lifespan};
 
 /// How many keys a batch has.
 const KEYS: usize = 9;
 
 /// The stride between a batch's keys. It is coprime with [`FREE_KEYS`], so no key appears twice.
 const APART: usize = 7;
+
+/// The consistency levels of simultaneous requests, so that a bundle mixes levels. `None` is the step's level.
+const OWN_LEVELS: [Option<Level>; 5] =
+    [None, Some(Level::All), Some(Level::One), Some(Level::One), None];
 
 /// An operation of a batch, with its number in the history.
 struct Part {
@@ -30,9 +34,14 @@ impl Client {
     /// Sends a batch with the step's key and several others. A write with an `Idempotency-Key` is retried individually
     /// if its outcome is unknown. Half of the time, each operation is a request of its own, and the node gathers them.
     pub(super) async fn batch(&mut self, step: &Step) {
-        let parts: Vec<Part> = (0..KEYS).map(|i| self.part(step, i)).collect();
-        let (first, is_one_request) = (parts[0].number, step.key.is_multiple_of(2));
-        let (mut gets, mut writes) = (Vec::new(), Vec::new());
+        let is_one_request = step.key.is_multiple_of(2);
+        let part = |i: usize| {
+            let level = if is_one_request { None } else { OWN_LEVELS[i % OWN_LEVELS.len()] };
+            let key = (step.key + i * APART) % FREE_KEYS;
+            self.part(Step { key, level: level.unwrap_or(step.level), ..step.clone() }, i)
+        };
+        let parts: Vec<Part> = (0..KEYS).map(part).collect();
+        let (first, mut gets, mut writes) = (parts[0].number, Vec::new(), Vec::new());
         for Part { number, step, sending } in &parts {
             let request = if is_one_request { first } else { *number };
             let (path, terms) = (self.world.path(step.key), self.terms(step, request));
@@ -108,8 +117,7 @@ impl Client {
         unknown
     }
 
-    fn part(&mut self, step: &Step, i: usize) -> Part {
-        let step = Step { key: (step.key + i * APART) % FREE_KEYS, ..step.clone() };
+    fn part(&mut self, step: Step, i: usize) -> Part {
         if i.is_multiple_of(2) {
             let number = self.world.history.begin(self.number, step.key, Request::Read);
             return Part { number, step, sending: None };
