@@ -192,9 +192,10 @@ impl Coordinator {
         }
         let (plan, terms) =
             (self.plan_get::<ReadRecord>(layout, planned, None)?, planned.call_terms(layout));
-        // A GET that has waited for memory needs a large record, and goes alone.
-        let scope = Scope::present();
-        let found = match share.is_empty() && self.reads.takes(&self.runtime, layout, &scope) {
+        // A GET that has waited for memory needs a large record, and goes alone. One that stays on this node has no
+        // message to share, and would only wait behind other tasks.
+        let (scope, may_share) = (Scope::present(), share.is_empty() && plan.asks_peers());
+        let found = match may_share && self.reads.takes(&self.runtime, layout, &scope) {
             true => {
                 let found;
                 (found, *share) = self.read_gathered((get, scope), terms, plan).await;

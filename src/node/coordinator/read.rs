@@ -206,6 +206,12 @@ impl Coordinator {
 }
 
 impl<'a> ReadPlan<'a> {
+    /// Whether the read begins with a message to another node.
+    pub fn asks_peers(&self) -> bool {
+        self.core.groups.iter().any(|quorum| quorum.required > 1)
+            || self.core.candidates.first() != self.set.local.as_ref()
+    }
+
     pub fn of<D: Fetched>(
         self,
         subject: &'a D::Subject,
