@@ -7,6 +7,7 @@ use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::frame::{Frame, FrameError, FrameKind};
@@ -15,6 +16,10 @@ use crate::http::options::HttpOptions;
 use crate::http::outbox::bare;
 use crate::http::wire::{Gate, Wire};
 use crate::transport::{BreakReason, CallError, NotSentReason, Written};
+
+/// After a larger response, its caller runs before the next one is read. No memory budget counts a response until its
+/// caller has it, and many peers can send faster than one thread takes their responses.
+const LARGE_BYTES: usize = 64 << 10;
 
 type Answer = oneshot::Sender<Result<Bytes, CallError>>;
 
@@ -146,9 +151,11 @@ impl Connection {
         loop {
             // Parse before reading: a frame may have arrived together with the upgrade response.
             loop {
-                match wire.next_frame().and_then(|frame| self.take(frame)) {
-                    Ok(true) => {}
-                    Ok(false) => break,
+                match wire.next_frame().and_then(|frame| frame.map(|it| self.take(it)).transpose())
+                {
+                    Ok(Some(bytes)) if bytes > LARGE_BYTES => yield_now().await,
+                    Ok(Some(_)) => {}
+                    Ok(None) => break,
                     Err(error) => return ConnectionEnd::Wrong(error),
                 }
             }
@@ -158,9 +165,9 @@ impl Connection {
         }
     }
 
-    /// Handles one frame. Returns false if there is none.
-    fn take(&self, frame: Option<Frame>) -> Result<bool, FrameError> {
-        let Some(frame) = frame else { return Ok(false) };
+    /// Handles one frame. Returns the size of its payload.
+    fn take(&self, frame: Frame) -> Result<usize, FrameError> {
+        let bytes = frame.payload.len();
         match frame.kind {
             FrameKind::Answer => {
                 let call = {
@@ -172,11 +179,11 @@ impl Connection {
                     // Fails if the call was dropped just now.
                     let _ = call.send(Ok(frame.payload));
                 }
-                Ok(true)
+                Ok(bytes)
             }
             FrameKind::Pong => {
                 self.calls.lock().has_given_up = false;
-                Ok(true)
+                Ok(bytes)
             }
             FrameKind::Request | FrameKind::OneWay | FrameKind::Ping => {
                 Err(FrameError::WrongDirection)

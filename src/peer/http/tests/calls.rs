@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::{Event, HELD, LONG, Node, PANIC, call, eventually, spawned, transport, written};
@@ -50,6 +52,20 @@ async fn large_frames_go_both_ways_beside_small_ones() {
         async move { assert_eq!(answer.await.expect("no panic"), Ok(request)) }
     });
     join_all(calls).await;
+}
+
+#[tokio::test]
+async fn large_responses_are_not_read_far_ahead_of_their_callers() {
+    const BYTES: usize = 100_000;
+    let (node, transport) = (Node::new(), transport());
+    let calls = (0..50).map(|_| call(&transport, &node.address, vec![0; BYTES]));
+    let mut calls: FuturesUnordered<_> = calls.collect();
+    let mut taken = 0;
+    while let Some(answer) = calls.next().await {
+        taken += answer.expect("it is answered").len();
+        let ahead = transport.statistics()[0].bytes_received as usize - taken;
+        assert!(ahead < 6 * BYTES, "{ahead}");
+    }
 }
 
 #[tokio::test]
