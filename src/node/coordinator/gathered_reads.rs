@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::ReadRecord;
-use crate::coordinator::inbox::Gathered;
+use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::coordinator::read::{Found, ReadClient, ReadPlan};
 use crate::memory::Growing;
 use crate::operation::Get;
@@ -57,8 +57,8 @@ impl Gathered for ReadBundle {
         &mut self.terms
     }
 
-    fn keys(&self) -> usize {
-        self.reads.len()
+    fn bytes(&self) -> usize {
+        self.reads.len() * KEY_BYTES
     }
 
     fn join(&mut self, mut other: Self) {

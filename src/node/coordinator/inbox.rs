@@ -17,8 +17,12 @@ use crate::runtime::instruments::PlantedBug;
 use starling_telemetry::Scope;
 use starling_types::BUNDLES_SINCE;
 
-/// The most keys that are gathered into one bundle. A larger one saves no more, and its first key waits for its last.
-const MAX_KEYS: usize = 64;
+/// The most bytes that are gathered into one bundle. A larger one saves no more, and each of its steps would keep the
+/// thread from other requests for long.
+const MAX_BYTES: usize = 128 << 10;
+
+/// Each key counts as at least this size, so a bundle has up to 64 keys.
+pub(super) const KEY_BYTES: usize = 2 << 10;
 
 /// A bundle uses the earliest deadline of its requests. So a request joins only if its deadline differs from the first
 /// one's by at most this time, and by at most 1/`DEADLINES_WITHIN` of the time that is left.
@@ -32,8 +36,8 @@ const TRIED: usize = 4;
 pub(super) trait Gathered: Send + 'static {
     fn terms(&mut self) -> &mut CallTerms;
 
-    /// The number of keys.
-    fn keys(&self) -> usize;
+    /// The size of its keys and values.
+    fn bytes(&self) -> usize;
 
     fn join(&mut self, other: Self);
 
@@ -45,12 +49,14 @@ pub(super) struct Inbox<B>(Arc<Waiting<B>>);
 
 struct Waiting<B> {
     bundles: Mutex<Vec<OpenBundle<B>>>,
-    /// The bundle that started last had several keys.
+    /// The bundle that started last was of several requests.
     was_shared: AtomicBool,
 }
 
 struct OpenBundle<B> {
     bundle: B,
+    bytes: usize,
+    is_shared: bool,
     /// The deadline of its first request.
     deadline: Instant,
     leeway: Duration,
@@ -67,12 +73,12 @@ impl<B: Gathered> Inbox<B> {
     }
 
     pub fn add(&self, runtime: &Runtime, mut bundle: B) {
-        let (keys, &mut CallTerms { at, deadline, .. }) = (bundle.keys(), bundle.terms());
+        let (bytes, &mut CallTerms { at, deadline, .. }) = (bundle.bytes(), bundle.terms());
         let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
         let mut all = self.0.bundles.lock();
         for open in all.iter_mut().rev().take(TRIED) {
             let apart = deadline.max(open.deadline) - deadline.min(open.deadline);
-            if open.bundle.keys() + keys <= MAX_KEYS
+            if open.bytes + bytes <= MAX_BYTES
                 && open.bundle.terms().at == at
                 && (apart <= open.leeway || is_planted)
             {
@@ -81,18 +87,20 @@ impl<B: Gathered> Inbox<B> {
                     true => terms.deadline.max(deadline),
                     false => terms.deadline.min(deadline),
                 };
+                (open.bytes, open.is_shared) = (open.bytes + bytes, true);
                 return open.bundle.join(bundle);
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        all.push(OpenBundle { bundle, deadline, leeway: MAX_LEEWAY.min(left / DEADLINES_WITHIN) });
+        let leeway = MAX_LEEWAY.min(left / DEADLINES_WITHIN);
+        all.push(OpenBundle { bundle, bytes, is_shared: false, deadline, leeway });
         if all.len() == 1 {
             drop(all);
             let (waiting, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
             runtime.tasks.spawn_in(Scope::default(), async move {
                 others.await;
                 let all = std::mem::take(&mut *waiting.bundles.lock());
-                waiting.was_shared.store(all[0].bundle.keys() > 1, Ordering::Relaxed);
+                waiting.was_shared.store(all[0].is_shared, Ordering::Relaxed);
                 all.into_iter().for_each(|open| open.bundle.start());
             });
         }

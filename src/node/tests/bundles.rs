@@ -13,7 +13,7 @@ use crate::layout::Place;
 use crate::{Node, PlantedBug};
 use starling_peer::messages::{Envelope, KeyAsk, KeyRequest, Request as PeerRequest, decode};
 use starling_peer::{Caller, Handler};
-use starling_protocol::causality::Intent;
+use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Condition, OperationError};
 use starling_storage::{BoxFuture, Store};
 use starling_types::{KeyPath, Level, Release, RequestId};
@@ -233,6 +233,46 @@ async fn a_forwarded_write_behind_others_of_its_key_holds_up_no_other() {
         assert_eq!(begun.elapsed() > 20 * HOP, key == blocked, "{:?}", begun.elapsed());
     };
     tokio::join!(join_all([0, 4].map(earlier)), join_all(keys.iter().enumerate().map(write)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bundle_has_few_values_if_they_are_long() {
+    let (world, keys) = (started(World::new(3)).await, keys(60));
+    let (value, before) = ("x".repeat(30_000), world.member(1).store.statistics().batches);
+    join_all(keys.iter().map(|key| world.put(1, key, &value).ok())).await;
+    let commits = world.member(1).store.statistics().batches - before;
+    assert!((15..30).contains(&commits), "{commits}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn gathered_writes_that_wait_for_memory_keep_their_turns_and_reads() {
+    let world = started(World::new(3).configure(|it| it.max_in_flight_bytes = 4 << 20)).await;
+    let keys = keys(20);
+    for key in &keys {
+        world.put(1, key, &"x".repeat(200_000)).level(Level::All).ok().await;
+    }
+    let before = calls(&world);
+    let written = join_all(keys.iter().enumerate().map(|it| put(&world, it, false).ok())).await;
+    sleep(10 * HOP).await;
+    assert!(written.iter().all(|it| it.siblings == 1));
+    assert!(keys.iter().all(|key| world.is_everywhere(key)));
+    // Each write is sent to two replicas, and a few messages have all turns and reads.
+    assert!(calls(&world) - before < 48.0, "{} calls", calls(&world) - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_writes_that_are_forwarded_together_need_no_reserved_memory() {
+    let world = started(World::new(3)).await;
+    let (mut keys, value) = (keys(30), Bytes::from(vec![b'x'; 10_000]));
+    keys.retain(|key| is_first(&world, 2, key));
+    let _all = world.member(2).node.runtime.memory.writes.take_anyway(usize::MAX);
+    let write = |it| {
+        let mut request = put(&world, it, true);
+        request.write.mutation.content =
+            Content::Value(Value { body: value.clone(), ..Value::default() });
+        request.ok()
+    };
+    join_all(keys.iter().enumerate().map(write)).await;
 }
 
 #[tokio::test(start_paused = true)]

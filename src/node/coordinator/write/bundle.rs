@@ -12,6 +12,7 @@ use crate::coordinator::write::queue::Ticket;
 use crate::coordinator::write::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
+use crate::memory::Growing;
 use crate::operation::Write;
 use crate::peers::calls::CallTerms;
 use crate::reach::Question;
@@ -51,17 +52,12 @@ pub(super) struct Writing {
     pub write: Write,
     /// The scope of its request.
     pub scope: Scope,
-    /// Another node has forwarded the write. That node retries it if it is not begun here.
-    pub is_forwarded: bool,
+    pub origin: WriteOrigin,
     /// W, and whether fallbacks count. Both come from the request, or otherwise from the bucket.
     pub level: Level,
     pub is_sloppy: bool,
     /// The bucket holds documents.
     pub is_document: bool,
-    /// The request has other writes too, so the limit on requests does not bound the memory of such writes.
-    pub is_of_batch: bool,
-    /// The write was forwarded in one message with other requests' keys, whose responses wait for its own.
-    pub has_companions: bool,
     pub set: ReplicaSet,
     /// `None` once the client has its response. It gets no outcome if it has to forward the write again, alone.
     pub client: Option<oneshot::Sender<Option<WriteOutcome>>>,
@@ -71,12 +67,25 @@ pub(super) struct Writing {
     pub ticket: Option<Ticket<WriteRound>>,
     pub look: Look,
     pub own_record: OwnRecord,
+    /// The memory that the write lacked in a gathered bundle. It waits for that memory alone.
+    pub share: Growing,
     pub setback: Option<Setback>,
     /// Set while the write is in a round that another write leads.
     pub joined: Option<RunningStep>,
     /// How many rounds this write has dropped out of without being minted.
     pub left_rounds: u8,
     pub session_retries: SessionRetries,
+}
+
+/// How a write has reached this node.
+#[derive(Clone, Copy)]
+pub(in crate::coordinator) struct WriteOrigin {
+    /// Another node has forwarded the write. That node retries it if it is not begun here.
+    pub is_forwarded: bool,
+    /// The request has other writes too, so the limit on requests does not bound the memory of such writes.
+    pub is_of_batch: bool,
+    /// The write was forwarded in one message with other requests' keys, whose responses wait for its own.
+    pub has_companions: bool,
 }
 
 /// The search for a replica that mints a write.
@@ -162,7 +171,7 @@ impl WriteBundle {
     pub fn add(
         &mut self,
         mut write: Write,
-        (is_of_batch, is_forwarded): (bool, bool),
+        origin: WriteOrigin,
         scope: &Scope,
         client: oneshot::Sender<Option<WriteOutcome>>,
     ) -> Result<Level, OperationError> {
@@ -187,9 +196,7 @@ impl WriteBundle {
         }
         self.writes.push(Writing {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
-            is_of_batch,
-            has_companions: false,
-            is_forwarded,
+            origin,
             scope: scope.clone().of_request(write.terms.request_id.clone()),
             write,
             level,
@@ -201,6 +208,7 @@ impl WriteBundle {
             ticket: None,
             look: Look::default(),
             own_record: OwnRecord::NotCounted,
+            share: Growing::default(),
             setback: None,
             joined: None,
             left_rounds: 0,
@@ -281,7 +289,7 @@ impl WriteBundle {
     /// Whether this bundle may block, which requires that it has only one write. Two larger bundles could deadlock,
     /// each holding a turn that the other needs.
     pub fn may_wait(&self) -> bool {
-        matches!(&self.writes[..], [only] if !only.has_companions)
+        matches!(&self.writes[..], [only] if !only.origin.has_companions)
     }
 }
 

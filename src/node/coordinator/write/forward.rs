@@ -39,7 +39,7 @@ impl WriteBundle {
 
     fn minter_of(&self, writing: &Writing) -> Result<ReplicaIndex, Setback> {
         let Writing { set, level, search, .. } = writing;
-        if !writing.is_forwarded {
+        if !writing.origin.is_forwarded {
             self.admit(&writing.path().bucket)?;
         }
         self.check_kind(writing)?;
@@ -49,7 +49,7 @@ impl WriteBundle {
         let minter = available.and_then(|()| {
             search.minter.or_else(|| self.next_minter(writing)).ok_or_else(|| unminted(writing))
         });
-        minter.map_err(|error| match !writing.is_forwarded && may_be_kept_as_hint(writing) {
+        minter.map_err(|error| match !writing.origin.is_forwarded && may_be_kept_as_hint(writing) {
             true => Setback::NoMinter,
             false => error.into(),
         })
@@ -77,7 +77,7 @@ impl WriteBundle {
         let set = &writing.set;
         let is_untried =
             |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
-        if writing.is_forwarded {
+        if writing.origin.is_forwarded {
             set.local?;
         }
         if self.needs_first_replica(writing)
@@ -86,7 +86,7 @@ impl WriteBundle {
             return Some(earlier);
         }
         let own = set.local.filter(is_untried);
-        if own.is_some() || writing.is_forwarded {
+        if own.is_some() || writing.origin.is_forwarded {
             return own;
         }
         self.coordinator.candidates(set).into_iter().find(is_untried)

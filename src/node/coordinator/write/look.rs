@@ -128,7 +128,10 @@ impl WriteBundle {
                 self.check_silent(&mut open, checked.is_none());
                 checked = Some(Instant::now());
             } else if next.is_none() {
-                self.let_ready_writes_go();
+                let ready: Vec<_> = self.writes.extract_if(.., |it| !it.look.is_waiting).collect();
+                if !ready.is_empty() {
+                    self.go_on_apart(ready);
+                }
             }
             while let Some(((number, replica), answer)) = next {
                 if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.look.number) {
@@ -285,23 +288,9 @@ impl WriteBundle {
         }
     }
 
-    /// Moves the writes that wait for no replica to a bundle of their own. It keeps the request id, to which their
-    /// turns belong.
-    fn let_ready_writes_go(&mut self) {
-        let ready: Vec<Writing> = self.writes.extract_if(.., |it| !it.look.is_waiting).collect();
-        if !ready.is_empty() {
-            Self { terms: self.terms.clone(), ..self.with(ready) }.spawn(|mut ready| {
-                Box::pin(async move {
-                    ready.end_look().await;
-                    ready.store().await;
-                })
-            });
-        }
-    }
-
     /// Checks what each write has read. If that is not enough, the write goes alone, and the read driver takes over:
     /// it knows fallbacks and sessions, and says why a read fails.
-    async fn end_look(&mut self) {
+    pub(super) async fn end_look(&mut self) {
         for index in 0..self.writes.len() {
             let writing = &self.writes[index];
             let covers = |demand| writing.look.read.as_ref().is_some_and(|it| it.covers(&demand));

@@ -93,6 +93,7 @@ impl WriteBundle {
             if self.is_round && self.writes[0].is_document { self.writes.len() } else { 1 };
         let mut reserved: Vec<Reserved> =
             self.writes.iter().step_by(together).map(|it| self.reserved(it)).collect();
+        reserved[0].share = std::mem::take(&mut self.writes[0].share);
         let (changed, committing) = self.change_records(together, &mut reserved).await;
         let mut minted = Vec::with_capacity(self.writes.len());
         for (index, (changed, reserved)) in changed.into_iter().zip(reserved).enumerate() {
@@ -112,13 +113,22 @@ impl WriteBundle {
                     let leaving = self.writes[index..index + together].iter_mut();
                     leaving.for_each(|writing| writing.setback = Some(Setback::LeftRound));
                 }
+                // A restart would read the large record again on each replica.
+                Err(MintError::NoRoom)
+                    if reserved.share.is_lacking()
+                        && self.is_gathered
+                        && !self.writes[index].origin.has_companions =>
+                {
+                    self.writes[index].share = reserved.share;
+                }
                 Err(error) => self.take_mint_error(index, error),
             }
         }
         if self.is_round {
             self.pass_turn();
         }
-        let sent = self.writes.iter().filter(|it| it.setback.is_none()).map(|it| it.path().clone());
+        let is_minted = |it: &&Writing| it.setback.is_none() && !it.share.is_lacking();
+        let sent = self.writes.iter().filter(is_minted).map(|it| it.path().clone());
         (minted, committing, self.coordinator.replica.sending.begin(sent.collect()))
     }
 
@@ -136,6 +146,16 @@ impl WriteBundle {
         };
         let mut patience = None;
         loop {
+            if let [Reserved { share, .. }] = reserved
+                && share.is_lacking()
+            {
+                let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
+                let room = &coordinator.runtime.memory.writes;
+                if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
+                    return (vec![Err(MintError::NoRoom)], Committing::default());
+                }
+                share.begin();
+            }
             let now_ms = coordinator.runtime.shared_ms();
             let edits =
                 self.writes.chunks(together).zip(&mut *reserved).map(|(writings, reserved)| {
@@ -153,15 +173,7 @@ impl WriteBundle {
                         return (vec![Err(MintError::Setback(setback))], committing);
                     }
                 }
-                [Err(MintError::NoRoom)] => {
-                    let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
-                    let (share, room) =
-                        (&mut reserved[0].share, &coordinator.runtime.memory.writes);
-                    if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
-                        return (changed, committing);
-                    }
-                    share.begin();
-                }
+                [Err(MintError::NoRoom)] if reserved[0].share.is_lacking() => {}
                 _ => return (changed, committing),
             }
         }
@@ -343,7 +355,7 @@ impl<'a> WriteEdit<'a> {
         let is_later =
             self.bundle.is_round && !std::ptr::eq(self.writing(), &self.bundle.writes[0]);
         let needed = HELD_BY_WRITE * (held + self.writing().path().key.as_bytes().len());
-        let is_free = if self.writing().is_of_batch {
+        let is_free = if self.writing().origin.is_of_batch {
             needed <= OPERATION_BYTES
         } else {
             held <= SMALL_BYTES

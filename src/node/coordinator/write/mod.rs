@@ -33,11 +33,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::bundle::WriteBundle;
 pub use self::bundle::WriteOutcome;
-use self::bundle::{Setback, Writing, begun, unbegun};
+use self::bundle::{Setback, WriteOrigin, Writing, begun, unbegun};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
-use crate::coordinator::inbox::Gathered;
+use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::coordinator::{Coordinator, Reports, required_of};
 use crate::layout::Layout;
 use crate::operation::Write;
@@ -108,33 +108,31 @@ impl Coordinator {
             return Vec::new();
         };
         let (deadline, request_id) = (first.terms.deadline, Some(first.terms.request_id.clone()));
+        let is_gathered = writes.iter().any(|it| Some(&it.terms.request_id) != request_id.as_ref());
+        let origin = WriteOrigin {
+            is_forwarded,
+            is_of_batch: writes.len() > 1 && !is_gathered,
+            has_companions: is_gathered
+                && writes.iter().any(|it| it.mutation.path != first.mutation.path),
+        };
         let mut bundle = WriteBundle {
             coordinator: Arc::clone(self),
             layout: Arc::clone(layout),
             terms: CallTerms { at: layout.stamp, deadline, request_id },
             suspended: self.runtime.suspended(),
-            is_gathered: false,
+            is_gathered,
             is_round: false,
             writes: Vec::with_capacity(writes.len()),
         };
-        let (mut awaited, is_batch) = (Vec::with_capacity(writes.len()), writes.len() > 1);
-        let scope = Scope::present();
+        let (mut awaited, scope) = (Vec::with_capacity(writes.len()), Scope::present());
         for write in writes {
             let (client, outcome) = oneshot::channel();
             let path = write.mutation.path.clone();
-            let added = bundle.add(write, (is_batch, is_forwarded), &scope, client);
+            let added = bundle.add(write, origin, &scope, client);
             awaited.push(added.map(|level| (path, level, outcome)));
         }
-        bundle.is_gathered = bundle
-            .writes
-            .windows(2)
-            .any(|two| two[0].write.terms.request_id != two[1].write.terms.request_id);
-        if bundle.is_gathered && bundle.writes.windows(2).any(|two| two[0].path() != two[1].path())
-        {
-            bundle.writes.iter_mut().for_each(|writing| writing.has_companions = true);
-        }
         // A batch is a bundle already.
-        if is_batch && !is_forwarded {
+        if awaited.len() > 1 && !is_forwarded {
             bundle.start()
         } else {
             bundle.gather()
@@ -174,8 +172,8 @@ impl Gathered for WriteBundle {
         &mut self.terms
     }
 
-    fn keys(&self) -> usize {
-        self.writes.len()
+    fn bytes(&self) -> usize {
+        self.writes.iter().map(|writing| writing.value_bytes().max(KEY_BYTES)).sum()
     }
 
     fn join(&mut self, mut other: Self) {
@@ -230,9 +228,23 @@ impl WriteBundle {
         });
     }
 
+    /// Stores writes that have their turns and heads, in a bundle of their own. It keeps the request id, to which the
+    /// turns belong.
+    fn go_on_apart(&self, writes: Vec<Writing>) {
+        Self { terms: self.terms.clone(), ..self.with(writes) }.spawn(|mut bundle| {
+            Box::pin(async move {
+                bundle.end_look().await;
+                bundle.store().await;
+            })
+        });
+    }
+
     async fn store(&mut self) {
         if !self.writes.is_empty() {
             let (minted, committed, _sending) = self.mint().await;
+            let lacking: Vec<Writing> =
+                self.writes.extract_if(.., |it| it.share.is_lacking()).collect();
+            lacking.into_iter().for_each(|writing| self.go_on_apart(vec![writing]));
             self.part_with_setbacks();
             self.replicate(minted, committed).await;
         }
@@ -258,9 +270,9 @@ impl WriteBundle {
                     self.with(vec![writing]).spawn(|it| Box::pin(it.answer_retried(receipt)));
                 }
                 Setback::LeftRound => self.start_again(writing),
-                _ if may_start_over && !writing.is_forwarded => later.push(writing),
+                _ if may_start_over && !writing.origin.is_forwarded => later.push(writing),
                 Setback::Closed => later.push(writing),
-                Setback::MustWait if writing.has_companions => writing.send_back(),
+                Setback::MustWait if writing.origin.has_companions => writing.send_back(),
                 Setback::MustWait => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
                 Setback::NoMinter => {

@@ -97,7 +97,11 @@ impl Round for WriteRound {
 
 impl Writing {
     pub(super) fn is_large(&self) -> bool {
-        self.write.mutation.content.value().is_some_and(|it| it.memory_bytes() > MAX_VALUE_BYTES)
+        self.value_bytes() > MAX_VALUE_BYTES
+    }
+
+    pub(super) fn value_bytes(&self) -> usize {
+        self.write.mutation.content.value().map_or(0, |value| value.memory_bytes())
     }
 
     fn may_share_round(&self) -> bool {
@@ -127,7 +131,7 @@ impl WriteBundle {
             Vec::with_capacity(self.writes.iter().filter(|it| it.ticket.is_none()).count());
         busy.extend(self.writes.extract_if(.., |it| it.ticket.is_none()));
         for writing in busy {
-            if writing.has_companions {
+            if writing.origin.has_companions {
                 writing.send_back();
                 continue;
             }
@@ -149,7 +153,7 @@ impl WriteBundle {
             at: self.terms.at,
             level: writing.level,
             is_sloppy: writing.is_sloppy,
-            is_forwarded: writing.is_forwarded,
+            is_forwarded: writing.origin.is_forwarded,
             needs_first_replica: self.needs_first_replica(writing),
             replaces_current: writing.write.mutation.seen == Seen::OwnRead,
             needs_read: writing.needs_read(),
