@@ -7,9 +7,11 @@ use std::thread;
 
 use starling_node::PlantedBug;
 use starling_sim::scenario::{
-    EDITORS_FROM, FINDERS_FROM, PLOT_COUNT, PLOTS_FROM, SESSIONS_FROM, Scenario,
+    Call, ClientPlan, EDITORS_FROM, FINDERS_FROM, FREE_KEYS, Fault, PLOT_COUNT, PLOTS_FROM,
+    PlannedFault, SESSIONS_FROM, Scenario, Step, With,
 };
 use starling_sim::{Options, exact, run};
+use starling_types::Level;
 
 /// The file with the seed that last found each bug. That seed is tried first, and the test rewrites the file if another
 /// seed was needed.
@@ -57,6 +59,29 @@ fn reveals(property: &str, bug: PlantedBug) -> bool {
     }
 }
 
+/// A scenario in which one node alone takes writes at the level `any`, for longer than hints are kept. Random faults
+/// do that in too few seeds.
+fn outage(seed: u64) -> Scenario {
+    let scenario = Scenario::from_seed(seed);
+    let stop = |node| PlannedFault { at_ms: 10_000, for_ms: 45_000, fault: Fault::Stop { node } };
+    let write = |key| Step {
+        think_ms: if key == 0 { 20_000 } else { 10 },
+        key,
+        node: 0,
+        call: Call::Put(With::OwnRead),
+        level: Level::Any,
+        sloppy: false,
+        timeout_ms: 1_000,
+        hangs_up_ms: None,
+    };
+    Scenario {
+        faults: (1..scenario.nodes).map(stop).collect(),
+        clients: vec![ClientPlan { steps: (0..FREE_KEYS).map(write).collect() }],
+        operators: Vec::new(),
+        ..scenario
+    }
+}
+
 fn finds(seed: u64, bug: PlantedBug) -> bool {
     let options = Options { bug: Some(bug), ..Options::default() };
     let is_exact = PlantedBug::OF_EXACT_BUCKETS.contains(&bug)
@@ -64,6 +89,11 @@ fn finds(seed: u64, bug: PlantedBug) -> bool {
         || PlantedBug::OF_EXACT_SESSIONS.contains(&bug);
     let outcome = match is_exact {
         true => exact::run(seed, &options),
+        false if bug == PlantedBug::CountedHintDropped => {
+            let sound = run(outage(seed), &Options::default());
+            assert!(sound.violations.is_empty(), "seed {seed}: {:?}", sound.violations);
+            run(outage(seed), &options)
+        }
         false => run(Scenario::from_seed(seed), &options),
     };
     let found = outcome.violations.iter().find(|broken| reveals(broken.property, bug));
