@@ -64,6 +64,23 @@ async fn sixty_writes_of_one_key_take_a_few_commits_and_leave_one_value() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn values_of_32_kib_share_rounds_whatever_their_content_type() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let before = commits(&world, replicas[0]);
+    let writes = (0..60).map(|name| {
+        let mut write = named_write(&key, name);
+        let content_type = Some("t".repeat(4_000).as_str().into());
+        let body = vec![name as u8; 32 << 10].into();
+        write.mutation.content = Content::Value(Value { body, content_type, ..Value::default() });
+        world.member(replicas[0]).node.write(write)
+    });
+    assert!(join_all(writes).await.iter().all(Result::is_ok));
+    let commits = commits(&world, replicas[0]) - before;
+    assert!(commits <= 12, "{commits}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_context_or_etag_covers_no_later_write_of_its_round() {
     let world = started(World::new(3), 3).await;
     let (key, replicas) = hot_key(&world);

@@ -360,8 +360,8 @@ impl<'a> WriteEdit<'a> {
         } else {
             held <= SMALL_BYTES
         };
-        if (is_later && held > SMALL_BYTES) || !(is_free || self.reserved.share.grow(room, needed))
-        {
+        let is_large = here.value_bytes() + bytes > SMALL_BYTES;
+        if (is_later && is_large) || !(is_free || self.reserved.share.grow(room, needed)) {
             return Err(MintError::NoRoom);
         }
         Ok(bytes)

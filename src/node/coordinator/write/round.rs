@@ -29,9 +29,8 @@ use starling_types::Level;
 /// The maximum number of writes in a round. A record has to keep the receipts of all of them.
 const MAX_WRITES: usize = MOST_RECEIPTS / 2;
 
-/// The largest value that joins a round. Even together with the value that it replaces, it is too small to need a
-/// memory reservation.
-const MAX_VALUE_BYTES: usize = SMALL_BYTES / 2;
+/// The largest body that joins a round. Each write of a round copies the record, with the value that it replaces.
+const MAX_BODY_BYTES: usize = SMALL_BYTES / 2;
 
 /// The most memory that the edits of a round may take when they are parsed. A round checks the limits of its document
 /// only after its last edit.
@@ -97,7 +96,7 @@ impl Round for WriteRound {
 
 impl Writing {
     pub(super) fn is_large(&self) -> bool {
-        self.value_bytes() > MAX_VALUE_BYTES
+        self.write.mutation.content.value().is_some_and(|value| value.body.len() > MAX_BODY_BYTES)
     }
 
     pub(super) fn value_bytes(&self) -> usize {
