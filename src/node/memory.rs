@@ -1,14 +1,16 @@
 //! Bounds the bytes that requests hold at once.
 //!
-//! Both the number of requests and their memory are bounded. Small values are not counted, because the number of
-//! requests already bounds them. While a larger value is in memory, it needs a reservation (a *share*) from one of
-//! five budgets (*rooms*):
+//! Both the number of requests and their memory are bounded. While a large value is in memory, it needs a reservation
+//! (a *share*) from one of five budgets (*rooms*):
 //!
 //! - `clients`: values on their way from or to a client, whether it is fast or slow;
 //! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
 //! - `peers`: responses on their way to other nodes;
 //! - `rows`: the rows of indexes on their way to the disk;
 //! - `parsing`: documents and edits while they are parsed.
+//!
+//! The copies of a small value are not counted. Instead, the request that brings the value waits until there are few
+//! enough bytes of such requests in the node ([`Memory::admit_small`]).
 //!
 //! This can't deadlock, because a request never waits for a budget in which it already has a reservation. A client's
 //! batch is the exception: it may wait while it holds a reservation, so its reads time out after [`PATIENCE`]. A holder
@@ -26,8 +28,13 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use starling_protocol::operation::OperationError;
+
 /// Anything up to this size needs no share.
 pub const SMALL_BYTES: usize = 64 << 10;
+
+/// Requests up to this size are bounded by their number alone.
+const TINY_BYTES: usize = 8 << 10;
 
 /// The memory that a batch reserves for each operation. It covers the operation's way through the node, with a small record.
 pub const OPERATION_BYTES: usize = 8 << 10;
@@ -56,6 +63,8 @@ pub struct Memory {
     /// For the rows of indexes.
     pub(crate) rows: Arc<Room>,
     parsing: Arc<Room>,
+    /// For the requests with small values, as they arrived.
+    small: Arc<Room>,
 }
 
 impl Memory {
@@ -63,7 +72,21 @@ impl Memory {
     pub fn new(bytes: usize) -> Self {
         let part = |of_32| Arc::new(Room::new(bytes / 32 * of_32));
         let clients = Arc::new(Room::new(bytes / 32 * 16).with_spare());
-        Self { clients, writes: part(9), peers: part(4), rows: part(1), parsing: part(2) }
+        let small = part(4);
+        Self { clients, writes: part(9), peers: part(4), rows: part(1), parsing: part(2), small }
+    }
+
+    /// Waits until the node can take a request whose headers and small body have these bytes. Hold the share until the
+    /// response is made.
+    ///
+    /// # Errors
+    /// [`OperationError::Overloaded`] after [`PATIENCE`].
+    pub async fn admit_small(&self, bytes: usize) -> Result<Option<Share>, OperationError> {
+        if bytes <= TINY_BYTES {
+            return Ok(None);
+        }
+        let share = Box::pin(self.small.take(bytes, Instant::now() + PATIENCE)).await;
+        share.map(Some).ok_or(OperationError::Overloaded)
     }
 
     /// Waits for the memory that parsing takes. Drop the share before the next `await`.

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use starling_http::HttpLimits;
 use starling_node::memory::Memory;
+use starling_protocol::causality::{Content, Shown, Value};
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, Reply, head};
-use crate::node::{SHORT, Server, limits, one};
+use crate::node::{SHORT, Server, Step, limits, one, value, version};
 
 const LARGE: usize = 900_000;
 
@@ -54,6 +55,34 @@ async fn large_values_that_do_not_fit_are_429_and_small_ones_are_taken() {
     server.script.writes.lock().expect("no panic").clear();
     assert_eq!(server.script.memory.held_bytes(), 0);
     assert_eq!(first.ask_with(("PUT", "/v1/kv/b/k"), &[], vec![0; LARGE]).await.status, 204);
+}
+
+#[tokio::test]
+async fn small_values_with_long_headers_wait_for_their_memory() {
+    let server = small_server(limits()).await;
+    let (mut client, long_type) = (server.client().await, format!("a/{}", "b".repeat(30_000)));
+    let (put, headers) = (("PUT", "/v1/kv/b/k"), [("Content-Type", &*long_type)]);
+    let others = server.script.memory.admit_small(250_000).await.expect("it is free");
+    let reply = client.ask_with(put, &headers, vec![0; 10]).await;
+    assert_eq!((reply.status, reply.problem().as_str()), (429, "overloaded"));
+    assert_eq!(client.ask_with(put, &[], vec![0; 4_000]).await.status, 204);
+    drop(others);
+    for _ in 0..20 {
+        assert_eq!(client.ask_with(put, &headers, vec![0; 10]).await.status, 204);
+    }
+}
+
+#[tokio::test]
+async fn only_a_response_with_long_headers_ends_its_connection() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for (bytes, connection) in [(8_000, None), (30_000, Some("close"))] {
+        let content_type = Some("t".repeat(bytes).as_str().into());
+        let content = Content::Value(Value { content_type, ..value("v") });
+        server.script.then(Step::Found(Shown::One(version(1, content)), 1));
+        let reply = client.ask("GET", "/v1/kv/b/k", &[]).await;
+        assert_eq!((reply.status, reply.header("connection")), (200, connection));
+    }
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ impl App {
         let started = Instant::now();
         let (head, incoming) = request.into_parts();
         let request_id = self.request_id(&head.headers);
-        let mut body = RequestBody::new(incoming, &head.headers, self, started);
+        let mut body = RequestBody::new(incoming, &head, self, started);
         let mut call =
             Call { client: shown.address, ..Call::new(&head, route, (request_id, started)) };
         let span = trace::begin(self, &call);
@@ -116,7 +116,10 @@ impl App {
         if metered.is_limited() {
             Box::pin(std::mem::take(metered).finish(&mut answer, call.timeout)).await;
         }
-        if !body.skip().await || self.is_closing.load(Ordering::Relaxed) {
+        if !body.skip().await
+            || self.is_closing.load(Ordering::Relaxed)
+            || has_long_headers(&answer)
+        {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         answer::into_response(answer)
@@ -237,6 +240,13 @@ impl App {
             answer.headers_mut().insert(DATE, date);
         }
     }
+}
+
+/// Whether a response has to end its connection. hyper never shrinks its buffer for headers, and thousands of
+/// connections with such buffers would exceed the memory plan.
+fn has_long_headers(answer: &Answer) -> bool {
+    const LONG_BYTES: usize = 16 << 10;
+    answer.headers().values().map(HeaderValue::len).sum::<usize>() > LONG_BYTES
 }
 
 fn check_target(head: &Parts) -> Result<(), Failure> {

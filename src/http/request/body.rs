@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
-use http::HeaderMap;
 use http::header::EXPECT;
+use http::request::Parts;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -34,6 +34,7 @@ const SLOW: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub struct RequestBody<'a> {
+    head: &'a Parts,
     incoming: Body,
     read_bytes: usize,
     limits: &'a HttpLimits,
@@ -46,7 +47,10 @@ pub struct RequestBody<'a> {
     permit: Option<Permit<'a>>,
     /// When the permit is released, if the body is not complete by then.
     slow_at: Instant,
+    /// Reserved for a large body while it is read.
     share: Option<Share>,
+    /// Reserved for the headers and a small body, from their arrival until the response is made.
+    small_share: Option<Share>,
     /// How long the upload may keep its memory reservation while other requests wait for memory.
     allowance: Option<Allowance>,
     /// Set if the request's token or bucket has limits.
@@ -66,11 +70,13 @@ enum BodyState {
 
 impl<'a> RequestBody<'a> {
     /// Wraps the body of a request with these headers, which began at `begun`.
-    pub fn new(incoming: Body, headers: &HeaderMap, app: &'a App, begun: Instant) -> Self {
-        let awaits_continue = headers
+    pub fn new(incoming: Body, head: &'a Parts, app: &'a App, begun: Instant) -> Self {
+        let awaits_continue = head
+            .headers
             .get(EXPECT)
             .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
         Self {
+            head,
             incoming,
             read_bytes: 0,
             limits: &app.limits,
@@ -81,6 +87,7 @@ impl<'a> RequestBody<'a> {
             permit: None,
             slow_at: begun + SLOW,
             share: None,
+            small_share: None,
             allowance: None,
             meter: None,
         }
@@ -98,7 +105,7 @@ impl<'a> RequestBody<'a> {
 
     /// Releases the admission permit.
     pub(crate) fn leave_place(&mut self) {
-        self.permit = None;
+        (self.permit, self.small_share) = (None, None);
     }
 
     /// Whether the body was large enough to need a memory reservation.
@@ -126,8 +133,16 @@ impl<'a> RequestBody<'a> {
                 share.shrink_to(whole.len());
                 Arc::new(share).hold(whole)
             }
-            None => whole,
+            None => {
+                self.small_share = self.memory.admit_small(self.head_bytes() + whole.len()).await?;
+                whole
+            }
         })
+    }
+
+    /// The size of the target and the headers, which a write copies into its record.
+    fn head_bytes(&self) -> usize {
+        self.head.uri.path().len() + self.head.headers.values().map(|it| it.len()).sum::<usize>()
     }
 
     /// Checks the size that the client announced.
