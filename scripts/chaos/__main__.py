@@ -36,12 +36,12 @@ def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
     missing: dict[str, str] = {}
     if "loss" in chosen and (needed := packets.enter_namespace()):
         missing["loss"] = needed
-    if power_cuts := [name for name in chosen if name.startswith("power-cut")]:
+    if preloaded := [name for name in chosen if name.startswith(("power-cut", "disk-full"))]:
         lab.library = disks.build_library(lab.folder, lab.binary)
         missing |= (
             {}
             if lab.library
-            else dict.fromkeys(power_cuts, "a C compiler, and a temporary folder that may hold programs")
+            else dict.fromkeys(preloaded, "a C compiler, and a temporary folder that may hold programs")
         )
     for name, needed in missing.items():
         print(f"left out: {name}, which needs {needed}")

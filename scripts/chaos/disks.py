@@ -1,4 +1,4 @@
-"""Faults of one node's files. The node must not run meanwhile."""
+"""Faults of one node's files. The node must not run meanwhile, except while its disk is full."""
 
 import os
 import random
@@ -8,25 +8,26 @@ from dataclasses import dataclass
 from pathlib import Path
 
 
-def preloading(library: Path, journal: Path) -> dict[str, str]:
+def preloading(library: Path, disk: "Disk") -> dict[str, str]:
     """The variables with which a process notes its fsyncs. LD_PRELOAD can't have a path with spaces."""
     folders = os.pathsep.join(filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")]))
-    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": folders, "SYNCED_JOURNAL": str(journal)}
+    files = {"SYNCED_JOURNAL": str(disk.journal), "FULL_DISK": str(disk.full)}
+    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": folders, **files}
 
 
 def build_library(folder: Path, binary: Path) -> Path | None:
-    """Compiles the library that power cuts need. None if that fails, or if the binary does not load it.
+    """Compiles the library that power cuts and full disks need. None if that fails, or if the binary does not load it.
 
     Without the library, no data would count as synced, and a power cut would destroy the node.
     """
-    library, source, trial = folder / "synced.so", Path(__file__).with_name("synced.c"), folder / "trial"
+    library, source, trial = folder / "synced.so", Path(__file__).with_name("synced.c"), Disk(folder)
     if not shutil.which("cc"):
         return None
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], capture_output=True)
     subprocess.run(
         [binary, "--version"], env={**os.environ, **preloading(library, trial)}, capture_output=True
     )
-    return library if trial.exists() else None
+    return library if trial.journal.exists() else None
 
 
 @dataclass(frozen=True)
@@ -49,6 +50,7 @@ class FlippedBit:
 class Disk:
     def __init__(self, folder: Path) -> None:
         self.data, self.journal, self.snapshot = folder / "data", folder / "synced", folder / "snapshot"
+        self.full = folder / "full"
 
     def files(self) -> list[Path]:
         return sorted(file for file in self.data.rglob("*") if file.is_file())
@@ -66,14 +68,20 @@ class Disk:
         self.count_as_synced()
 
     def cut_power(self, dice: random.Random) -> None:
-        """Removes what was appended to files after their last fsync.
+        """Removes new files whose folder was not synced, and what was appended to files after their last fsync.
 
-        Some files keep a part of it, which may end within a record. New, renamed and deleted files stay as
-        they are, even if their folder was not synced.
+        Some files keep a part of that, which may end within a record. Renamed and deleted files stay as they
+        are. So does a new manifest, because the renamed file CURRENT may name it.
         """
-        lines = self.journal.read_text().splitlines() if self.journal.exists() else []
-        synced = {int(inode): int(length) for inode, length in map(str.split, lines)}
+        text = self.journal.read_text() if self.journal.exists() else ""
+        # The kill may have torn the last line. Its fsync had not returned.
+        lines = [line.split(" ", 1) for line in text.split("\n")[:-1]]
+        names = {name for kind, name in lines if kind == "name"}
+        synced = {int(inode): int(length) for inode, length in lines if inode != "name"}
         for file in self.files():
+            if file.name not in names and not file.name.startswith("MANIFEST-"):
+                file.unlink()
+                continue
             stat = file.stat()
             durable = min(synced.get(stat.st_ino, 0), stat.st_size)
             kept = dice.randint(durable, stat.st_size) if dice.random() < 0.3 else durable
@@ -81,12 +89,12 @@ class Disk:
         self.count_as_synced()
 
     def count_as_synced(self) -> None:
-        stats = [file.stat() for file in self.files()]
-        self.journal.write_text("".join(f"{stat.st_ino} {stat.st_size}\n" for stat in stats))
+        files = [(file.name, file.stat()) for file in self.files()]
+        self.journal.write_text("".join(f"name {name}\n{it.st_ino} {it.st_size}\n" for name, it in files))
 
     def flip_bit(self, dice: random.Random) -> FlippedBit | None:
-        """Flips one bit of the data files. None if there is no such file."""
-        files = [file for file in self.files() if file.suffix == ".sst" and file.stat().st_size > 0]
+        """Flips one bit of the data files and value files. None if there is no such file."""
+        files = [it for it in self.files() if it.suffix in (".sst", ".values") and it.stat().st_size > 0]
         if not files:
             return None
         path = dice.choices(files, [file.stat().st_size for file in files])[0]

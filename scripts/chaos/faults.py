@@ -185,6 +185,15 @@ def power_cut_all(aim: Aim) -> str:
     return cut_power(aim, len(aim.nodes))
 
 
+@fault("disk")
+def disk_full(aim: Aim) -> str:
+    """the disks of one or two nodes have no room; needs a C compiler"""
+    nodes = aim.nodes[: aim.dice.randint(1, 2)]
+    for node in nodes:
+        aim.lab.disks[node].full.touch()
+    return names(nodes)
+
+
 @fault("disk", Weight.LASTING)
 def wipe(aim: Aim) -> str:
     """one node loses its disk"""

@@ -196,7 +196,7 @@ class Lab:
         folder, variables = self.node_folder(node), settings_from_environment()
         (folder / "starling.toml").write_text(self.settings(node))
         if self.library:
-            variables |= preloading(self.library, self.disks[node].journal)
+            variables |= preloading(self.library, self.disks[node])
         command = [str(self.binary), "server", "--config", str(folder / "starling.toml"), *flags]
         self.running[node] = self.spawn(command, self.folder / f"node-{node}.log", variables)
         (folder / "pid").write_text(str(self.running[node].pid))
@@ -279,6 +279,7 @@ class Lab:
             bit.undo()
         for node in ALL_NODES:
             self.shift_clock(node, 0)
+            self.disks[node].full.unlink(missing_ok=True)
         for node in self.running:
             self.resume(node)
         started = sorted(self.killed)

@@ -1,5 +1,11 @@
-/* Notes how much of each file is durable. After each fsync, the file that SYNCED_JOURNAL names gets a line with the inode
- * and the length that the file had before. Loaded into a node by LD_PRELOAD. */
+/* Loaded into a node by LD_PRELOAD. It notes what is durable, and lets the disk run full.
+ *
+ * After each fsync, the file that SYNCED_JOURNAL names gets lines about the state before the fsync: the inode and the
+ * length of a file, or "name" and each name in a folder. While a file with the name in FULL_DISK exists, writes to files
+ * fail. */
+#define _GNU_SOURCE
+#include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,24 +14,57 @@
 #include <unistd.h>
 
 static int journal = -1;
+static const char *full_disk;
 
 __attribute__((constructor)) static void open_journal(void) {
     const char *path = getenv("SYNCED_JOURNAL");
     if (path) journal = open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
+    full_disk = getenv("FULL_DISK");
+}
+
+static void describe(int fd, FILE *lines) {
+    struct stat found;
+    if (fstat(fd, &found) != 0) return;
+    if (S_ISREG(found.st_mode)) fprintf(lines, "%llu %lld\n", (unsigned long long)found.st_ino, (long long)found.st_size);
+    if (!S_ISDIR(found.st_mode)) return;
+    DIR *folder = fdopendir(openat(fd, ".", O_RDONLY | O_CLOEXEC));
+    if (!folder) abort();
+    for (struct dirent *entry; (entry = readdir(folder));) fprintf(lines, "name %s\n", entry->d_name);
+    closedir(folder);
 }
 
 static int sync_and_note(long call, int fd) {
-    struct stat before;
-    int is_file = fstat(fd, &before) == 0 && S_ISREG(before.st_mode);
+    if (journal < 0) return syscall(call, fd);
+    char *text;
+    size_t length;
+    FILE *lines = open_memstream(&text, &length);
+    describe(fd, lines);
+    fclose(lines);
     int result = syscall(call, fd);
-    if (result == 0 && is_file && journal >= 0) {
-        char line[64];
-        int length = snprintf(line, sizeof line, "%llu %lld\n", (unsigned long long)before.st_ino, (long long)before.st_size);
-        /* Without its line, a power cut would remove data that is durable. */
-        if (write(journal, line, length) != length) abort();
-    }
+    /* Without its lines, a power cut would remove data that is durable. */
+    if (result == 0 && syscall(SYS_write, journal, text, length) != (long)length) abort();
+    free(text);
     return result;
 }
 
 int fsync(int fd) { return sync_and_note(SYS_fsync, fd); }
 int fdatasync(int fd) { return sync_and_note(SYS_fdatasync, fd); }
+
+/* The node's log is on another disk. */
+static int has_no_room(int fd) {
+    struct stat found;
+    if (fd <= STDERR_FILENO || !full_disk || access(full_disk, F_OK) != 0) return 0;
+    if (fstat(fd, &found) != 0 || !S_ISREG(found.st_mode)) return 0;
+    errno = ENOSPC;
+    return 1;
+}
+
+ssize_t write(int fd, const void *bytes, size_t length) { return has_no_room(fd) ? -1 : syscall(SYS_write, fd, bytes, length); }
+
+/* The first half still fits, so that a record is torn. */
+ssize_t pwrite64(int fd, const void *bytes, size_t length, off64_t offset) {
+    if (!has_no_room(fd)) return syscall(SYS_pwrite64, fd, bytes, length, offset);
+    syscall(SYS_pwrite64, fd, bytes, length / 2, offset);
+    errno = ENOSPC;
+    return -1;
+}

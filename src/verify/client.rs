@@ -16,8 +16,9 @@ pub(crate) use self::conditions::HeldToken;
 use self::sessions::OpenSession;
 use crate::history::{Attempt, Guarantee, Item, Kind, Operation, Outcome, Query, QueryPage};
 use crate::nodes::{Request, Response, elements, item_of};
+use crate::padding::pad;
 use crate::run::Run;
-use crate::workloads::Workload;
+use crate::workloads::{BucketKind, Workload};
 
 /// The timeout of a workload's request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -248,7 +249,7 @@ impl<'a> Client<'a> {
     ) -> Option<Seen> {
         let path = self.run.path("kv", self.workload, key);
         let request = match &value {
-            Some(value) => Request::new(Method::PUT, path).text(value),
+            Some(value) => self.put(path, value),
             None => Request::new(Method::DELETE, path),
         };
         let (request, seen) = match basis {
@@ -275,6 +276,12 @@ impl<'a> Client<'a> {
         };
         let response = self.send_write(request, vec![item.clone()], None).await?;
         Some(Seen::in_response(Item { revision: response.revision(), ..item }, &response))
+    }
+
+    fn put(&self, target: String, value: &str) -> Request {
+        let is_padded = self.workload.bucket == BucketKind::Ordinary;
+        let bytes = if is_padded { self.run.plan.value_bytes } else { 0 };
+        Request::new(Method::PUT, target).text(&pad(value, bytes))
     }
 
     /// Edits a document.

@@ -19,6 +19,7 @@ pub mod history;
 mod indexed;
 mod judge;
 mod nodes;
+mod padding;
 pub mod report;
 mod run;
 mod sites;

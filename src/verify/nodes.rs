@@ -12,6 +12,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 
 use crate::history::{Item, Outcome};
+use crate::padding::unpad;
 
 /// How much longer than its `timeout` a node may take before the client gives up.
 const GRACE: Duration = Duration::from_millis(1_500);
@@ -208,7 +209,7 @@ impl Response {
     /// The values that a GET of a key has returned; `None` if it has failed.
     pub fn values(&self) -> Option<Vec<String>> {
         match (self.status, self.code()) {
-            (200, _) => Some(vec![String::from_utf8_lossy(&self.body).into_owned()]),
+            (200, _) => Some(vec![unpad(&self.body)]),
             (300, _) => Some(decode(self.json()["siblings"].as_array()?)),
             (404, Some("not-found")) => Some(Vec::new()),
             _ => None,
@@ -233,7 +234,7 @@ fn decode(versions: &[Value]) -> Vec<String> {
     let decoded = versions.iter().filter_map(|version| {
         let text = version["value"].as_str()?;
         let bytes = STANDARD.decode(text).unwrap_or_else(|_| text.into());
-        Some(String::from_utf8_lossy(&bytes).into_owned())
+        Some(unpad(&bytes))
     });
     let mut values: Vec<String> = decoded.collect();
     values.sort();

@@ -43,6 +43,8 @@ pub struct Plan {
     pub settle: Duration,
     /// The maximum number of operations per second.
     pub rate: u32,
+    /// Values of the ordinary bucket are padded to this size.
+    pub value_bytes: usize,
     /// Whether GETs use the level `one`.
     pub reads_at_one: bool,
     /// The present time, in seconds since 1970.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plays the scenarios of scripts/chaos.sh and two minutes of random faults. Also checks that the script and `starling verify` find
+# Plays the scenarios of scripts/chaos.sh and random faults, also with large values. Also checks that the script and `starling verify` find
 # what they should, and that the script cleans up.
 # CLUSTER_BINARY names the binary.
 set -euo pipefail
@@ -48,6 +48,7 @@ for scenario in repeated-write becoming-exact dead-link leavers-die split-in-{pr
     expect 0 Sound --scenario "$scenario" "${GENTLE[@]}"
 done
 expect 0 Sound --duration 2m "${GENTLE[@]}"
+expect 0 Sound --duration 40s --faults power-cut,power-cut-all,disk-full,flip "${GENTLE[@]}" --value-bytes 100000
 expect_within_three_runs 1 'a read misses a write that was acknowledged' \
     --seed 8 --duration 10s --faults split "${GENTLE[@]}" --consistency one --expect-fresh
 STARLING_DURABILITY=os expect_within_three_runs 1 'an acknowledged write is lost' \

@@ -56,21 +56,28 @@ class Schedule(unittest.TestCase):
 
 
 class Disks(unittest.TestCase):
-    def test_a_power_cut_keeps_what_was_synced_and_may_lose_the_rest(self) -> None:
+    def test_a_power_cut_keeps_only_what_was_synced_and_a_full_disk_takes_no_write(self) -> None:
         program = "import os; f = os.open('log', os.O_WRONLY | os.O_CREAT); "
-        program += "os.write(f, b'synced'); os.fdatasync(f); os.write(f, b' and more')"
+        program += "os.write(f, b'synced'); os.fdatasync(f); os.write(f, b' and more'); "
+        program += "os.fsync(os.open('.', os.O_RDONLY)); os.fsync(os.open('new', os.O_WRONLY | os.O_CREAT))"
         with tempfile.TemporaryDirectory(" with spaces") as folder:
             self.assertIsNone(disks.build_library(Path(folder) / "missing", Path(sys.executable)))
             library = disks.build_library(Path(folder), Path(sys.executable))
             assert library
             disk, left = disks.Disk(Path(folder)), set()
-            variables = {**os.environ, **disks.preloading(library, disk.journal)}
+            variables = {**os.environ, **disks.preloading(library, disk)}
             for seed in range(5):
                 disk.wipe()
                 disk.data.mkdir()
                 subprocess.run([sys.executable, "-c", program], cwd=disk.data, env=variables, check=True)
                 disk.cut_power(random.Random(seed))
+                self.assertEqual(disk.files(), [disk.data / "log"], "the new file's folder was not synced")
                 left.add((disk.data / "log").read_text())
+            disk.full.touch()
+            run = subprocess.run(
+                [sys.executable, "-c", program], cwd=disk.data, env=variables, capture_output=True
+            )
+        self.assertIn(b"No space left on device", run.stderr)
         self.assertEqual(min(left), "synced")
         self.assertTrue(all("synced and more".startswith(text) for text in left))
 

@@ -67,6 +67,9 @@ pub(super) struct VerifyArgs {
     /// Operations a second, at most
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
+    /// Pad the values of the ordinary bucket to this size, up to 1 MiB
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1 << 20))]
+    value_bytes: u32,
     /// The ordinary bucket. The others have this name with -exact, -documents, -indexed and -unique
     #[arg(long, default_value = "starling-verify")]
     bucket: String,
@@ -87,7 +90,7 @@ pub(super) struct VerifyArgs {
     history: Option<PathBuf>,
     /// Judge a file of --history again, without a cluster
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["duration", "settle", "rate", "bucket", "consistency", "history"])]
+    #[arg(conflicts_with_all = ["duration", "settle", "rate", "value_bytes", "bucket", "consistency", "history"])]
     check: Option<PathBuf>,
     /// Draw latency and errors over time into this HTML file
     #[arg(long, value_name = "FILE")]
@@ -192,6 +195,7 @@ fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
         duration: args.duration,
         settle: args.settle,
         rate: args.rate,
+        value_bytes: args.value_bytes as usize,
         reads_at_one: args.consistency == "one",
         now: OffsetDateTime::now_utc().unix_timestamp().unsigned_abs(),
         seed,

@@ -1,7 +1,6 @@
 //! A client's requests with a session, or with a bound of staleness.
 
 use rand::RngExt as _;
-use reqwest::Method;
 
 use super::{Client, TIMEOUT};
 use crate::history::{Guarantee, Item, Kind, Operation, Outcome};
@@ -36,7 +35,7 @@ impl Client<'_> {
         let at_one = !self.workload.is_exact() && self.random.random_bool(0.5);
         let level = if at_one { "?consistency=one" } else { "" };
         let target = self.run.path("kv", self.workload, key) + level;
-        let request = Request::new(Method::PUT, target).text(&value).header(HEADER, &session.token);
+        let request = self.put(target, &value).header(HEADER, &session.token);
         let item = Item { key: key.into(), values: vec![value], ..Item::default() };
         let guarantee = Guarantee::Session { id: session.id, at_one };
         let response = self.send_write(request, vec![item], Some(guarantee)).await;
