@@ -13,6 +13,7 @@ use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options}
 use super::RocksStore;
 use super::options::{self, RocksOptions, SharedOptions};
 use super::read::checked;
+use super::values::{Pointer, Row, ValueFiles};
 use starling_storage::PageBuilder;
 use starling_storage::{
     Batch, BoxFuture, Cached, CommitError, EngineError, KeyRange, Page, ReadError, ScanLimit,
@@ -21,7 +22,7 @@ use starling_storage::{
 use starling_types::Order;
 
 /// The spaces that a checkpoint keeps. The others hold indexes, or the cluster state with its secrets.
-const KEPT: [Space; 4] = [Space::Records, Space::Hints, Space::Exact, Space::Log];
+const KEPT: [Space; 5] = [Space::Records, Space::Values, Space::Hints, Space::Exact, Space::Log];
 
 impl RocksStore {
     /// Makes a checkpoint in a new folder on the store's file system. The checkpoint includes every finished commit.
@@ -30,8 +31,10 @@ impl RocksStore {
     /// The store is closed, or the disk fails. A part of the folder may be left.
     pub async fn checkpoint(&self, folder: PathBuf) -> Result<(), EngineError> {
         let made = self.inner.read(move |database| {
+            let _pin = database.values().pin();
             let made = Checkpoint::new(database.db()).and_then(|it| it.create_checkpoint(&folder));
-            Ok(made.map_err(failed).and_then(|()| trim(&folder)))
+            let link = |()| database.values().link_into(&folder).map_err(failed);
+            Ok(made.map_err(failed).and_then(|()| trim(&folder)).and_then(link))
         });
         made.await.map_err(failed)?
     }
@@ -58,6 +61,7 @@ fn trim(folder: &Path) -> Result<(), EngineError> {
 #[derive(Clone)]
 pub struct CheckpointReader {
     db: Arc<DB>,
+    values: Arc<ValueFiles>,
 }
 
 impl CheckpointReader {
@@ -82,7 +86,8 @@ impl CheckpointReader {
             ColumnFamilyDescriptor::new(space.name(), options::family(space, &shared))
         });
         let db = DB::open_cf_descriptors_read_only(&database, folder, families, false);
-        Ok(Self { db: Arc::new(db.map_err(failed)?) })
+        let (db, values) = (db.map_err(failed)?, ValueFiles::new(folder, &shared).map_err(failed)?);
+        Ok(Self { db: Arc::new(db), values: Arc::new(values) })
     }
 
     /// The first page of a range, in key order. A space that the checkpoint lacks is empty.
@@ -98,11 +103,39 @@ impl CheckpointReader {
         self.read(space, std::slice::from_ref(range), Order::Ascending, limit)
     }
 
-    /// Reads all blocks of the data files that `is_new` selects by name, so that RocksDB checks their checksums.
+    /// Checks the checksums in the data files and value files that `is_new` selects by name.
     ///
     /// # Errors
-    /// A block is damaged, in such a file or in one that overlaps it.
+    /// Such a file is missing or damaged, or a data file that overlaps it.
     pub fn verify(&self, is_new: impl Fn(&str) -> bool) -> Result<(), EngineError> {
+        self.verify_blocks(&is_new)?;
+        self.verify_values(&is_new)
+    }
+
+    /// Reads the live records of value files. Damage in dead records does no harm.
+    fn verify_values(&self, is_new: impl Fn(&str) -> bool) -> Result<(), EngineError> {
+        let family = |space: Space| self.db.cf_handle(space.name());
+        let (Some(rows), Some(records)) = (family(Space::Values), family(Space::Records)) else {
+            return Ok(());
+        };
+        for entry in self.db.iterator_cf_opt(&rows, checked(), IteratorMode::Start) {
+            let (row, key) = entry.map_err(failed)?;
+            let Some(row) = Row::of_key(&row).filter(|row| is_new(&row.file.to_string())) else {
+                continue;
+            };
+            let stored = self.db.get_pinned_cf(&records, key).map_err(failed)?;
+            if let Some(pointer) = stored.and_then(|stored| Pointer::of(Space::Records, &stored))
+                && pointer.row == row
+                && !self.values.is_intact(&pointer).map_err(failed)?
+            {
+                return Err(failed(format!("a record in {} is missing or damaged", row.file)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all blocks of data files, so that RocksDB checks them.
+    fn verify_blocks(&self, is_new: impl Fn(&str) -> bool) -> Result<(), EngineError> {
         let mut files = self.db.live_files().map_err(failed)?;
         files.retain(|file| is_new(file.name.trim_start_matches('/')));
         files.sort_by(|one, other| one.start_key.cmp(&other.start_key));
@@ -149,7 +182,7 @@ impl CheckpointReader {
             for entry in self.db.iterator_cf_opt(&family, options, from) {
                 let (key, value) =
                     entry.map_err(|error| ReadError::Io { space, cause: failed(error) })?;
-                if !page.push(key.into(), value.into()) {
+                if !self.values.push_to(&mut page, space, (&key, &value))? {
                     return Ok(page.finish());
                 }
             }

@@ -24,7 +24,7 @@ pub(super) fn flush(database: &Database) -> Result<(), CommitError> {
 
 impl Drop for RocksStore {
     fn drop(&mut self) {
-        self.inner.queue.close();
+        self.inner.inlets.values.queue.close();
         self.inner.monitor.stop();
         // A concurrent close holds the lock, and may wait for a disk that hangs. The process must still be able to end.
         let Some(mut threads) = self.inner.threads.try_lock() else { return };

@@ -3,7 +3,7 @@
 //! With [`Durability::Sync`](starling_storage::Durability::Sync), a group commit becomes visible only after the fsync
 //! of the log, so reads return only durable state. The exception is a commit in which every batch uses
 //! [`Syncing::Later`]. Point reads first check memory, on the caller's thread. Reads that need the disk run on a
-//! bounded number of blocking threads.
+//! bounded number of blocking threads. Large records are kept beside RocksDB, in value files (`values/`).
 //!
 //! This crate is the only one that calls RocksDB, except for tests. It must know nothing about the meaning of records,
 //! or about other nodes.
@@ -28,9 +28,11 @@ mod record_cache;
 mod salvage;
 mod snapshot;
 mod statistics;
+mod stop;
 #[cfg(test)]
 mod tests;
 mod tidy;
+mod values;
 mod writer;
 
 use std::io;
@@ -48,13 +50,14 @@ use tokio::time::{Instant, timeout};
 
 use starling_storage::{
     Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
-    Health, KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store,
-    StoreStatistics, Syncing,
+    Health, KeyRange, NotAppliedCause, OpenError, Page, ReadError, ScanLimit, Snapshot, Space,
+    Store, StoreStatistics, Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
 pub use open::Recovery;
 pub use options::RocksOptions;
+pub use values::is_value_file;
 
 use closing::{blocking, flush};
 use large_reads::LargeReads;
@@ -67,7 +70,7 @@ use record_cache::{Known, RecordCache};
 use starling_types::{FeatureLevel, Order};
 use statistics::ReadCounters;
 use tidy::Tidying;
-use writer::{WriteCounters, WriterThreads};
+use writer::{Inlets, WriteCounters, WriterThreads};
 
 /// A store in one directory. Dropping it without [`Store::close`] still writes the queued batches, but flushes nothing:
 /// the next start replays the log.
@@ -81,7 +84,7 @@ struct Inner {
     dir: PathBuf,
     /// `None` once closed.
     database: ArcSwapOption<Database>,
-    queue: Arc<Queue>,
+    inlets: Inlets,
     /// The tokio runtime in which the store was opened, and from which most commits come. `None` if the store was
     /// opened outside a runtime.
     home: Option<Handle>,
@@ -128,7 +131,7 @@ impl RocksStore {
         if let Recovery::CutShort(cause) = &recovery {
             tracing::error!(%cause, dir = %dir.display(), "the store's log is damaged: commits are lost");
         }
-        let (database, queue) = (Arc::new(database), Arc::new(Queue::default()));
+        let (database, inlets) = (Arc::new(database), Inlets::default());
         let writes = Arc::new(WriteCounters::default());
         let records = Arc::new(RecordCache::new(options.record_cache_bytes()));
         let failed = |error: io::Error| open::io_error(dir, &error);
@@ -138,18 +141,18 @@ impl RocksStore {
         let writers = WriterThreads::start(
             &database,
             options.durability,
-            &queue,
+            &inlets,
             &records,
             &writes,
             &monitor,
         );
         let threads = (writers.map_err(failed)?, tidying.map_err(failed)?);
-        monitor.start(&queue).map_err(failed)?;
+        monitor.start(&inlets.queue).map_err(failed)?;
         let inner = Inner {
             dir: dir.into(),
             damaged: Arc::clone(database.damaged()),
             database: ArcSwapOption::new(Some(database)),
-            queue,
+            inlets,
             home: Handle::try_current().ok(),
             threads: Mutex::new(Some(threads)),
             monitor,
@@ -259,7 +262,7 @@ impl Inner {
     /// Blocks. Returns the database, which running reads may still use.
     fn shut_down(&self) -> (Option<Arc<Database>>, Result<(), CommitError>) {
         let mut threads = self.threads.lock();
-        self.queue.close();
+        self.inlets.values.queue.close();
         let Some((writers, tidying)) = threads.take() else { return (None, Ok(())) };
         self.monitor.stop();
         writers.join();
@@ -273,7 +276,7 @@ impl Inner {
     /// On a background runtime, wakes the writer at once instead. Clients' commits that queue behind this one rely on
     /// the same wake-up, so it must not wait for low-priority threads.
     fn ring_once_others_ran(&self) {
-        let doorbell = Doorbell(Arc::clone(&self.queue));
+        let doorbell = Doorbell(Arc::clone(&self.inlets.queue));
         match self.at_home() {
             Some(runtime) => drop(runtime.spawn(async move {
                 yield_now().await;
@@ -322,8 +325,17 @@ impl Inner {
         }
     }
 
-    /// Looks a key up, and caches the result if the key is in `Space::Records`. Blocks.
+    /// Reads the value of a key. Blocks.
     fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
+        let _pin = database.values().pin();
+        let stored = self.read_stored(database, space, key)?;
+        let found = stored.map(|stored| database.values().resolve(space, stored)).transpose()?;
+        self.large_reads(space).inspect(|it| it.note_read(found.as_ref().map_or(0, Bytes::len)));
+        Ok(found)
+    }
+
+    /// Looks a key up in RocksDB, and caches the result if the key is in `Space::Records`. Blocks.
+    fn read_stored(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
         let known = (space == Space::Records).then(|| self.records.get(key));
         let since = match known {
             Some(Known::Value(value)) => return Ok(value),
@@ -331,11 +343,21 @@ impl Inner {
             None => None,
         };
         let found = read::get(database, space, key)?;
-        self.large_reads(space).inspect(|it| it.note_read(found.as_ref().map_or(0, Bytes::len)));
         if let Some(since) = since {
             self.records.keep(&since, key, found.as_ref());
         }
         Ok(found)
+    }
+
+    /// Queues a batch for the writer of value files, or otherwise for the writer of RocksDB.
+    fn queue(&self, waiting: Waiting) -> Result<(), NotAppliedCause> {
+        let has_files = || self.database.load().as_ref().is_some_and(|it| it.has(Space::Values));
+        if let Some(waiting) = self.inlets.values.take(waiting, has_files)?
+            && self.inlets.queue.push(waiting).map_err(|(cause, _)| cause)?
+        {
+            self.ring_once_others_ran();
+        }
+        Ok(())
     }
 
     async fn close(self: Arc<Self>) -> Result<(), CommitError> {
@@ -386,6 +408,10 @@ impl Store for RocksStore {
                 }
             },
             _ => read()?,
+        };
+        let cached = match cached {
+            Cached::Hit(Some(stored)) => database.values().resolve_cached(space, stored),
+            cached => cached,
         };
         self.inner.reads.count(&cached);
         Ok(cached)
@@ -489,13 +515,9 @@ impl Store for RocksStore {
                 self.inner.large_reads(*space).inspect(|reads| reads.note_written(value.len()));
             }
         }
-        let (done, outcome) = oneshot::channel();
-        match self.inner.queue.push(Waiting { batch, syncing, done }) {
-            Ok(true) => self.inner.ring_once_others_ran(),
-            Ok(false) => {}
-            Err(cause) => {
-                return Box::pin(std::future::ready(Err(CommitError::NotApplied { cause })));
-            }
+        let (waiting, outcome) = Waiting::new(batch, syncing);
+        if let Err(cause) = self.inner.queue(waiting) {
+            return Box::pin(std::future::ready(Err(CommitError::NotApplied { cause })));
         }
         Box::pin(async {
             let gone = |_| CommitError::Unknown { cause: EngineError::new(&"the writer is gone") };
@@ -513,6 +535,10 @@ impl Store for RocksStore {
 
     fn required(&self) -> FeatureLevel {
         self.inner.database.load().as_deref().map(marker::highest).unwrap_or_default()
+    }
+
+    fn end_upkeep(&self) {
+        self.inner.inlets.sweeps.set();
     }
 
     fn last_sequence(&self) -> u64 {
@@ -534,14 +560,21 @@ impl Store for RocksStore {
 
     fn compaction_bytes(&self) -> u64 {
         let database = self.inner.database.load();
-        database.as_ref().map_or(0, |database| statistics::compaction_bytes(database))
+        database
+            .as_ref()
+            .map_or(0, |it| statistics::compaction_bytes(it).max(it.values().sweep_bytes()))
     }
 
     fn statistics(&self) -> StoreStatistics {
         let usual_sync = self.inner.monitor.recent_syncs.median();
         let mut statistics = StoreStatistics { usual_sync, ..StoreStatistics::default() };
         self.inner.reads.report(&mut statistics);
-        statistics::of_writes(&self.inner.writes, &self.inner.queue.fill(), &mut statistics);
+        let Inlets { queue, values, .. } = &self.inner.inlets;
+        statistics::of_writes(
+            &self.inner.writes,
+            [queue.fill(), values.queue.fill()],
+            &mut statistics,
+        );
         if let Some(database) = self.inner.database.load().as_ref() {
             statistics::of_engine(database, &self.inner.shared.block_cache, &mut statistics);
         }

@@ -71,7 +71,8 @@ impl RocksStore {
             // Read in disk order.
             keys.sort_unstable();
             for key in &keys {
-                inner.read_one(database, space, key)?;
+                let bytes = inner.read_stored(database, space, key)?.map_or(0, |it| it.len());
+                inner.large_reads(space).inspect(|reads| reads.note_written(bytes));
             }
             Ok(())
         });

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use starling_storage::schema::MetaKey;
@@ -271,13 +271,11 @@ impl Monitor {
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Probe, Bytes::new());
         // The writer notes the outcome in `write`; nobody waits for an answer.
-        let waiting = Waiting { batch, syncing: Syncing::Always, done: oneshot::channel().0 };
-        if queue.push(waiting) == Ok(true) {
-            queue.ring();
-        }
+        let _ = queue.push_and_ring(Waiting::new(batch, Syncing::Always).0);
     }
 
-    fn note_trial(&self, trial: io::Result<()>) {
+    /// Notes the result of a probe, or a failed write outside RocksDB. It holds until the next probe.
+    pub(super) fn note_trial(&self, trial: io::Result<()>) {
         let mut state = self.state.lock();
         (state.trial, state.sound_trials) = match trial {
             Ok(()) => (Health::Sound, state.sound_trials + 1),

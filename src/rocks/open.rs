@@ -25,6 +25,7 @@ use super::marker;
 use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
 use super::options::{self, RocksOptions, SharedOptions};
 use super::salvage::{self, DOUBTS_FILE};
+use super::values::{self, ValueFiles, is_value_file};
 
 /// How much of the write-ahead log could be replayed when the store was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,7 @@ pub(super) struct Families<'a> {
     deleted_ranges: AtomicU64,
     /// The last data file that a read found damaged. Replacing it also detects other damaged files in its key range.
     damaged: Arc<ArcSwapOption<Broken>>,
+    values: Arc<ValueFiles>,
 }
 
 self_cell! {
@@ -82,10 +84,15 @@ impl Database {
 
     /// The spaces that have a column family.
     pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
-        let is_there = |space: &Space| {
-            self.with_dependent(|_, it| it.handles[*space as usize].get().is_some())
-        };
-        Space::ALL.into_iter().filter(is_there)
+        Space::ALL.into_iter().filter(|space| self.has(*space))
+    }
+
+    pub(super) fn has(&self, space: Space) -> bool {
+        self.with_dependent(|_, it| it.handles[space as usize].get().is_some())
+    }
+
+    pub(super) fn values(&self) -> &ValueFiles {
+        self.with_dependent(|_, it| &it.values)
     }
 
     /// The column families of all spaces.
@@ -169,10 +176,13 @@ pub(super) fn open(
     refuse_headless(dir)?;
     let free = free_bytes(dir).map_err(|error| io_error(dir, &error))?;
     let (is_full, mut given_up) = (free < options.min_free_bytes, BTreeSet::new());
+    let values = ValueFiles::new(dir, shared).map_err(|error| io_error(dir, &error))?;
+    let values = Arc::new(values);
     let database = loop {
         // A damaged file must not be compacted before it is replaced, and a full disk has no room for compactions.
         let merging = if damaged.is_empty() && !is_full { Merging::Allowed } else { Merging::Held };
-        match open_with_log(dir, options, shared, merging)? {
+        let open = |mode| open_with(dir, options, shared, (mode, merging), &values);
+        match open_with_log(dir, open)? {
             Ok(database) if damaged.is_empty() => {
                 salvage::clear(dir).map_err(|error| io_error(dir, &error))?;
                 break database;
@@ -185,6 +195,11 @@ pub(super) fn open(
         }
     };
     sync_dir(dir).map_err(|error| io_error(dir, &error))?;
+    values.load().map_err(|error| io_error(dir, &error))?;
+    let doubts = salvage::doubts(dir).map_err(|error| io_error(dir, &error))?;
+    if doubts.iter().any(|doubt| doubt.space == Space::Values) {
+        values::note_incomplete_rows(&database).map_err(|error| open_error(dir, &error))?;
+    }
     let recovery = noted_cut(dir).map_err(|error| io_error(dir, &error))?;
     Ok((database, recovery))
 }
@@ -209,11 +224,8 @@ enum Merging {
 /// No mode can distinguish a damaged length within the log's last 32 KiB from a torn write.
 fn open_with_log(
     dir: &Path,
-    options: &RocksOptions,
-    shared: &SharedOptions,
-    merging: Merging,
+    open: impl Fn(DBRecoveryMode) -> Result<Database, rocksdb::Error>,
 ) -> Result<Result<Database, rocksdb::Error>, OpenError> {
-    let open = |mode| open_with(dir, options, shared, (mode, merging));
     let is_of_log = |error: &rocksdb::Error| {
         error.kind() == ErrorKind::Corruption && damaged_file(error).is_none()
     };
@@ -259,7 +271,7 @@ pub(super) fn forget(dir: &Path, note: &str) -> io::Result<()> {
     }
 }
 
-/// Deletes RocksDB's files. `CURRENT` is deleted last, because a half-deleted directory without that file could be
+/// Deletes the store's files. `CURRENT` is deleted last, because a half-deleted directory without that file could be
 /// mistaken for an empty store.
 pub(super) fn destroy(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
@@ -295,7 +307,7 @@ fn is_of_a_store(name: &str) -> bool {
 /// Whether this is the name of a store file that contains data.
 pub(super) fn is_data(name: &str) -> bool {
     let ends = [".sst", ".log", ".dbtmp", ".blob"];
-    ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number)
+    ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number) || is_value_file(name)
 }
 
 fn is_number(text: &str) -> bool {
@@ -307,6 +319,7 @@ fn open_with(
     options: &RocksOptions,
     shared: &SharedOptions,
     (recovery, merging): (DBRecoveryMode, Merging),
+    values: &Arc<ValueFiles>,
 ) -> Result<Database, rocksdb::Error> {
     let (level, markers) = marker::known_in(dir);
     let families = Space::ALL.into_iter().filter(|space| space.since() <= level).map(|space| {
@@ -330,6 +343,7 @@ fn open_with(
             is_held: AtomicBool::new(merging == Merging::Held),
             deleted_ranges: AtomicU64::default(),
             damaged: Arc::default(),
+            values: Arc::clone(values),
         }
     }))
 }

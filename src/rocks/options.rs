@@ -86,11 +86,13 @@ impl RocksOptions {
 #[derive(Clone)]
 pub(super) struct SharedOptions {
     pub(super) block_cache: Cache,
+    /// The capacity of `block_cache` while no large record is cached.
+    pub(super) block_cache_bytes: usize,
     memtables: WriteBufferManager,
     /// The size at which a memtable is flushed.
     memtable_bytes: usize,
-    /// The target size of the files that a compaction writes.
-    file_bytes: u64,
+    /// The target size of value files, and of the files that a compaction writes.
+    pub(super) file_bytes: u64,
 }
 
 impl SharedOptions {
@@ -101,6 +103,7 @@ impl SharedOptions {
         let blocks = options.block_cache_bytes - options.record_cache_bytes();
         Self {
             block_cache: Cache::new_hyper_clock_cache(blocks, 0),
+            block_cache_bytes: blocks,
             memtables,
             memtable_bytes: drawn_around(options.memtable_bytes / 2),
             file_bytes: options.memtable_bytes.min(LARGEST_FILE) as u64,

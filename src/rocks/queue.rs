@@ -7,6 +7,8 @@ use tokio::sync::oneshot;
 
 use starling_storage::{Batch, CommitError, NotAppliedCause, Syncing};
 
+use super::values::Pin;
+
 /// The capacity of the queue. Further commits are refused, because they would miss their deadlines anyway. The byte
 /// limit is larger than the in-flight request data of a few nodes together, so one large value can't fill the queue.
 const QUEUE_BATCHES: usize = 65_536;
@@ -21,7 +23,25 @@ pub(super) struct Waiting {
     pub(super) batch: Batch,
     pub(super) syncing: Syncing,
     pub(super) done: oneshot::Sender<Written>,
+    /// Set if the batch has pointers into a value file.
+    pub(super) pin: Option<Pin>,
 }
+
+impl Waiting {
+    pub(super) fn new(batch: Batch, syncing: Syncing) -> (Self, oneshot::Receiver<Written>) {
+        let (done, outcome) = oneshot::channel();
+        (Self { batch, syncing, done, pin: None }, outcome)
+    }
+
+    /// Tells the caller the outcome.
+    pub(super) fn end(self, outcome: Result<(), CommitError>) {
+        // Fails if the caller has dropped the future.
+        let _ = self.done.send(Written { outcome, _batch: self.batch });
+    }
+}
+
+/// A batch that a queue has refused, and why.
+pub(super) type Refused = (NotAppliedCause, Waiting);
 
 /// The outcome of a batch.
 pub(super) struct Written {
@@ -56,21 +76,29 @@ pub(super) struct Fill {
 impl Queue {
     /// Queues a batch behind all others. True if the writer sleeps: the caller has to wake it by
     /// [`Queue::ring`], since no other caller will.
-    pub(super) fn push(&self, waiting: Waiting) -> Result<bool, NotAppliedCause> {
+    pub(super) fn push(&self, waiting: Waiting) -> Result<bool, Refused> {
         let mut state = self.state.lock();
         if state.closed {
-            return Err(NotAppliedCause::Closed);
+            return Err((NotAppliedCause::Closed, waiting));
         }
         let bytes = waiting.batch.bytes();
         // An empty queue accepts an oversized batch, which could otherwise never be written.
         let full = state.waiting.len() >= QUEUE_BATCHES || state.bytes + bytes > QUEUE_BYTES;
         if full && !state.waiting.is_empty() {
             state.refused += 1;
-            return Err(NotAppliedCause::QueueFull);
+            return Err((NotAppliedCause::QueueFull, waiting));
         }
         state.bytes += bytes;
         state.waiting.push_back(waiting);
         Ok(std::mem::take(&mut state.idle))
+    }
+
+    /// Queues a batch, and wakes the writer at once.
+    pub(super) fn push_and_ring(&self, waiting: Waiting) -> Result<(), Refused> {
+        if self.push(waiting)? {
+            self.ring();
+        }
+        Ok(())
     }
 
     /// Wakes the writer.
@@ -133,10 +161,10 @@ mod tests {
     use super::*;
     use starling_storage::Space;
 
-    fn waiting(bytes: usize) -> Waiting {
+    fn push(queue: &Queue, bytes: usize) -> Result<bool, NotAppliedCause> {
         let mut batch = Batch::new();
         batch.put(Space::Records, "k", vec![0; bytes]);
-        Waiting { batch, syncing: Syncing::AsConfigured, done: oneshot::channel().0 }
+        queue.push(Waiting::new(batch, Syncing::AsConfigured).0).map_err(|(cause, _)| cause)
     }
 
     fn commit_sizes(queue: &Queue) -> Vec<usize> {
@@ -152,26 +180,26 @@ mod tests {
     #[test]
     fn a_full_queue_refuses_and_counts_it() {
         let queue = Queue::default();
-        assert_eq!(queue.push(waiting(QUEUE_BYTES)), Ok(false), "alone, any size is taken");
-        assert_eq!(queue.push(waiting(1)), Err(NotAppliedCause::QueueFull));
+        assert_eq!(push(&queue, QUEUE_BYTES), Ok(false), "alone, any size is taken");
+        assert_eq!(push(&queue, 1), Err(NotAppliedCause::QueueFull));
         let fill = queue.fill();
         assert_eq!((fill.batches, fill.refused), (1, 1));
         assert!(queue.pop_commit(&mut Vec::new()));
         assert_eq!(queue.fill().bytes, 0);
-        assert_eq!(queue.push(waiting(1)), Ok(false), "nobody sleeps");
+        assert_eq!(push(&queue, 1), Ok(false), "nobody sleeps");
     }
 
     #[test]
     fn commits_are_bounded_in_number_and_bytes() {
         let queue = Queue::default();
         for _ in 0..=COMMIT_BATCHES {
-            queue.push(waiting(1)).expect("room");
+            push(&queue, 1).expect("room");
         }
         for bytes in [COMMIT_BYTES / 2, COMMIT_BYTES, 1] {
-            queue.push(waiting(bytes)).expect("room");
+            push(&queue, bytes).expect("room");
         }
         queue.close();
         assert_eq!(commit_sizes(&queue), [COMMIT_BATCHES, 2, 1, 1]);
-        assert_eq!(queue.push(waiting(1)), Err(NotAppliedCause::Closed));
+        assert_eq!(push(&queue, 1), Err(NotAppliedCause::Closed));
     }
 }

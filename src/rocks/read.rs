@@ -19,6 +19,7 @@ use starling_types::Order;
 use super::monitor::damaged_file;
 use super::open::Database;
 use super::options::{self, begin_with_bucket};
+use super::values::Pointer;
 
 /// Options that verify the checksum of every block read from disk, and disable prefix filters (see [`walk`]).
 pub(super) fn checked() -> ReadOptions {
@@ -92,7 +93,7 @@ pub(super) fn get_cached(
     }
 }
 
-/// Looks a key up; may wait for the disk.
+/// Looks a key up, and follows no pointer; may wait for the disk.
 pub(super) fn get(
     database: &Database,
     space: Space,
@@ -104,6 +105,36 @@ pub(super) fn get(
         .get_pinned_cf_opt(database.family(space), key, &checked())
         .map_err(|error| read_error(database, space, &error))?;
     Ok(value.as_deref().map(Bytes::copy_from_slice))
+}
+
+/// The pointer that a key has in `Space::Records`, if any; may wait for the disk.
+pub(super) fn pointer(database: &Database, key: &[u8]) -> Result<Option<Pointer>, ReadError> {
+    let stored = database.db().get_pinned_cf(database.family(Space::Records), key);
+    let stored = stored.map_err(|error| read_error(database, Space::Records, &error))?;
+    Ok(stored.and_then(|stored| Pointer::of(Space::Records, &stored)))
+}
+
+/// Calls `found` for the pointers among the next `count` records from a key on. Returns the key after those records. May
+/// wait for the disk.
+pub(super) fn pointers(
+    database: &Database,
+    from: &[u8],
+    count: usize,
+    mut found: impl FnMut(&[u8], Pointer),
+) -> Result<Option<Bytes>, ReadError> {
+    let mut options = checked();
+    options.fill_cache(false);
+    let mut entries = database.db().raw_iterator_cf_opt(database.family(Space::Records), options);
+    entries.seek(from);
+    for _ in 0..count {
+        let Some((key, stored)) = entries.item() else { break };
+        if let Some(pointer) = Pointer::of(Space::Records, stored) {
+            found(key, pointer);
+        }
+        entries.next();
+    }
+    entries.status().map_err(|error| read_error(database, Space::Records, &error))?;
+    Ok(entries.key().map(Bytes::copy_from_slice))
 }
 
 /// Reads one page over several ranges; may wait for the disk.
@@ -129,7 +160,7 @@ pub(super) fn walk_at(
     order: Order,
     limit: ScanLimit,
 ) -> Result<Page, ReadError> {
-    let mut page = PageBuilder::new(limit);
+    let (mut page, _pin) = (PageBuilder::new(limit), database.values().pin());
     prepare(database, space);
     for range in ranges.iter().filter(|range| !range.is_empty()) {
         let mut options = checked();
@@ -145,8 +176,8 @@ pub(super) fn walk_at(
             // The last key below the upper bound.
             Order::Descending => entries.seek_to_last(),
         }
-        while let Some((key, value)) = entries.item() {
-            if !page.push(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)) {
+        while let Some(entry) = entries.item() {
+            if !database.values().push_to(&mut page, space, entry)? {
                 return Ok(page.finish());
             }
             match order {
@@ -177,6 +208,7 @@ pub(super) fn scan_each(
 ) -> Result<Vec<Entries>, ReadError> {
     prepare(database, space);
     options.fill_cache(false);
+    let _pin = database.values().pin();
     // Share one iterator: creating one costs more than reading a short range.
     let mut iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
     let (mut read, mut count) = (Vec::new(), 0);
@@ -187,7 +219,8 @@ pub(super) fn scan_each(
         let mut entries = Entries::new();
         iterator.seek(&range.start);
         while let Some((key, value)) = iterator.item().filter(|(key, _)| range.contains(key)) {
-            entries.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            let value = database.values().resolve_on_disk(space, value)?;
+            entries.push((Bytes::copy_from_slice(key), value));
             iterator.next();
         }
         iterator.status().map_err(|error| read_error(database, space, &error))?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::values::Pin;
 use super::{Inner, read};
 use starling_storage::{BoxFuture, KeyRange, Page, ReadError, ScanLimit, Snapshot, Space};
 use starling_types::Order;
@@ -10,12 +11,15 @@ use starling_types::Order;
 pub(super) struct RocksSnapshot {
     inner: Arc<Inner>,
     number: u64,
+    _pin: Pin,
 }
 
 impl RocksSnapshot {
     pub(super) fn take(inner: &Arc<Inner>) -> Result<Self, ReadError> {
-        let number = inner.database.load().as_ref().ok_or(ReadError::Closed)?.take_snapshot();
-        Ok(Self { inner: Arc::clone(inner), number })
+        let database = inner.database.load();
+        let database = database.as_ref().ok_or(ReadError::Closed)?;
+        let pin = database.values().pin();
+        Ok(Self { inner: Arc::clone(inner), number: database.take_snapshot(), _pin: pin })
     }
 }
 

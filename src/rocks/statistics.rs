@@ -36,7 +36,11 @@ impl ReadCounters {
     }
 }
 
-pub(super) fn of_writes(counters: &WriteCounters, fill: &Fill, statistics: &mut StoreStatistics) {
+pub(super) fn of_writes(
+    counters: &WriteCounters,
+    fills: [Fill; 2],
+    statistics: &mut StoreStatistics,
+) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     statistics.batches = load(&counters.batches);
     statistics.batch_bytes = load(&counters.bytes);
@@ -44,9 +48,11 @@ pub(super) fn of_writes(counters: &WriteCounters, fill: &Fill, statistics: &mut 
     statistics.failed_groups = load(&counters.failed_commits);
     statistics.syncs = load(&counters.syncs);
     statistics.sync_seconds = load(&counters.sync_nanos) as f64 / 1e9;
-    statistics.queued_batches = fill.batches;
-    statistics.queued_bytes = fill.bytes;
-    statistics.refused_batches = fill.refused;
+    for fill in fills {
+        statistics.queued_batches += fill.batches;
+        statistics.queued_bytes += fill.bytes;
+        statistics.refused_batches += fill.refused;
+    }
 }
 
 pub(super) fn of_engine(database: &Database, cache: &Cache, statistics: &mut StoreStatistics) {
@@ -56,6 +62,7 @@ pub(super) fn of_engine(database: &Database, cache: &Cache, statistics: &mut Sto
     statistics.pending_compaction_bytes = sum(ESTIMATE_PENDING_COMPACTION_BYTES);
     statistics.estimated_keys = sum(ESTIMATE_NUM_KEYS);
     statistics.block_cache_bytes = cache.get_usage() as u64;
+    database.values().report(statistics);
     // These two properties apply to the whole database, so any family will do.
     statistics.delayed_write_rate = property(database, Space::Records, ACTUAL_DELAYED_WRITE_RATE);
     statistics.writes_stopped = property(database, Space::Records, IS_WRITE_STOPPED) != 0;

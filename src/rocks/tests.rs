@@ -10,6 +10,7 @@ mod suite;
 use std::path::Path;
 
 use crate::{RocksOptions, RocksStore};
+pub(crate) use process::stop_if_due;
 use starling_storage::Durability;
 
 fn open(dir: &Path, durability: Durability) -> RocksStore {

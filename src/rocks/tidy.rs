@@ -19,7 +19,6 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
 use rocksdb::FlushOptions;
 use rocksdb::properties::{ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE};
 
@@ -27,6 +26,7 @@ use starling_storage::Space;
 
 use super::monitor::Monitor;
 use super::open::Database;
+use super::stop::Stop;
 use cramped::Cramped;
 
 /// The interval between checks.
@@ -44,25 +44,6 @@ pub(super) struct Tidying {
     database: Arc<Database>,
     stop: Arc<Stop>,
     thread: JoinHandle<()>,
-}
-
-#[derive(Default)]
-struct Stop {
-    is_stopped: Mutex<bool>,
-    changed: Condvar,
-}
-
-impl Stop {
-    /// Waits for this time; true if stopped.
-    fn wait(&self, time: Duration) -> bool {
-        let mut is_stopped = self.is_stopped.lock();
-        self.changed.wait_while_for(&mut is_stopped, |stopped| !*stopped, time);
-        *is_stopped
-    }
-
-    fn is_stopped(&self) -> bool {
-        *self.is_stopped.lock()
-    }
 }
 
 impl Tidying {
@@ -95,8 +76,7 @@ impl Tidying {
 
     /// Stops the thread, and permanently cancels the database's flushes and compactions.
     pub(super) fn join(self) {
-        *self.stop.is_stopped.lock() = true;
-        self.stop.changed.notify_all();
+        self.stop.set();
         // The thread may be waiting for a compaction that takes minutes.
         self.database.db().cancel_all_background_work(false);
         // If the thread panicked, it has already printed the panic.

@@ -1,4 +1,4 @@
-//! The only thread that writes. It takes all queued batches, writes them as one group commit, fsyncs once, and notifies
+//! The thread that writes to RocksDB. It takes all queued batches, writes them as one group commit, fsyncs once, and notifies
 //! each caller. Batches that arrive meanwhile form the next commit; the thread never sleeps to gather more.
 
 use std::io;
@@ -7,17 +7,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rocksdb::{DB, WriteBatch, WriteOptions};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use starling_storage::{Batch, BatchEntry, CommitError, Durability, Syncing};
+use starling_storage::{Batch, BatchEntry, CommitError, Durability, EngineError, Syncing};
 
 use super::monitor::Monitor;
 use super::open::Database;
-use super::queue::{Queue, Waiting, Written};
+use super::queue::{Queue, Waiting};
 use super::record_cache::RecordCache;
+use super::stop::Stop;
+use super::values::{Replaced, Sweeping, ValueWriter};
 
 /// How long an acknowledged write may stay unsynced with [`Durability::Interval`].
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,9 +66,21 @@ impl WriteCounters {
     }
 }
 
+/// The ways into the threads behind a store's commits.
+#[derive(Default)]
+pub(super) struct Inlets {
+    pub(super) queue: Arc<Queue>,
+    pub(super) values: Arc<ValueWriter>,
+    /// Ends the sweeps of value files.
+    pub(super) sweeps: Arc<Stop>,
+}
+
 /// The threads behind a store's commits.
 pub(super) struct WriterThreads {
+    queue: Arc<Queue>,
     writer: JoinHandle<()>,
+    value_writer: JoinHandle<()>,
+    sweeping: Sweeping,
     syncer: Option<JoinHandle<()>>,
     dirty: Arc<Dirty>,
 }
@@ -75,22 +89,22 @@ impl WriterThreads {
     pub(super) fn start(
         database: &Arc<Database>,
         durability: Durability,
-        queue: &Arc<Queue>,
+        Inlets { queue, values, sweeps }: &Inlets,
         records: &Arc<RecordCache>,
         counters: &Arc<WriteCounters>,
         monitor: &Arc<Monitor>,
     ) -> io::Result<Self> {
         let dirty = Arc::new(Dirty::default());
-        let writer = Writer {
+        let committer = Arc::new(Committer {
             database: Arc::clone(database),
-            runtime: Handle::try_current().ok(),
-            durability,
-            queue: Arc::clone(queue),
             records: Arc::clone(records),
             counters: Arc::clone(counters),
             monitor: Arc::clone(monitor),
             dirty: Arc::clone(&dirty),
-        };
+            turn: Mutex::default(),
+        });
+        let sweeping = Sweeping::start(&committer, monitor, sweeps)?;
+        let value_writer = values.start(database, queue, monitor)?;
         let syncer = if durability == Durability::Interval {
             let (database, counters) = (Arc::clone(database), Arc::clone(counters));
             let (monitor, dirty) = (Arc::clone(monitor), Arc::clone(&dirty));
@@ -99,13 +113,18 @@ impl WriterThreads {
         } else {
             None
         };
+        let runtime = Handle::try_current().ok();
+        let writer = Writer { committer, runtime, durability, queue: Arc::clone(queue) };
         let writer = thread::Builder::new().name("store-write".into()).spawn(|| writer.run())?;
-        Ok(Self { writer, syncer, dirty })
+        Ok(Self { queue: Arc::clone(queue), writer, value_writer, sweeping, syncer, dirty })
     }
 
-    /// Waits until the closed queue is drained and both threads are gone.
+    /// Waits until the queues are drained and all threads are gone. The queue of the value writer must be closed.
     pub(super) fn join(self) {
+        self.sweeping.join();
         // A thread that panicked has printed the panic, and its dropped senders have notified every caller.
+        let _ = self.value_writer.join();
+        self.queue.close();
         let _ = self.writer.join();
         self.dirty.stop();
         if let Some(syncer) = self.syncer {
@@ -123,23 +142,16 @@ struct Done {
 
 impl Drop for Done {
     fn drop(&mut self) {
-        for Waiting { batch, done, .. } in self.commit.drain(..) {
-            // Fails if the caller has dropped the future.
-            let _ = done.send(Written { outcome: self.outcome.clone(), _batch: batch });
-        }
+        self.commit.drain(..).for_each(|waiting| waiting.end(self.outcome.clone()));
     }
 }
 
 struct Writer {
-    database: Arc<Database>,
+    committer: Arc<Committer>,
     /// The callers' runtime; `None` outside of any.
     runtime: Option<Handle>,
     durability: Durability,
     queue: Arc<Queue>,
-    records: Arc<RecordCache>,
-    counters: Arc<WriteCounters>,
-    monitor: Arc<Monitor>,
-    dirty: Arc<Dirty>,
 }
 
 /// Fails all queued commits when the thread ends for any reason, so that no caller hangs.
@@ -154,7 +166,7 @@ impl Writer {
         let mut commit = Vec::new();
         while self.queue.pop_commit(&mut commit) {
             let outcome = self.write(&commit);
-            self.counters.count_commit(&commit, &outcome);
+            self.committer.counters.count_commit(&commit, &outcome);
             let done = Done { commit: std::mem::take(&mut commit), outcome };
             match &self.runtime {
                 Some(runtime) if done.commit.len() > 1 => drop(runtime.spawn(async { drop(done) })),
@@ -169,45 +181,85 @@ impl Writer {
             Syncing::Later => false,
             Syncing::Always => true,
         });
-        let mut writes = WriteBatch::with_capacity_bytes(encoded_bytes(commit));
-        let deleted_ranges: u64 =
-            commit.iter().map(|waiting| append(&mut writes, &waiting.batch, &self.database)).sum();
-        // Compute this commit's last sequence number in advance. Read afterwards, it could include another thread's
-        // unsynced write.
-        let sequence = self.database.db().latest_sequence_number() + writes.len() as u64;
-        let started = Instant::now();
-        // RocksDB appends a batch to the log, fsyncs the log (including earlier, unsynced batches), and only then lets
-        // readers see the batch.
-        let written = if writes.is_empty() {
-            if sync { self.monitor.sync(&self.database) } else { Ok(()) }
-        } else {
-            let mut options = WriteOptions::default();
-            options.set_sync(sync);
-            let batches = commit.iter().map(|waiting| &waiting.batch);
-            let write = |db: &DB| db.write_opt(writes, &options);
-            self.records.change(batches, || self.monitor.write(&self.database, write))
-        };
-        if sync {
-            self.counters.count_sync(started);
-            self.monitor.recent_syncs.add(started.elapsed());
-            if written.is_ok() {
-                self.counters.note_synced(sequence);
-            }
-        } else if written.is_ok() {
-            self.dirty.mark();
-        }
-        if deleted_ranges > 0 && written.is_ok() {
-            self.database.deleted_ranges().fetch_add(deleted_ranges, Ordering::Relaxed);
-        }
+        let written = self.committer.turn().write(commit.iter().map(|it| &it.batch), sync);
         // After a failure, RocksDB may refuse all further writes: see [`Monitor`].
         written.map_err(|cause| CommitError::Unknown { cause })
     }
 }
 
-/// The approximate size of a group commit in RocksDB's encoding.
-fn encoded_bytes(commit: &[Waiting]) -> usize {
-    const HEAD_BYTES: usize = 12;
-    commit.iter().fold(HEAD_BYTES, |bytes, waiting| bytes + waiting.batch.bytes())
+/// Writes group commits: those of the writer thread, and those of the sweeps.
+pub(super) struct Committer {
+    database: Arc<Database>,
+    records: Arc<RecordCache>,
+    counters: Arc<WriteCounters>,
+    monitor: Arc<Monitor>,
+    dirty: Arc<Dirty>,
+    turn: Mutex<()>,
+}
+
+/// The right to commit. No record changes while it is held, except through it.
+pub(super) struct CommitTurn<'a> {
+    committer: &'a Committer,
+    _held: MutexGuard<'a, ()>,
+}
+
+impl Committer {
+    pub(super) fn database(&self) -> &Database {
+        &self.database
+    }
+
+    /// Whether the store's user has committed anything since the store was opened.
+    pub(super) fn has_committed(&self) -> bool {
+        self.counters.batches.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) fn turn(&self) -> CommitTurn<'_> {
+        CommitTurn { committer: self, _held: self.turn.lock() }
+    }
+}
+
+impl CommitTurn<'_> {
+    pub(super) fn write<'a>(
+        self,
+        batches: impl Iterator<Item = &'a Batch> + Clone,
+        sync: bool,
+    ) -> Result<(), EngineError> {
+        const HEAD_BYTES: usize = 12;
+        let Committer { database, records, counters, monitor, dirty, .. } = self.committer;
+        let bytes: usize = batches.clone().map(Batch::bytes).sum();
+        let mut writes = WriteBatch::with_capacity_bytes(HEAD_BYTES + bytes);
+        let deleted_ranges: u64 =
+            batches.clone().map(|batch| append(&mut writes, batch, database)).sum();
+        let replaced = Replaced::by(batches.clone(), database, records);
+        // Compute this commit's last sequence number in advance. Read afterwards, it could include another thread's
+        // unsynced write.
+        let sequence = database.db().latest_sequence_number() + writes.len() as u64;
+        let started = Instant::now();
+        // RocksDB appends a batch to the log, fsyncs the log (including earlier, unsynced batches), and only then lets
+        // readers see the batch.
+        let written = if writes.is_empty() {
+            if sync { monitor.sync(database) } else { Ok(()) }
+        } else {
+            let mut options = WriteOptions::default();
+            options.set_sync(sync);
+            let write = |db: &DB| db.write_opt(writes, &options);
+            records.change(batches, || monitor.write(database, write))
+        };
+        if sync {
+            counters.count_sync(started);
+            monitor.recent_syncs.add(started.elapsed());
+            if written.is_ok() {
+                counters.note_synced(sequence);
+            }
+        } else if written.is_ok() {
+            dirty.mark();
+        }
+        if deleted_ranges > 0 && written.is_ok() {
+            database.deleted_ranges().fetch_add(deleted_ranges, Ordering::Relaxed);
+        }
+        replaced.note(database, written.is_ok());
+        written
+    }
 }
 
 /// Adds a batch to a group commit. Returns how many ranges it deletes.

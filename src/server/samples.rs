@@ -117,6 +117,16 @@ fn storage_samples(store: &dyn Store) -> Vec<Sample> {
         ),
         Sample::gauge("storage_free_bytes", "Free space of the data directory's disk", free as f64),
         Sample::gauge("storage_disk_bytes", "Size of the data files", s.disk_bytes as f64),
+        Sample::gauge(
+            "storage_value_file_bytes",
+            "Size of the files with large values",
+            s.value_file_bytes as f64,
+        ),
+        Sample::gauge(
+            "storage_dead_value_bytes",
+            "Overwritten and deleted large values whose space is not free yet",
+            s.dead_value_bytes as f64,
+        ),
         Sample::gauge("storage_memtable_bytes", "Data not yet in files", s.memtable_bytes as f64),
         Sample::gauge(
             "storage_block_cache_bytes",

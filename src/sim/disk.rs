@@ -15,13 +15,17 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use starling_storage::{
-    Batch, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange, MemoryStore,
-    Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
+    Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange,
+    MemoryStore, Page, ReadError, ScanLimit, SlowBatches, Snapshot, Space, Store, StoreStatistics,
+    Syncing,
 };
 use starling_types::Order;
 
 /// How often an `interval` store is synced.
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long it takes to write a large record to its value file.
+const VALUE_WRITE: Duration = Duration::from_millis(3);
 
 /// The latencies and failure rates of a disk.
 #[derive(Clone, Debug)]
@@ -81,6 +85,11 @@ struct SharedDisk {
 struct DiskState {
     faults: DiskFaults,
     random: StdRng,
+    /// Whether some records count as large, so that other batches overtake theirs.
+    has_value_files: bool,
+    /// The batches that wait for large records.
+    slow_queue: Vec<Queued>,
+    slow: SlowBatches,
     queue: Vec<Queued>,
     is_writing: bool,
     is_wedged: bool,
@@ -120,6 +129,9 @@ impl SimDisk {
         let state = DiskState {
             faults,
             random: StdRng::seed_from_u64(seed),
+            has_value_files: seed.is_multiple_of(4),
+            slow_queue: Vec::new(),
+            slow: SlowBatches::default(),
             queue: Vec::new(),
             is_writing: false,
             is_wedged: false,
@@ -190,6 +202,11 @@ impl DiskState {
     }
 }
 
+/// The simulated records are small, so a third of them stand in for large ones.
+fn counts_as_large(change: &BatchEntry) -> bool {
+    matches!(change, BatchEntry::Put { space: Space::Records, value, .. } if value.len() % 3 == 0)
+}
+
 /// The outcome of a queued batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
@@ -203,6 +220,24 @@ impl SharedDisk {
     fn apply(&self, batch: &Batch, syncing: Syncing) {
         let applied = self.memory.commit(batch.clone(), syncing).now_or_never();
         assert_eq!(applied, Some(Ok(())), "a store in memory applies at once");
+    }
+
+    /// Queues a batch for the next group commit.
+    fn enqueue(self: &Arc<Self>, state: &mut DiskState, queued: Queued) {
+        state.queue.push(queued);
+        if !std::mem::replace(&mut state.is_writing, true) {
+            tokio::spawn(Arc::clone(self).write());
+        }
+    }
+
+    /// Passes the slow batches on, once their large records are written.
+    async fn write_values(self: Arc<Self>) {
+        sleep(VALUE_WRITE).await;
+        let mut state = self.state.lock();
+        for queued in std::mem::take(&mut state.slow_queue) {
+            state.slow.remove(&queued.batch);
+            self.enqueue(&mut state, queued);
+        }
     }
 
     /// Drains the queue, one group commit at a time.
@@ -341,7 +376,7 @@ impl Store for SimDisk {
         syncing: Syncing,
     ) -> BoxFuture<'static, Result<(), CommitError>> {
         let (done, outcome) = oneshot::channel();
-        let must_begin = {
+        {
             let mut state = self.shared.state.lock();
             if state.is_closed {
                 return Box::pin(std::future::ready(Err(CommitError::CLOSED)));
@@ -353,13 +388,19 @@ impl Store for SimDisk {
                 let cause = starling_storage::NotAppliedCause::QueueFull;
                 return Box::pin(std::future::ready(Err(CommitError::NotApplied { cause })));
             }
-            state.queue.push(Queued { batch: batch.clone(), syncing, done });
-            !std::mem::replace(&mut state.is_writing, true)
-        };
-        (self.shared.witness)(&batch);
-        if must_begin {
-            tokio::spawn(Arc::clone(&self.shared).write());
+            let queued = Queued { batch: batch.clone(), syncing, done };
+            let is_slow = state.has_value_files && batch.changes().iter().any(counts_as_large);
+            if is_slow || state.slow.hold_up(&batch, syncing) {
+                if state.slow_queue.is_empty() {
+                    tokio::spawn(Arc::clone(&self.shared).write_values());
+                }
+                state.slow.add(&batch);
+                state.slow_queue.push(queued);
+            } else {
+                self.shared.enqueue(&mut state, queued);
+            }
         }
+        (self.shared.witness)(&batch);
         Box::pin(async move {
             match outcome.await {
                 Ok(outcome) => outcome,

@@ -18,6 +18,15 @@ pub enum BatchEntry {
     DeleteRange { space: Space, start: Bytes, end: Bytes },
 }
 
+impl BatchEntry {
+    pub const fn space(&self) -> Space {
+        let (Self::Put { space, .. }
+        | Self::Delete { space, .. }
+        | Self::DeleteRange { space, .. }) = self;
+        *space
+    }
+}
+
 /// Changes that are applied together or not at all, in the order they were added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
@@ -37,21 +46,19 @@ impl Batch {
 
     /// Sets a key.
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let (key, value) = (key.into(), value.into());
-        self.push(key.len() + value.len(), BatchEntry::Put { space, key, value });
+        self.push(BatchEntry::Put { space, key: key.into(), value: value.into() });
     }
 
     /// Removes a key, present or not.
     pub fn delete(&mut self, space: Space, key: impl Into<Bytes>) {
-        let key = key.into();
-        self.push(key.len(), BatchEntry::Delete { space, key });
+        self.push(BatchEntry::Delete { space, key: key.into() });
     }
 
     /// Removes the keys in `start..end`. An empty or reversed range is ignored.
     pub fn delete_range(&mut self, space: Space, start: impl Into<Bytes>, end: impl Into<Bytes>) {
         let (start, end) = (start.into(), end.into());
         if start < end {
-            self.push(start.len() + end.len(), BatchEntry::DeleteRange { space, start, end });
+            self.push(BatchEntry::DeleteRange { space, start, end });
         }
     }
 
@@ -85,8 +92,15 @@ impl Batch {
         &self.changes
     }
 
-    fn push(&mut self, bytes: usize, change: BatchEntry) {
-        self.bytes += bytes + OVERHEAD_BYTES;
+    /// Adds a change.
+    #[inline]
+    pub fn push(&mut self, change: BatchEntry) {
+        self.bytes += OVERHEAD_BYTES
+            + match &change {
+                BatchEntry::Put { key, value, .. } => key.len() + value.len(),
+                BatchEntry::Delete { key, .. } => key.len(),
+                BatchEntry::DeleteRange { start, end, .. } => start.len() + end.len(),
+            };
         self.changes.push(change);
     }
 }

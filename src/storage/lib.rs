@@ -1,10 +1,12 @@
 //! Durable storage of a node: the trait [`Store`], and its implementation in memory. The crate `rocks` has the
 //! implementation on disk.
 //!
-//! Every store guarantees: a batch is applied whole or not at all; batches are applied in the order in
-//! which [`Store::commit`] was called; with [`Durability::Sync`] no reader sees a batch before it is
-//! durable, so that reads report only durable state. Batches committed with [`Syncing::Later`] are the
-//! exception.
+//! Every store guarantees:
+//!
+//! - A batch is applied whole or not at all.
+//! - Batches are applied in the order in which [`Store::commit`] was called, except that an unrelated batch may overtake
+//!   one with a large record ([`SlowBatches`]).
+//! - With [`Durability::Sync`], no reader sees a batch before it is durable, unless it uses [`Syncing::Later`].
 //!
 //! [`schema`] is the only place that knows how a key or a metadata value is laid out.
 //!
@@ -20,6 +22,7 @@ mod memory;
 pub mod priority;
 mod range;
 pub mod schema;
+mod slow_batches;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -28,7 +31,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use starling_types::{FeatureLevel, INDEXES_SINCE, Order};
+use starling_types::{FeatureLevel, INDEXES_SINCE, Order, VALUE_FILES_SINCE};
 
 pub use batch::{Batch, BatchEntry};
 pub use cursor::StoreCursor;
@@ -38,6 +41,7 @@ pub use memory::{CommitFault, MemoryStore};
 #[doc(hidden)]
 pub use range::PageBuilder;
 pub use range::{Page, ScanLimit};
+pub use slow_batches::SlowBatches;
 
 pub use starling_types::KeyRange;
 
@@ -78,10 +82,12 @@ pub enum Space {
     Log,
     /// The rows of the indexes that ordinary buckets declare.
     Index,
+    /// The keys of the records in each value file. Only the store on disk uses this space.
+    Values,
 }
 
 impl Space {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Meta,
         Self::Records,
         Self::Vnodes,
@@ -93,6 +99,7 @@ impl Space {
         Self::Exact,
         Self::Log,
         Self::Index,
+        Self::Values,
     ];
 
     /// The feature level that a store has to [require](Store::require) before this space takes writes. Until then the
@@ -101,6 +108,7 @@ impl Space {
         match self {
             Self::Changes | Self::Exact | Self::Log => FeatureLevel::new(2),
             Self::Index => INDEXES_SINCE,
+            Self::Values => VALUE_FILES_SINCE,
             _ => FeatureLevel::new(0),
         }
     }
@@ -119,6 +127,7 @@ impl Space {
             Self::Exact => "exact",
             Self::Log => "log",
             Self::Index => "index",
+            Self::Values => "values",
         }
     }
 }
@@ -162,6 +171,10 @@ pub enum Cached {
 pub struct StoreStatistics {
     /// Files of live data on disk, in bytes.
     pub disk_bytes: u64,
+    /// The part of `disk_bytes` that is in value files.
+    pub value_file_bytes: u64,
+    /// The part of `value_file_bytes` that is known to be overwritten or deleted.
+    pub dead_value_bytes: u64,
     /// Memtables, in bytes of memory.
     pub memtable_bytes: u64,
     /// Block cache in use, in bytes.
@@ -389,6 +402,10 @@ pub trait Store: Send + Sync + 'static {
         FeatureLevel::default()
     }
 
+    /// Ends the commits that the store makes by itself. After the next [`Store::sync`], only the caller's commits change
+    /// [`Store::last_sequence`].
+    fn end_upkeep(&self) {}
+
     /// The total number of batch entries (puts and deletes) ever committed. The count survives a restart, so a lower
     /// count than before means that the store has lost writes. 0 for a closed store.
     fn last_sequence(&self) -> u64;
@@ -408,7 +425,7 @@ pub trait Store: Send + Sync + 'static {
     /// An I/O error.
     fn free_bytes(&self) -> std::io::Result<u64>;
 
-    /// The free space needed to compact recent writes, in bytes. With less, the space of deleted data might never be
+    /// The free space needed to compact recent writes, or to sweep a value file, in bytes. With less, the space of deleted data might never be
     /// freed.
     fn compaction_bytes(&self) -> u64 {
         0

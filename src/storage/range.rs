@@ -46,14 +46,20 @@ impl PageBuilder {
     /// Adds the entry. If it does not fit, ends the page before it and returns `false`. The caller must then stop
     /// pushing.
     pub fn push(&mut self, key: Bytes, value: Bytes) -> bool {
-        let entry_bytes = key.len() + value.len();
-        if !self.limit.admits(self.page.entries.len(), self.bytes, entry_bytes) {
-            self.page.next = Some(key);
+        if self.ends_before(&key, value.len()) {
             return false;
         }
-        self.bytes += entry_bytes;
+        self.bytes += key.len() + value.len();
         self.page.entries.push((key, value));
         true
+    }
+
+    /// Ends the page if an entry with a value of this length does not fit.
+    pub fn ends_before(&mut self, key: &Bytes, value_bytes: usize) -> bool {
+        if !self.limit.admits(self.page.entries.len(), self.bytes, key.len() + value_bytes) {
+            self.page.next = Some(key.clone());
+        }
+        self.page.next.is_some()
     }
 
     pub fn finish(self) -> Page {

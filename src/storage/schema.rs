@@ -3,7 +3,7 @@
 //! | space | key | value |
 //! |---|---|---|
 //! | `Meta` | the name of a [`MetaKey`] | [`frame`](super::frame) |
-//! | `Records` | n (1 byte), partition (4, big-endian), bucket, 0, key | a record, verbatim: its own format, versioned and checksummed |
+//! | `Records` | n (1 byte), partition (4, big-endian), bucket, 0, key | a record, verbatim: its own format, versioned and checksummed. Or, beginning with 0xff, a pointer into a value file (`rocks/values/pointer.rs`) |
 //! | `Vnodes` | n (1 byte), partition (4, big-endian) | [`frame`](super::frame) |
 //! | `Trees` | n, partition, leaf (4, big-endian), bucket, 0, key | the record's digest and a checksum of key and digest (8 each) |
 //! | `Deletes` | as in `Records`, or a [`dated_key`] if the record has a purge date | [`frame`](super::frame) |
@@ -11,6 +11,7 @@
 //! | `Changes` | see [`FeedRows`] | |
 //! | `Index` | see [`IndexRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
+//! | `Values` | value file (8 bytes), offset (8, big-endian) | the key in `Records` |
 //! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
 //! A vnode's records are contiguous, and sorted by bucket, then key. So one key range is enough to stream, compare or

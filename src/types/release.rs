@@ -87,6 +87,9 @@ pub const WRITTEN_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, simultaneous requests share their messages to replicas.
 pub const BUNDLES_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, a store keeps large records in value files.
+pub const VALUE_FILES_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];

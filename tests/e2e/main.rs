@@ -37,6 +37,7 @@ mod index_commands;
 mod indexes;
 mod installed;
 mod invited;
+mod large_values;
 mod local_cluster;
 mod logs;
 mod meeting;

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
+use starling_server::backup::is_value_file;
 use starling_types::{ACCOUNTS_SINCE, BackupId, Bucket, ERAS_SINCE, NodeId};
 
 /// The format of these files.
@@ -17,8 +18,8 @@ const FORMAT: u32 = 1;
 /// instead of their JSON, and leave out indexes and limits. It would call an exact bucket with eras damaged.
 const SECOND_FORMAT: u32 = 2;
 
-/// The format version of a plan that release 0.4.0 must reject. That release would skip the last writes in the log of an
-/// exact bucket, and refuse some documents.
+/// The format version of a plan or a manifest that release 0.4.0 must reject. That release would skip the last writes in
+/// the log of an exact bucket, refuse some documents, and stop at the first record in a value file.
 const THIRD_FORMAT: u32 = 3;
 
 /// The content of one of these files.
@@ -28,7 +29,11 @@ pub(super) trait Sealed: Serialize {
     }
 }
 
-impl Sealed for Manifest {}
+impl Sealed for Manifest {
+    fn format(&self) -> u32 {
+        if self.files.iter().any(|file| is_value_file(&file.name)) { THIRD_FORMAT } else { FORMAT }
+    }
+}
 
 impl Sealed for BackupPlan {
     fn format(&self) -> u32 {

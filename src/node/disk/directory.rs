@@ -377,6 +377,7 @@ impl<'a> Directory<'a> {
 
     /// Marks the stop as clean. Nothing may be written after this.
     pub(crate) async fn mark_clean_stop(self, boot: BootNumber) -> Result<(), CommitError> {
+        self.store.end_upkeep();
         self.store.sync().await?;
         let marker = CleanStop { sequence: self.store.last_sequence(), boot };
         self.write(MetaKey::CleanStop, &marker).await

@@ -116,7 +116,7 @@ impl Doubts {
                 Space::Hints => {
                     tracing::error!("some hints are lost; anti-entropy will repair the replicas");
                 }
-                Space::Meta | Space::Trees | Space::Deletes => {}
+                Space::Meta | Space::Trees | Space::Deletes | Space::Values => {}
                 Space::Changes => self.replica.empty_feeds(&layout).await?,
                 Space::Index => self.replica.empty_indexes().await?,
                 // The Raft members of exact buckets handle this damage themselves.

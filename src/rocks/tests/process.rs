@@ -4,12 +4,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rustix::process::{Pid, getpriority_process};
+use bytes::Bytes;
+use rustix::process::{Pid, Signal, getpid, getpriority_process, kill_process};
 
+use crate::values::tests as values;
 use crate::{Recovery, RocksOptions, RocksStore};
 use starling_storage::{Batch, Durability, OpenError, Space, Store, Syncing};
 
@@ -80,6 +84,67 @@ async fn commit_until_killed() {
     for task in tasks {
         task.await.expect("no task panics").expect("the disk is healthy");
     }
+}
+
+/// The number of the step on value files after which a child kills itself.
+const LAST_STEP_VARIABLE: &str = "STARLING_TEST_LAST_STEP";
+
+pub(crate) fn stop_if_due() {
+    static STEPS: AtomicUsize = AtomicUsize::new(0);
+    if std::env::var(LAST_STEP_VARIABLE) == Ok(STEPS.fetch_add(1, Ordering::SeqCst).to_string()) {
+        kill_process(getpid(), Signal::KILL).expect("a process may end itself");
+    }
+}
+
+/// Writes, an overwrite and a delete. Afterwards the first file has two live records, which a sweep moves.
+fn changes_of_large_records() -> Vec<(u64, Option<Bytes>)> {
+    let writes = (0..4).map(|key| (key, Some(values::large(key))));
+    writes.chain([(0, Some(values::large(9))), (1, None)]).collect()
+}
+
+#[tokio::test]
+async fn a_kill_after_any_step_of_a_write_an_overwrite_or_a_sweep_loses_nothing_and_leaks_nothing()
+{
+    let after = |count: usize| {
+        let mut records = values::Records::new();
+        for (key, record) in changes_of_large_records().into_iter().take(count) {
+            records.remove(&values::key(key));
+            records.extend(record.map(|record| (values::key(key), record)));
+        }
+        records
+    };
+    for last_step in 0.. {
+        let dir = tempfile::tempdir().expect("room");
+        let Output { status, stdout, .. } = Command::new(std::env::current_exe().expect("known"))
+            .args(["--ignored", "--exact", "--nocapture", "tests::process::change_large_records"])
+            .env(DIR_VARIABLE, dir.path())
+            .env(LAST_STEP_VARIABLE, last_step.to_string())
+            .output()
+            .expect("the test binary runs");
+        let done = acknowledged(&String::from_utf8_lossy(&stdout)).len();
+        let store = values::open(dir.path()).await;
+        store.sync().await.expect("healthy");
+        let found = values::records(&store).await;
+        assert!(found == after(done) || found == after(done + 1), "step {last_step}");
+        values::space_returns(dir.path(), found.len()).await;
+        assert!(values::records(&store).await == found, "step {last_step}");
+        if status.signal().is_none() {
+            assert!(status.success() && last_step >= 19, "{last_step} steps");
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "run by the test above, once for each step"]
+async fn change_large_records() {
+    let Some(dir) = dir_of_child() else { return };
+    let store = values::open(&dir).await;
+    for (number, (key, record)) in changes_of_large_records().into_iter().enumerate() {
+        values::set(&store, key, record).await;
+        println!("\n{ACKNOWLEDGED}{number}");
+    }
+    values::space_returns(&dir, 3).await;
 }
 
 /// A file-size limit simulates a full disk: the write to the log fails halfway.

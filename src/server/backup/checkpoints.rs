@@ -23,7 +23,7 @@ use starling_api::checkpoints::{
 };
 use starling_http::{CheckpointError, Checkpoints};
 use starling_node::Node;
-use starling_rocks::{CheckpointReader, RocksStore};
+use starling_rocks::{CheckpointReader, RocksStore, is_value_file};
 use starling_storage::BoxFuture;
 use starling_types::BackupId;
 
@@ -157,9 +157,12 @@ impl NodeCheckpoints {
         }
         // Verify the blocks too: a hash proves only that a copy equals the file, not that the file is intact.
         let reader = CheckpointReader::open(&self.folder_of(id), 64);
-        let verified = reader.and_then(|reader| reader.verify(|name| !hashed.contains_key(name)));
+        let present: BTreeSet<&str> = files.iter().map(|file| file.name.as_str()).collect();
+        let is_known = |name: &str| hashed.contains_key(name) && present.contains(name);
+        let verified = reader.and_then(|reader| reader.verify(|name| !is_known(name)));
         verified.context("a data file of this node is damaged")?;
-        let data_files = files.iter().filter(|file| file.name.ends_with(".sst"));
+        let is_data = |name: &str| name.ends_with(".sst") || is_value_file(name);
+        let data_files = files.iter().filter(|file| is_data(&file.name));
         *hashed = data_files.map(|file| (file.name.clone(), file.clone())).collect();
         Ok(hashes::manifest(files))
     }

@@ -8,3 +8,4 @@ pub mod merged;
 
 pub(super) use checkpoints::NodeCheckpoints;
 pub use starling_protocol::view::ReadPolicy;
+pub use starling_rocks::is_value_file;

@@ -7,6 +7,7 @@ mod documents;
 mod exact;
 mod folder;
 mod keeping;
+mod large_values;
 mod restoring;
 mod s3;
 mod siblings;

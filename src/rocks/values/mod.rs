@@ -1,0 +1,215 @@
+//! Value files, which hold the large records. RocksDB would write each of their bytes three times or more, and stall all
+//! writes while it flushes them.
+//!
+//! A large record is appended to a file that it shares with others, and `Space::Records` gets a *pointer* in its place.
+//! The same batch adds a row to `Space::Values`, which lists the keys of each file. A file that is *sealed* never
+//! changes again. A *sweep* moves the live records out of a file with many dead ones, and removes the file.
+//!
+//! Section 8 of `correctness.md` has the rules that keep the data.
+
+mod append;
+mod cache;
+mod folder;
+mod pointer;
+mod replaced;
+mod sweep;
+mod table;
+#[cfg(test)]
+pub(crate) mod tests;
+mod writer;
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use starling_storage::{Cached, EngineError, PageBuilder, ReadError, Space, StoreStatistics};
+
+use crate::options::SharedOptions;
+use append::{Lane, OpenFile};
+use cache::ValueCache;
+pub use folder::is_value_file;
+use folder::{FileId, Folder};
+pub(crate) use pointer::{Pointer, Row};
+pub(crate) use replaced::Replaced;
+pub(crate) use sweep::{Sweeping, note_incomplete_rows};
+use table::FileTable;
+pub(crate) use writer::ValueWriter;
+
+/// Keeps value files from being swept or removed, until its last clone is dropped.
+#[derive(Clone, Default)]
+pub(crate) struct Pin(Arc<()>);
+
+/// Shows whether a [`Pin`] is still held.
+#[derive(Clone, Default)]
+struct PinWatch(Weak<()>);
+
+impl Pin {
+    fn watch(&self) -> PinWatch {
+        PinWatch(Arc::downgrade(&self.0))
+    }
+}
+
+impl PinWatch {
+    fn is_held(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
+
+/// The value files of one directory.
+pub(crate) struct ValueFiles {
+    folder: Folder,
+    /// The size at which a file is sealed.
+    file_bytes: u64,
+    table: Mutex<FileTable>,
+    cache: Mutex<ValueCache>,
+    /// The files that are being appended to, by [`Lane`]. Take these locks before `table`.
+    open: [Mutex<Option<OpenFile>>; 2],
+    /// The pin of the reads that begin now.
+    readers: ArcSwap<()>,
+    /// The bytes that commits have appended since the sweep last looked.
+    written_bytes: AtomicU64,
+}
+
+impl ValueFiles {
+    /// Prepares reads. Call [`Self::load`] before any write.
+    pub(crate) fn new(dir: &Path, shared: &SharedOptions) -> io::Result<Self> {
+        Ok(Self {
+            folder: Folder::open(dir)?,
+            file_bytes: shared.file_bytes,
+            table: Mutex::default(),
+            cache: Mutex::new(ValueCache::new(shared)),
+            open: Default::default(),
+            readers: ArcSwap::default(),
+            written_bytes: AtomicU64::new(0),
+        })
+    }
+
+    /// Finds the existing files. The directory must be locked.
+    pub(crate) fn load(&self) -> io::Result<()> {
+        for (file, bytes) in self.folder.list()? {
+            self.table.lock().add_found(file, bytes);
+        }
+        Ok(())
+    }
+
+    /// Keeps all files that a pointer read from now on can name.
+    pub(crate) fn pin(&self) -> Pin {
+        Pin(self.readers.load_full())
+    }
+
+    /// The value that RocksDB's bytes stand for, if it is in memory.
+    pub(crate) fn resolve_cached(&self, space: Space, stored: Bytes) -> Cached {
+        let Some(pointer) = Pointer::of(space, &stored) else { return Cached::Hit(Some(stored)) };
+        self.cache.lock().get(&pointer.row).map_or(Cached::Miss, |record| Cached::Hit(Some(record)))
+    }
+
+    /// The value that RocksDB's bytes stand for, from memory or into it. Needs a pin, as [`Self::resolve_on_disk`] does.
+    pub(crate) fn resolve(&self, space: Space, stored: Bytes) -> Result<Bytes, ReadError> {
+        let Some(pointer) = Pointer::of(space, &stored) else { return Ok(stored) };
+        if let Some(record) = self.cache.lock().get(&pointer.row) {
+            return Ok(record);
+        }
+        let record = self.read(&pointer)?;
+        if !record.is_empty() {
+            self.cache.lock().keep(pointer.row, &record);
+        }
+        Ok(record)
+    }
+
+    /// The value that RocksDB's bytes stand for. Needs a pin that was taken before they were read. Scans use this, so
+    /// that they evict nothing, and so that the scrub sees the disk.
+    pub(crate) fn resolve_on_disk(&self, space: Space, stored: &[u8]) -> Result<Bytes, ReadError> {
+        let inline = || Ok(Bytes::copy_from_slice(stored));
+        Pointer::of(space, stored).map_or_else(inline, |pointer| self.read(&pointer))
+    }
+
+    /// Like [`PageBuilder::push`], with the value that `stored` stands for. Reads no record that does not fit.
+    pub(crate) fn push_to(
+        &self,
+        page: &mut PageBuilder,
+        space: Space,
+        (key, stored): (&[u8], &[u8]),
+    ) -> Result<bool, ReadError> {
+        let key = Bytes::copy_from_slice(key);
+        Ok(match Pointer::of(space, stored) {
+            None => page.push(key, Bytes::copy_from_slice(stored)),
+            Some(pointer) if page.ends_before(&key, pointer.record_bytes) => false,
+            Some(pointer) => page.push(key, self.read(&pointer)?),
+        })
+    }
+
+    /// A record that is missing or damaged in its file is returned empty. That is no valid record, so the node handles
+    /// it as any damaged record, and a scan still returns its neighbours.
+    fn read(&self, pointer: &Pointer) -> Result<Bytes, ReadError> {
+        let read = pointer.read(&self.folder).and_then(pointer::Packed::unpack);
+        Ok(self.unless_damaged(pointer, read)?.unwrap_or_default())
+    }
+
+    /// Whether a record's bytes are in its file, and match their checksum.
+    pub(crate) fn is_intact(&self, pointer: &Pointer) -> Result<bool, ReadError> {
+        Ok(self.unless_damaged(pointer, pointer.read(&self.folder))?.is_some())
+    }
+
+    /// Tells damage from a failure that may pass, such as too many open files.
+    fn unless_damaged<T>(
+        &self,
+        pointer: &Pointer,
+        read: io::Result<T>,
+    ) -> Result<Option<T>, ReadError> {
+        let file = pointer.row.file;
+        match read {
+            Ok(read) => Ok(Some(read)),
+            Err(error) if folder::is_damage(&error) => {
+                self.cache.lock().forget(&pointer.row);
+                if self.table.lock().note_damage(file) {
+                    tracing::error!(%file, %error, "a value file is damaged");
+                }
+                Ok(None)
+            }
+            Err(error) => {
+                let cause = EngineError::new(&format!("{file}: {error}"));
+                Err(ReadError::Io { space: Space::Records, cause })
+            }
+        }
+    }
+
+    /// Seals all files, and links them into a checkpoint. Needs a pin that was taken before RocksDB's checkpoint.
+    pub(crate) fn link_into(&self, checkpoint: &Path) -> io::Result<()> {
+        let files = {
+            let mut open = self.open.each_ref().map(Mutex::lock);
+            open.iter_mut().for_each(|open| **open = None);
+            self.table.lock().files()
+        };
+        let checkpoint = Folder::open(checkpoint)?;
+        files.into_iter().try_for_each(|file| self.folder.link(file, &checkpoint))
+    }
+
+    /// Seals a file, if it is open.
+    fn seal(&self, file: FileId) {
+        for lane in [Lane::Commits, Lane::Sweeps] {
+            self.open[lane as usize].lock().take_if(|open| open.id == file);
+        }
+    }
+
+    /// The free space that a sweep needs for the live records of a file.
+    pub(crate) fn sweep_bytes(&self) -> u64 {
+        if self.table.lock().is_empty() { 0 } else { self.file_bytes }
+    }
+
+    pub(crate) fn report(&self, statistics: &mut StoreStatistics) {
+        (statistics.value_file_bytes, statistics.dead_value_bytes) = self.table.lock().totals();
+        statistics.disk_bytes += statistics.value_file_bytes;
+        statistics.block_cache_bytes += self.cache.lock().bytes() as u64;
+    }
+}
+
+/// Marks the end of a step on the disk. Tests end the process here.
+fn step_done() {
+    #[cfg(test)]
+    crate::tests::stop_if_due();
+}

@@ -1,0 +1,364 @@
+//! Large records in a whole store.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::{sleep, timeout};
+use zstd_safe::CCtx;
+
+use super::append::Lane;
+use super::is_value_file;
+use super::pointer::Packed;
+use crate::{CheckpointReader, RocksOptions, RocksStore};
+use starling_storage::{Batch, Cached, KeyRange, ScanLimit, Space, Store, Syncing};
+use starling_types::{FeatureLevel, VALUE_FILES_SINCE};
+
+pub(crate) const LARGE: usize = 100_000;
+
+const ALL: ScanLimit = ScanLimit { entries: 1_000, bytes: 1 << 30 };
+
+/// The time of many looks of the sweep.
+const A_WHILE: Duration = Duration::from_millis(400);
+
+pub(crate) type Records = BTreeMap<Bytes, Bytes>;
+
+/// Options with which a value file has about four large records.
+fn options() -> RocksOptions {
+    RocksOptions { memtable_bytes: 4 * LARGE, ..RocksOptions::default() }
+}
+
+pub(crate) async fn open(dir: &Path) -> RocksStore {
+    let store = RocksStore::open(dir, &options()).expect("a healthy directory");
+    store.require(VALUE_FILES_SINCE).await.expect("healthy");
+    store
+}
+
+/// A large record that does not compress.
+pub(crate) fn large(seed: u64) -> Bytes {
+    let mut record = vec![0; LARGE];
+    StdRng::seed_from_u64(seed).fill(&mut record[..]);
+    record.into()
+}
+
+pub(crate) fn key(number: u64) -> Bytes {
+    format!("{number:03}").into()
+}
+
+/// Puts a record, or deletes it.
+pub(crate) fn change(number: u64, record: Option<Bytes>) -> Batch {
+    let mut batch = Batch::new();
+    match record {
+        Some(record) => batch.put(Space::Records, key(number), record),
+        None => batch.delete(Space::Records, key(number)),
+    }
+    batch
+}
+
+pub(crate) async fn set(store: &RocksStore, number: u64, record: Option<Bytes>) {
+    store.commit(change(number, record), Syncing::AsConfigured).await.expect("healthy");
+}
+
+/// Stores `large(number)` under each key below `count`.
+async fn fill(store: &RocksStore, count: u64) -> Records {
+    for number in 0..count {
+        set(store, number, Some(large(number))).await;
+    }
+    (0..count).map(|number| (key(number), large(number))).collect()
+}
+
+pub(crate) async fn records(store: &dyn Store) -> Records {
+    let page = store.scan(Space::Records, KeyRange::all(), ALL).await;
+    page.expect("readable").entries.into_iter().collect()
+}
+
+fn value_files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("readable").map(|entry| entry.expect("readable"));
+    let files = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_value_file));
+    files.map(|entry| entry.path()).collect()
+}
+
+fn file_bytes(dir: &Path) -> usize {
+    value_files(dir).iter().map(|file| file.metadata().map_or(0, |it| it.len() as usize)).sum()
+}
+
+/// Waits until the value files have at most an eighth more than this many large records.
+pub(crate) async fn space_returns(dir: &Path, live: usize) {
+    let waiting = async {
+        while file_bytes(dir) > live * LARGE * 9 / 8 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let waited = timeout(Duration::from_secs(60), waiting).await;
+    assert!(waited.is_ok(), "{} bytes for {live} records", file_bytes(dir));
+}
+
+#[tokio::test]
+async fn large_records_go_to_value_files_from_their_feature_level_on_and_all_reads_find_them() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = RocksStore::open(dir.path(), &options()).expect("a new directory");
+    store.require(FeatureLevel::new(3)).await.expect("healthy");
+    set(&store, 0, Some(large(0))).await;
+    assert!(value_files(dir.path()).is_empty());
+    store.require(VALUE_FILES_SINCE).await.expect("healthy");
+    let all = [large(0), large(1), "small".into(), large(3)];
+    for number in 1..4 {
+        set(&store, number, Some(all[number as usize].clone())).await;
+    }
+    assert_eq!(file_bytes(dir.path()), 2 * LARGE);
+    assert_eq!(store.statistics().value_file_bytes, 2 * LARGE as u64);
+    assert_eq!(store.get_cached(Space::Records, &key(1)), Ok(Cached::Miss));
+    assert!(store.get(Space::Records, key(1)).await == Ok(Some(large(1))));
+    assert!(store.get_cached(Space::Records, &key(1)) == Ok(Cached::Hit(Some(large(1)))));
+    drop(store);
+
+    let (store, keys) = (open(dir.path()).await, (0..4).map(key).collect::<Vec<_>>());
+    let entries: Vec<_> = keys.iter().cloned().zip(all.clone()).collect();
+    store.warm(Space::Records, keys.clone()).await;
+    assert!(store.get_first(Space::Records, keys, usize::MAX).await == all.map(|it| Ok(Some(it))));
+    assert!(
+        store.scan_each(Space::Records, vec![KeyRange::all()], 1).await
+            == Ok(vec![entries.clone()])
+    );
+    let limit = ScanLimit { bytes: 5 * LARGE / 2, ..ALL };
+    let page = store.scan(Space::Records, KeyRange::all(), limit).await.expect("readable");
+    assert!(page.entries == entries[..3] && page.next == Some(key(3)));
+    store.close().await.expect("healthy");
+    RocksStore::destroy(dir.path()).expect("it can be emptied");
+    assert!(value_files(dir.path()).is_empty());
+}
+
+#[tokio::test]
+async fn json_takes_no_more_space_than_in_a_data_file() {
+    let line =
+        |i: u64| format!(r#"{{"id":{i},"name":"user-{}","active":true}},"#, i * 7_919 % 10_007);
+    let json = Bytes::from((0..20_000).map(line).collect::<String>());
+    let mut sizes = Vec::new();
+    for level in [FeatureLevel::new(3), VALUE_FILES_SINCE] {
+        let dir = tempfile::tempdir().expect("room");
+        let store = RocksStore::open(dir.path(), &options()).expect("a new directory");
+        store.require(level).await.expect("healthy");
+        set(&store, 0, Some(json.clone())).await;
+        store.close().await.expect("healthy");
+        let store = open(dir.path()).await;
+        assert!(store.get(Space::Records, key(0)).await == Ok(Some(json.clone())));
+        sizes.push(store.statistics().disk_bytes);
+    }
+    assert!(sizes[1] <= sizes[0] && sizes[1] < json.len() as u64 / 5, "{sizes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_see_every_record_during_random_changes_and_their_space_returns() {
+    const KEYS: u64 = 12;
+    let (dir, mut random) = (tempfile::tempdir().expect("room"), StdRng::seed_from_u64(1));
+    let mut model = Records::new();
+    for _ in 0..3 {
+        let store = Arc::new(open(dir.path()).await);
+        let read = Arc::clone(&store);
+        let reader = tokio::spawn(async move {
+            for number in (0..KEYS).cycle() {
+                let Ok(found) = read.get(Space::Records, key(number)).await else { break };
+                assert_ne!(found, Some(Bytes::new()), "a file was removed under a read");
+            }
+        });
+        for _ in 0..20 {
+            let mut commits = Vec::new();
+            for _ in 0..5 {
+                let number = random.random_range(0..KEYS);
+                let record = [None, Some("small".into()), Some(large(random.random()))];
+                let record = record[random.random_range(0..6).min(2)].clone();
+                model.remove(&key(number));
+                model.extend(record.clone().map(|record| (key(number), record)));
+                commits.push(store.commit(change(number, record), Syncing::Later));
+            }
+            if random.random_bool(0.2) {
+                let (mut batch, range) = (Batch::new(), key(3)..key(7));
+                model.retain(|key, _| !range.contains(key));
+                batch.delete_range(Space::Records, range.start, range.end);
+                commits.push(store.commit(batch, Syncing::Later));
+            }
+            for commit in commits {
+                commit.await.expect("healthy");
+            }
+            assert!(records(&*store).await == model);
+        }
+        space_returns(dir.path(), model.values().filter(|it| it.len() == LARGE).count()).await;
+        assert!(records(&*store).await == model);
+        store.close().await.expect("healthy");
+        reader.await.expect("no read was wrong");
+    }
+}
+
+#[tokio::test]
+#[expect(clippy::await_holding_lock, reason = "the lock holds up another thread")]
+async fn a_small_commit_overtakes_a_large_record_of_another_key_but_not_of_its_own() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    let database = store.inner.database.load_full().expect("it is open");
+    let slow_disk = database.values().open[Lane::Commits as usize].lock();
+    let commit = |number, record| store.commit(change(number, Some(record)), Syncing::AsConfigured);
+    let (first, second) = (commit(0, large(0)), commit(0, "later".into()));
+    let mut synced = store.sync();
+    commit(1, "small".into()).await.expect("healthy");
+    assert!(timeout(A_WHILE, &mut synced).await.is_err());
+    assert_eq!(records(&store).await, [(key(1), "small".into())].into());
+    drop(slow_disk);
+    assert_eq!([synced.await, first.await, second.await], [Ok(()), Ok(()), Ok(())]);
+    assert_eq!(store.get(Space::Records, key(0)).await, Ok(Some("later".into())));
+}
+
+#[tokio::test]
+async fn a_file_is_kept_while_a_write_may_still_point_into_it() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    let database = store.inner.database.load_full().expect("it is open");
+    let record = Packed::new(&large(0), &mut CCtx::create());
+    let (_, pin) = database.values().append(Lane::Commits, &[record]).expect("healthy");
+    database.values().table.lock().doubt_all();
+    store.sync().await.expect("healthy");
+    sleep(A_WHILE).await;
+    assert_eq!(file_bytes(dir.path()), LARGE);
+    drop(pin);
+    space_returns(dir.path(), 0).await;
+}
+
+#[tokio::test]
+#[expect(clippy::await_holding_lock, reason = "the lock holds up another thread")]
+async fn a_sweep_does_not_undo_a_write_that_comes_while_it_copies() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    fill(&store, 4).await;
+    let database = store.inner.database.load_full().expect("it is open");
+    let slow_copy = database.values().open[Lane::Sweeps as usize].lock();
+    set(&store, 0, None).await;
+    sleep(A_WHILE).await;
+    set(&store, 1, None).await;
+    set(&store, 2, Some("newer".into())).await;
+    drop(slow_copy);
+    space_returns(dir.path(), 1).await;
+    assert!(records(&store).await == [(key(2), "newer".into()), (key(3), large(3))].into());
+}
+
+#[tokio::test]
+async fn a_snapshot_and_a_checkpoint_keep_their_records() {
+    let (dir, folder) = (tempfile::tempdir().expect("room"), "checkpoint");
+    let (store, folder) = (open(dir.path()).await, dir.path().join(folder));
+    let before = fill(&store, 6).await;
+    store.checkpoint(folder.clone()).await.expect("healthy");
+    let snapshot = store.snapshot().expect("it is open");
+    set(&store, 9, Some(large(9))).await;
+    assert_eq!(file_bytes(&folder), 6 * LARGE, "a linked file never changes");
+    for number in 0..6 {
+        set(&store, number, None).await;
+    }
+    sleep(A_WHILE).await;
+    let page = snapshot.scan(Space::Records, KeyRange::all(), ALL).await.expect("readable");
+    assert!(Records::from_iter(page.entries) == before);
+    drop(snapshot);
+    space_returns(dir.path(), 1).await;
+
+    let reader = CheckpointReader::open(&folder, 16).expect("it is whole");
+    assert!(records(&reader).await == before);
+    assert_eq!(reader.verify(|_| true), Ok(()));
+    fs::remove_file(&value_files(&folder)[0]).expect("it is there");
+    assert!(reader.verify(|_| true).is_err_and(|it| it.to_string().contains(".values is missing")));
+}
+
+#[tokio::test]
+async fn no_record_is_copied_out_of_a_file_that_a_checkpoint_keeps_on_the_disk() {
+    let dir = tempfile::tempdir().expect("room");
+    let (store, folder) = (open(dir.path()).await, dir.path().join("checkpoint"));
+    fill(&store, 4).await;
+    store.checkpoint(folder.clone()).await.expect("healthy");
+    let files = value_files(dir.path());
+    set(&store, 0, None).await;
+    sleep(A_WHILE).await;
+    assert_eq!(value_files(dir.path()), files);
+    fs::remove_dir_all(folder).expect("it is there");
+    space_returns(dir.path(), 3).await;
+}
+
+#[tokio::test]
+async fn a_record_that_is_missing_short_or_changed_is_empty_and_its_file_goes_once_it_is_replaced()
+{
+    type Harm = fn(&Path) -> std::io::Result<()>;
+    let harms: [(Harm, u64); 3] = [
+        (|file| fs::remove_file(file), 0),
+        (|file| File::options().write(true).open(file)?.set_len(3 * LARGE as u64 - 1), 2),
+        (|file| File::options().write(true).open(file)?.write_all_at(b"wrong", 250_000), 2),
+    ];
+    for (harm, first_damaged) in harms {
+        let dir = tempfile::tempdir().expect("room");
+        let store = open(dir.path()).await;
+        let mut expected = fill(&store, 3).await;
+        let [file] = &value_files(dir.path())[..] else { panic!("there is one file") };
+        assert!(store.get(Space::Records, key(2)).await == Ok(Some(large(2))), "it is cached now");
+        harm(file).expect("it is writable");
+        expected.extend((first_damaged..3).map(|number| (key(number), Bytes::new())));
+        assert!(records(&store).await == expected);
+        assert_eq!(store.get(Space::Records, key(2)).await, Ok(Some(Bytes::new())));
+        let expected = fill(&store, 3).await;
+        space_returns(dir.path(), 3).await;
+        assert!(!file.exists() && records(&store).await == expected);
+    }
+}
+
+#[tokio::test]
+async fn records_stay_readable_while_their_directory_is_moved() {
+    let parent = tempfile::tempdir().expect("room");
+    let store = open(&parent.path().join("data")).await;
+    let expected = fill(&store, 2).await;
+    fs::rename(parent.path().join("data"), parent.path().join("moved")).expect("it can be moved");
+    assert!(records(&store).await == expected);
+}
+
+#[tokio::test]
+async fn no_record_is_swept_away_after_the_rows_of_the_files_were_lost() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    let mut expected = fill(&store, 8).await;
+    store.close().await.expect("healthy");
+    let store = open(dir.path()).await;
+    let live = store.inner.database.load().as_ref().expect("it is open").db().live_files();
+    store.close().await.expect("healthy");
+    for file in live.expect("listed").iter().filter(|it| it.column_family_name == "values") {
+        let path = dir.path().join(file.name.trim_start_matches('/'));
+        fs::write(path, vec![0; file.size]).expect("it is writable");
+    }
+    let store = open(dir.path()).await;
+    assert!(store.doubts().iter().any(|doubt| doubt.space == Space::Values));
+    // The node forgets the doubts before the sweep has written the rows again.
+    store.forget_doubts().expect("healthy");
+    drop(store);
+    let store = open(dir.path()).await;
+    for number in 0..3 {
+        set(&store, number, None).await;
+        expected.remove(&key(number));
+    }
+    space_returns(dir.path(), 5).await;
+    sleep(A_WHILE).await;
+    assert!(records(&store).await == expected);
+}
+
+#[tokio::test]
+async fn a_sweep_commits_nothing_before_the_first_commit_or_after_the_end_of_upkeep() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    store.end_upkeep();
+    fill(&store, 4).await;
+    set(&store, 0, None).await;
+    let sequence = store.last_sequence();
+    sleep(A_WHILE).await;
+    store.close().await.expect("healthy");
+    let store = open(dir.path()).await;
+    sleep(A_WHILE).await;
+    assert_eq!(store.last_sequence(), sequence);
+    store.sync().await.expect("healthy");
+    space_returns(dir.path(), 3).await;
+}

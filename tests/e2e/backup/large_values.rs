@@ -1,0 +1,43 @@
+//! Backups of value files.
+
+use std::fs;
+
+use super::{Shell, contents, files_below, flip};
+use crate::cluster::Cluster;
+use crate::large_values::{BYTES, value_files, write};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_values_are_copied_once_verified_and_restored() {
+    let mut cluster = Cluster::start(3).await;
+    let (shell, folder) =
+        (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
+    let target = folder.display();
+    for (keys, new) in [(0..10, 10), (10..12, 2)] {
+        write(&cluster, "files", keys, 0).await;
+        let backup = shell.json(&format!("backup create {target}")).await;
+        assert_eq!(backup["copied_bytes"].as_u64().expect("a number") / (3 * BYTES as u64), new);
+        let name = backup["name"].as_str().expect("a name");
+        let manifest = fs::read_to_string(folder.join(format!("backups/{name}/nodes/node-1.json")));
+        assert!(manifest.expect("it is there").contains(r#""format":3"#), "0.4.0 refuses it");
+    }
+    shell.ends(0, &format!("backup restore {target} --bucket files --as copy")).await;
+    assert!(contents(&shell, "copy").await == contents(&shell, "files").await);
+
+    let saved = &value_files(&folder.join("files/node-1"))[0];
+    flip(saved);
+    let (named, _) = shell.ends(1, &format!("backup verify {target}")).await;
+    assert_eq!(named, format!("damaged: {}\n", saved.display()));
+    flip(saved);
+
+    // The node has hashed this file for the earlier backups.
+    let saved = &value_files(&folder.join("files/node-3"))[0];
+    let (_, name) = saved.to_str().and_then(|it| it.rsplit_once('-')).expect("a hash and a name");
+    fs::remove_file(cluster.nodes[2].data_dir().join(name)).expect("it is there");
+    let backup = shell.json(&format!("backup create {target}")).await;
+    let nodes = folder.join("backups").join(backup["name"].as_str().expect("a name")).join("nodes");
+    assert_eq!(files_below(&nodes).len(), 2, "the node that lacks a file takes no part");
+    // Dropping the cluster fails the test if a log has an internal error.
+    cluster.kill9(2);
+    assert!(cluster.nodes[2].log().contains(&format!("{name} is missing or damaged")));
+    fs::write(cluster.nodes[2].log_file(), "").expect("written");
+}

@@ -1,0 +1,88 @@
+//! Large values, which a node keeps in value files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::disk_faults::incompressible;
+use crate::http::Request;
+use crate::process::eventually;
+
+pub const BYTES: usize = 200_000;
+const KEYS: usize = 20;
+
+fn value(key: usize, round: usize) -> Vec<u8> {
+    incompressible(&format!("{key} {round}"), BYTES)
+}
+
+pub async fn write(cluster: &Cluster, bucket: &str, keys: std::ops::Range<usize>, round: usize) {
+    for key in keys {
+        let target = format!("/v1/kv/{bucket}/{key}?consistency=all&timeout=30s");
+        cluster.ask(0, Request::put(target, value(key, round))).await.expect(204);
+    }
+}
+
+pub fn value_files(dir: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir).expect("a data directory").map(|it| it.expect("readable").path());
+    files.filter(|file| file.extension().is_some_and(|it| it == "values")).collect()
+}
+
+async fn metric(cluster: &Cluster, i: usize, name: &str) -> usize {
+    let text = cluster.ask(i, Request::get("/metrics")).await.text();
+    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    line.and_then(|number| number.parse::<f64>().ok()).expect("a metric") as usize
+}
+
+/// Waits until the value files of a node have this many values, and little else.
+async fn holds(cluster: &Cluster, i: usize, values: usize) {
+    eventually("the files have the size of their values", Duration::from_secs(90), || async {
+        let files = value_files(&cluster.nodes[i].data_dir());
+        let bytes: u64 = files.iter().map(|file| file.metadata().map_or(0, |it| it.len())).sum();
+        (values * BYTES..=values * BYTES * 13 / 10).contains(&(bytes as usize))
+            && metric(cluster, i, "starling_storage_value_file_bytes").await == bytes as usize
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn space_returns_after_overwrites_a_crash_deletes_and_a_drop() {
+    let mut cluster = Cluster::start(1).await;
+    for (bucket, round) in [("a", 0), ("b", 0), ("a", 1), ("a", 2)] {
+        write(&cluster, bucket, 0..KEYS, round).await;
+    }
+    cluster.kill9(0);
+    cluster.launch(0);
+    cluster.wait_ready().await;
+    holds(&cluster, 0, 2 * KEYS).await;
+    assert!(metric(&cluster, 0, "starling_storage_disk_bytes").await > 2 * KEYS * BYTES);
+    for key in 1..KEYS {
+        cluster.ask(0, Request::delete(format!("/v1/kv/a/{key}"))).await.expect(204);
+    }
+    let mut dropping = crate::process::command(&["bucket", "drop", "b", "--yes"]);
+    dropping.env("STARLING_NODE", cluster.http(0).to_string());
+    let dropped = tokio::process::Command::from(dropping).output().await.expect("it starts");
+    assert!(dropped.status.success(), "{dropped:?}");
+    holds(&cluster, 0, 1).await;
+    assert!(cluster.ask(0, Request::get("/v1/kv/a/0")).await.expect(200).body == value(0, 2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scrub_finds_lost_value_files_and_the_other_replicas_replace_them() {
+    let mut cluster = Cluster::with(3, "repair.scrub_interval = \"5s\"\n").await;
+    write(&cluster, "b", 0..KEYS, 0).await;
+    for file in value_files(&cluster.nodes[2].data_dir()) {
+        fs::remove_file(file).expect("it is there");
+    }
+    holds(&cluster, 2, KEYS).await;
+    eventually("no key is in quarantine", Duration::from_secs(60), || async {
+        metric(&cluster, 2, "starling_quarantined_keys").await == 0
+    })
+    .await;
+    cluster.kill9(0);
+    cluster.kill9(1);
+    for key in 0..KEYS {
+        let read = cluster.ask(2, Request::get(format!("/v1/kv/b/{key}?consistency=one"))).await;
+        assert!(read.expect(200).body == value(key, 0), "key {key}");
+    }
+}
