@@ -240,7 +240,7 @@ pub enum OperationError {
     #[error(
         "damaged copies of this key keep the level from being reached: they are replaced as soon as \
          another replica has an undamaged one. If none has, write the key again with the context \
-         none, or accept the loss with `starling cluster repair --accept-loss`"
+         none, or start all nodes and then accept the loss with `starling cluster repair --accept-loss`"
     )]
     Damaged(Reached),
     /// The level was not reached in time.

@@ -38,6 +38,13 @@ impl RocksStore {
         });
         made.await.map_err(failed)?
     }
+
+    /// Has the value files checked in which the reader of a checkpoint has found damage.
+    pub fn note_damage_in(&self, checkpoint: &CheckpointReader) {
+        if let Some(database) = self.inner.database.load().as_ref() {
+            database.values().note_damage_in(&checkpoint.values);
+        }
+    }
 }
 
 /// Removes the files that a [`CheckpointReader`] does not need.
@@ -118,6 +125,7 @@ impl CheckpointReader {
         let (Some(rows), Some(records)) = (family(Space::Values), family(Space::Records)) else {
             return Ok(());
         };
+        let mut verified = Ok(());
         for entry in self.db.iterator_cf_opt(&rows, checked(), IteratorMode::Start) {
             let (row, key) = entry.map_err(failed)?;
             let Some(row) = Row::of_key(&row).filter(|row| is_new(&row.file.to_string())) else {
@@ -128,10 +136,11 @@ impl CheckpointReader {
                 && pointer.row == row
                 && !self.values.is_intact(&pointer).map_err(failed)?
             {
-                return Err(failed(format!("a record in {} is missing or damaged", row.file)));
+                // Go on, so that all damaged files are known.
+                verified = Err(failed(format!("a record in {} is missing or damaged", row.file)));
             }
         }
-        Ok(())
+        verified
     }
 
     /// Reads all blocks of data files, so that RocksDB checks them.

@@ -138,14 +138,8 @@ impl RocksStore {
         let doubts = salvage::doubts(dir).map_err(failed)?;
         let monitor = Arc::new(Monitor::new(dir).map_err(failed)?);
         let tidying = Tidying::start(&database, &monitor, options.min_free_bytes);
-        let writers = WriterThreads::start(
-            &database,
-            options.durability,
-            &inlets,
-            &records,
-            &writes,
-            &monitor,
-        );
+        let writers =
+            WriterThreads::start(&database, options, &inlets, &records, &writes, &monitor);
         let threads = (writers.map_err(failed)?, tidying.map_err(failed)?);
         monitor.start(&inlets.queue).map_err(failed)?;
         let inner = Inner {
@@ -472,7 +466,18 @@ impl Store for RocksStore {
     }
 
     fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
-        Ok(Arc::new(snapshot::RocksSnapshot::take(&self.inner)?))
+        Ok(Arc::new(snapshot::RocksSnapshot::take(&self.inner, true)?))
+    }
+
+    fn snapshot_without_records(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        Ok(Arc::new(snapshot::RocksSnapshot::take(&self.inner, false)?))
+    }
+
+    fn damaged_records(&self) -> BoxFuture<'_, Vec<Bytes>> {
+        match self.inner.database.load().as_ref().map(|it| Arc::clone(&it.values().lost)) {
+            Some(lost) => Box::pin(async move { lost.take().await }),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     fn scan_each(
@@ -560,9 +565,7 @@ impl Store for RocksStore {
 
     fn compaction_bytes(&self) -> u64 {
         let database = self.inner.database.load();
-        database
-            .as_ref()
-            .map_or(0, |it| statistics::compaction_bytes(it).max(it.values().sweep_bytes()))
+        database.as_ref().map_or(0, |database| statistics::compaction_bytes(database))
     }
 
     fn statistics(&self) -> StoreStatistics {

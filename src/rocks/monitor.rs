@@ -64,6 +64,8 @@ pub(super) struct Monitor {
     free_bytes: AtomicU64,
     /// When the write in progress began, by [`Monitor::now`]; 0 if there is none.
     writing_since: AtomicU64,
+    /// The same for a write to a value file.
+    appending_since: AtomicU64,
     /// When the monitor's own disk access in progress began; 0 if there is none.
     trying_since: AtomicU64,
     state: Mutex<MonitorState>,
@@ -109,6 +111,7 @@ impl Monitor {
             opened: Instant::now(),
             free_bytes: AtomicU64::new(free_bytes(dir)?),
             writing_since: AtomicU64::new(0),
+            appending_since: AtomicU64::new(0),
             trying_since: AtomicU64::new(0),
             state: Mutex::new(state),
             stopped: Condvar::new(),
@@ -144,6 +147,14 @@ impl Monitor {
             self.state.lock().refusal = None;
         }
         written
+    }
+
+    /// Runs a write to a value file. A failure counts as that of a probe, so it holds until the next probe.
+    pub(super) fn append<T>(&self, append: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.appending_since.store(self.now(), Ordering::Relaxed);
+        let appended = append();
+        self.appending_since.store(0, Ordering::Relaxed);
+        appended.inspect_err(|error| self.note_trial(Err(error)))
     }
 
     /// Fsyncs the log, and records a failure. If the last write failed, skips the fsync and returns that write's error.
@@ -183,7 +194,8 @@ impl Monitor {
 
     /// Whether the store takes writes.
     pub(super) fn health(&self) -> Health {
-        let begun = [&self.writing_since, &self.trying_since].map(|at| at.load(Ordering::Relaxed));
+        let begun = [&self.writing_since, &self.appending_since, &self.trying_since]
+            .map(|at| at.load(Ordering::Relaxed));
         let limit = self.now().saturating_sub(HANGS_AFTER.as_millis() as u64);
         if begun.into_iter().any(|begun| begun > 0 && begun < limit) {
             return Health::Hanging;
@@ -233,7 +245,7 @@ impl Monitor {
             }
             if Instant::now() >= next_trial {
                 let begun = Instant::now();
-                self.note_trial(try_disk(&self.dir));
+                self.note_trial(try_disk(&self.dir).as_ref().copied());
                 self.recent_syncs.add(begun.elapsed());
                 self.try_store(queue);
                 let is_sound = self.health() == Health::Sound;
@@ -274,14 +286,13 @@ impl Monitor {
         let _ = queue.push_and_ring(Waiting::new(batch, Syncing::Always).0);
     }
 
-    /// Notes the result of a probe, or a failed write outside RocksDB. It holds until the next probe.
-    pub(super) fn note_trial(&self, trial: io::Result<()>) {
+    fn note_trial(&self, trial: Result<(), &io::Error>) {
         let mut state = self.state.lock();
         (state.trial, state.sound_trials) = match trial {
             Ok(()) => (Health::Sound, state.sound_trials + 1),
             Err(error) => {
                 state.refusal.iter_mut().for_each(|refusal| refusal.since = Instant::now());
-                (Health::of_failure(&error), 0)
+                (Health::of_failure(error), 0)
             }
         };
     }

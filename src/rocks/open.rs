@@ -25,7 +25,7 @@ use super::marker;
 use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
 use super::options::{self, RocksOptions, SharedOptions};
 use super::salvage::{self, DOUBTS_FILE};
-use super::values::{self, ValueFiles, is_value_file};
+use super::values::{ValueFiles, is_value_file};
 
 /// How much of the write-ahead log could be replayed when the store was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,10 +196,6 @@ pub(super) fn open(
     };
     sync_dir(dir).map_err(|error| io_error(dir, &error))?;
     values.load().map_err(|error| io_error(dir, &error))?;
-    let doubts = salvage::doubts(dir).map_err(|error| io_error(dir, &error))?;
-    if doubts.iter().any(|doubt| doubt.space == Space::Values) {
-        values::note_incomplete_rows(&database).map_err(|error| open_error(dir, &error))?;
-    }
     let recovery = noted_cut(dir).map_err(|error| io_error(dir, &error))?;
     Ok((database, recovery))
 }

@@ -91,8 +91,10 @@ pub(super) struct SharedOptions {
     memtables: WriteBufferManager,
     /// The size at which a memtable is flushed.
     memtable_bytes: usize,
-    /// The target size of value files, and of the files that a compaction writes.
-    pub(super) file_bytes: u64,
+    /// The target size of the files that a compaction writes.
+    file_bytes: u64,
+    /// The size at which a value file is sealed.
+    pub(super) value_file_bytes: u64,
 }
 
 impl SharedOptions {
@@ -101,12 +103,19 @@ impl SharedOptions {
         // per-family limits still stall writes.
         let memtables = WriteBufferManager::new_write_buffer_manager(options.memtable_bytes, false);
         let blocks = options.block_cache_bytes - options.record_cache_bytes();
+        let file_bytes = options.memtable_bytes.min(LARGEST_FILE) as u64;
+        // A sweep needs room for most of a file, also when deletions have used up half of the reserve.
+        let value_file_bytes = match options.min_free_bytes {
+            0 => file_bytes,
+            reserve => file_bytes.min((reserve / 4).max(4 * MIB as u64)),
+        };
         Self {
             block_cache: Cache::new_hyper_clock_cache(blocks, 0),
             block_cache_bytes: blocks,
             memtables,
             memtable_bytes: drawn_around(options.memtable_bytes / 2),
-            file_bytes: options.memtable_bytes.min(LARGEST_FILE) as u64,
+            file_bytes,
+            value_file_bytes,
         }
     }
 }

@@ -11,15 +11,16 @@ use starling_types::Order;
 pub(super) struct RocksSnapshot {
     inner: Arc<Inner>,
     number: u64,
-    _pin: Pin,
+    /// Set if the snapshot has the records.
+    pin: Option<Pin>,
 }
 
 impl RocksSnapshot {
-    pub(super) fn take(inner: &Arc<Inner>) -> Result<Self, ReadError> {
+    pub(super) fn take(inner: &Arc<Inner>, has_records: bool) -> Result<Self, ReadError> {
         let database = inner.database.load();
         let database = database.as_ref().ok_or(ReadError::Closed)?;
-        let pin = database.values().pin();
-        Ok(Self { inner: Arc::clone(inner), number: database.take_snapshot(), _pin: pin })
+        let pin = has_records.then(|| database.values().pin());
+        Ok(Self { inner: Arc::clone(inner), number: database.take_snapshot(), pin })
     }
 }
 
@@ -40,6 +41,7 @@ impl Snapshot for RocksSnapshot {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        assert!(space != Space::Records || self.pin.is_some(), "this snapshot has no records");
         let number = self.number;
         self.inner.read_values(space, &range.start.clone(), move |inner, database| {
             let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;

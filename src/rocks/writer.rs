@@ -16,10 +16,11 @@ use starling_storage::{Batch, BatchEntry, CommitError, Durability, EngineError, 
 
 use super::monitor::Monitor;
 use super::open::Database;
+use super::options::RocksOptions;
 use super::queue::{Queue, Waiting};
 use super::record_cache::RecordCache;
 use super::stop::Stop;
-use super::values::{Replaced, Sweeping, ValueWriter};
+use super::values::{Replaced, Upkeep, ValueWriter};
 
 /// How long an acknowledged write may stay unsynced with [`Durability::Interval`].
 const SYNC_INTERVAL: Duration = Duration::from_millis(100);
@@ -80,7 +81,7 @@ pub(super) struct WriterThreads {
     queue: Arc<Queue>,
     writer: JoinHandle<()>,
     value_writer: JoinHandle<()>,
-    sweeping: Sweeping,
+    upkeep: (Arc<Stop>, JoinHandle<()>),
     syncer: Option<JoinHandle<()>>,
     dirty: Arc<Dirty>,
 }
@@ -88,7 +89,7 @@ pub(super) struct WriterThreads {
 impl WriterThreads {
     pub(super) fn start(
         database: &Arc<Database>,
-        durability: Durability,
+        &RocksOptions { durability, min_free_bytes, .. }: &RocksOptions,
         Inlets { queue, values, sweeps }: &Inlets,
         records: &Arc<RecordCache>,
         counters: &Arc<WriteCounters>,
@@ -103,7 +104,8 @@ impl WriterThreads {
             dirty: Arc::clone(&dirty),
             turn: Mutex::default(),
         });
-        let sweeping = Sweeping::start(&committer, monitor, sweeps)?;
+        let upkeep =
+            (Arc::clone(sweeps), Upkeep::start(&committer, monitor, sweeps, min_free_bytes)?);
         let value_writer = values.start(database, queue, monitor)?;
         let syncer = if durability == Durability::Interval {
             let (database, counters) = (Arc::clone(database), Arc::clone(counters));
@@ -116,13 +118,15 @@ impl WriterThreads {
         let runtime = Handle::try_current().ok();
         let writer = Writer { committer, runtime, durability, queue: Arc::clone(queue) };
         let writer = thread::Builder::new().name("store-write".into()).spawn(|| writer.run())?;
-        Ok(Self { queue: Arc::clone(queue), writer, value_writer, sweeping, syncer, dirty })
+        Ok(Self { queue: Arc::clone(queue), writer, value_writer, upkeep, syncer, dirty })
     }
 
     /// Waits until the queues are drained and all threads are gone. The queue of the value writer must be closed.
     pub(super) fn join(self) {
-        self.sweeping.join();
+        let (stop, upkeep) = self.upkeep;
+        stop.set();
         // A thread that panicked has printed the panic, and its dropped senders have notified every caller.
+        let _ = upkeep.join();
         let _ = self.value_writer.join();
         self.queue.close();
         let _ = self.writer.join();
@@ -219,6 +223,10 @@ impl Committer {
 }
 
 impl CommitTurn<'_> {
+    pub(super) fn synced_sequence(&self) -> u64 {
+        self.committer.counters.synced_sequence()
+    }
+
     pub(super) fn write<'a>(
         self,
         batches: impl Iterator<Item = &'a Batch> + Clone,

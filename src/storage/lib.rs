@@ -309,6 +309,20 @@ pub trait Store: Send + Sync + 'static {
     /// [`ReadError::Closed`].
     fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError>;
 
+    /// Like [`Store::snapshot`], for a caller that does not read `Space::Records`. It keeps no large record on the disk.
+    ///
+    /// # Errors
+    /// [`ReadError::Closed`].
+    fn snapshot_without_records(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        self.snapshot()
+    }
+
+    /// Resolves with keys of `Space::Records` once the store has found their records damaged by itself. It reports a key
+    /// again and again until the record is replaced.
+    fn damaged_records(&self) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(std::future::pending())
+    }
+
     /// Reads the ranges in turn until `enough` entries are found or no range is left. Returns the entries
     /// of each range that was read, in key order. A range is always read to its end.
     ///
@@ -370,7 +384,7 @@ pub trait Store: Send + Sync + 'static {
     fn doubt(&self, _space: Space, _key: &[u8]) {}
 
     /// Applies a batch atomically. The call itself queues the batch, before the future is polled, so that
-    /// the order of calls is the order of commits; dropping the future does not cancel it. Resolves when
+    /// related batches keep their order ([`SlowBatches`]); dropping the future does not cancel it. Resolves when
     /// the batch is visible, and as durable as asked for. An empty batch with [`Syncing::Always`] is a
     /// [`Store::sync`].
     ///
@@ -425,7 +439,7 @@ pub trait Store: Send + Sync + 'static {
     /// An I/O error.
     fn free_bytes(&self) -> std::io::Result<u64>;
 
-    /// The free space needed to compact recent writes, or to sweep a value file, in bytes. With less, the space of deleted data might never be
+    /// The free space needed to compact recent writes, in bytes. With less, the space of deleted data might never be
     /// freed.
     fn compaction_bytes(&self) -> u64 {
         0

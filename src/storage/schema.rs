@@ -11,7 +11,7 @@
 //! | `Changes` | see [`FeedRows`] | |
 //! | `Index` | see [`IndexRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
-//! | `Values` | value file (8 bytes), offset (8, big-endian) | the key in `Records` |
+//! | `Values` | value file (8 bytes), offset and length (8 each, big-endian) | the key in `Records` |
 //! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
 //! A vnode's records are contiguous, and sorted by bucket, then key. So one key range is enough to stream, compare or

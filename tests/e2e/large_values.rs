@@ -68,12 +68,33 @@ async fn space_returns_after_overwrites_a_crash_deletes_and_a_drop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scrub_finds_lost_value_files_and_the_other_replicas_replace_them() {
-    let mut cluster = Cluster::with(3, "repair.scrub_interval = \"5s\"\n").await;
+async fn lost_and_changed_value_files_are_found_without_a_read_and_replaced_by_other_replicas() {
+    let mut cluster = Cluster::start(3).await;
     write(&cluster, "b", 0..KEYS, 0).await;
+    cluster.kill9(2);
     for file in value_files(&cluster.nodes[2].data_dir()) {
         fs::remove_file(file).expect("it is there");
     }
+    cluster.launch(2);
+    cluster.wait_ready().await;
+    holds(&cluster, 2, KEYS).await;
+
+    // Only the scrub reads a file that has its full length.
+    cluster.kill9(2);
+    let changed = value_files(&cluster.nodes[2].data_dir());
+    for file in &changed {
+        let zeros = vec![0; file.metadata().expect("it is there").len() as usize];
+        fs::write(file, zeros).expect("it is writable");
+    }
+    let settings = cluster.nodes[2].settings();
+    let text = fs::read_to_string(&settings).expect("it is there");
+    fs::write(settings, format!("repair.scrub_interval = \"5s\"\n{text}")).expect("written");
+    cluster.launch(2);
+    cluster.wait_ready().await;
+    eventually("the files are replaced", Duration::from_secs(120), || async {
+        !changed.iter().any(|file| file.exists())
+    })
+    .await;
     holds(&cluster, 2, KEYS).await;
     eventually("no key is in quarantine", Duration::from_secs(60), || async {
         metric(&cluster, 2, "starling_quarantined_keys").await == 0

@@ -80,8 +80,11 @@ impl Exact {
             // snapshot contains at least the entries that the view reports as applied.
             let view = member.view.borrow();
             let keys = CopyKeys { group: member.group, copy: view.copy? };
-            let snapshot =
-                Some((self.runtime.random.u64(), keys, self.disk.store.snapshot().ok()?));
+            let snapshot = Some((
+                self.runtime.random.u64(),
+                keys,
+                self.disk.store.snapshot_without_records().ok()?,
+            ));
             let index = view.head.applied.index;
             sources.0.insert(to, CopySource { snapshot, index, progressed: Instant::now() });
         }

@@ -163,7 +163,7 @@ impl StateCopy<'_> {
 
     /// Reads these keys from one snapshot; `None` if the values are too large together.
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
-        let snapshot = self.store.snapshot()?;
+        let snapshot = self.store.snapshot_without_records()?;
         let row = |name| self.row_in(&*snapshot, name);
         let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
         for key in keys {
@@ -206,7 +206,7 @@ impl StateCopy<'_> {
         range: &IndexRange,
         limit: usize,
     ) -> Result<ExactPage, ExactStoreError> {
-        let snapshot = self.store.snapshot()?;
+        let snapshot = self.store.snapshot_without_records()?;
         let page_of = |keys, end| ExactPage { keys, index_end: Some(end), ..ExactPage::default() };
         match indexes_in(self.row_in(&*snapshot, RowName::Indexes).await?)?
             .build_of(range.id)

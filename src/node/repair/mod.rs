@@ -63,7 +63,7 @@ impl Repair {
     /// Compares, scrubs and purges until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(Comparing(Arc::clone(self)));
-        self.runtime.run(Scrubbing { repair: Arc::clone(self), last: None });
+        self.runtime.run(Scrubbing::new(self));
         self.runtime.run(Purging(Arc::clone(self)));
     }
 }

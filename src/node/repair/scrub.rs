@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout_at};
+
 use crate::layout::Place;
 use crate::repair::Repair;
 use crate::repair::indexed::{Indexed, read_page};
@@ -11,7 +15,7 @@ use crate::replica::edit::{ChangeTerms, Health, Look};
 use crate::replica::trees::PAGE;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use starling_storage::schema::{parse_tree_key, vnode_range};
+use starling_storage::schema::{parse_record_key, parse_tree_key, vnode_range};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::VnodeId;
 
@@ -36,8 +40,18 @@ struct Scrubbed {
 
 /// Scrubs one vnode after another, all within `repair.scrub_interval`.
 pub(super) struct Scrubbing {
-    pub(super) repair: Arc<Repair>,
-    pub(super) last: Option<VnodeId>,
+    repair: Arc<Repair>,
+    last: Option<VnodeId>,
+    /// When the next vnode is due, once that is decided.
+    due_at: Option<Instant>,
+    /// The keys whose records the store has found damaged. They go before the next vnode.
+    reported: Vec<Bytes>,
+}
+
+impl Scrubbing {
+    pub(super) fn new(repair: &Arc<Repair>) -> Self {
+        Self { repair: Arc::clone(repair), last: None, due_at: None, reported: Vec::new() }
+    }
 }
 
 impl Recurring for Scrubbing {
@@ -49,10 +63,19 @@ impl Recurring for Scrubbing {
             0 => LOOK_EVERY,
             count => self.repair.runtime.settings.repair.scrub_interval / count,
         };
-        tokio::time::sleep(every).await;
+        let due_at = *self.due_at.get_or_insert_with(|| Instant::now() + every);
+        match timeout_at(due_at, self.repair.disk.store.damaged_records()).await {
+            Ok(reported) => self.reported = reported,
+            Err(_) => self.due_at = None,
+        }
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
+        if !self.reported.is_empty() {
+            report.at(format!("{} damaged records", self.reported.len()));
+            self.repair.recheck_all(std::mem::take(&mut self.reported)).await;
+            return RoundOutcome::Done;
+        }
         let vnodes = self.repair.own_vnodes();
         let following = match self.last {
             Some(last) => vnodes.iter().position(|vnode| *vnode > last),
@@ -145,6 +168,20 @@ impl Repair {
             found.count(self.recheck(&record.place).await?);
         }
         Ok(())
+    }
+
+    /// Rechecks the records with these keys of `Space::Records`.
+    async fn recheck_all(self: &Arc<Self>, keys: Vec<Bytes>) {
+        // Each quarantine takes an fsync, which simultaneous ones share.
+        const TOGETHER: usize = 32;
+        let places = keys.iter().filter_map(|key| parse_record_key(key).ok());
+        let places: Vec<Place> = places.map(|(vnode, path)| Place::new(vnode, path)).collect();
+        for places in places.chunks(TOGETHER) {
+            if self.runtime.phase.borrow().is_over() {
+                return;
+            }
+            join_all(places.iter().map(|place| self.recheck(place))).await;
+        }
     }
 
     /// Rechecks a suspect record under its key's lock, and repairs it. The first check took no lock, so it may have

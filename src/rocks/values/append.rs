@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::FileExt as _;
 
-use super::pointer::{Packed, Pointer, Row};
+use super::pointer::{Packed, Pointer};
 use super::{FileId, Pin, ValueFiles, step_done};
 
 /// A file with this many records is sealed, however well they compress. A sweep holds all keys of a file in memory.
@@ -31,7 +31,8 @@ impl ValueFiles {
     /// Appends records, and makes them durable. Hold the pin until the commit of their pointers has ended. Blocks.
     pub(super) fn append(&self, lane: Lane, records: &[Packed]) -> io::Result<(Vec<Pointer>, Pin)> {
         let mut slot = self.open[lane as usize].lock();
-        let mut open = match slot.take().filter(OpenFile::has_name) {
+        // If somebody has deleted or moved the file, further records would be lost as soon as they are written.
+        let mut open = match slot.take().filter(|open| self.folder.has(open.id, &open.file)) {
             Some(open) => open,
             None => self.create()?,
         };
@@ -56,16 +57,11 @@ impl ValueFiles {
 }
 
 impl OpenFile {
-    /// False if somebody has deleted the file. Further records would be lost as soon as they are written.
-    fn has_name(&self) -> bool {
-        self.file.metadata().is_ok_and(|it| it.nlink() > 0)
-    }
-
     fn append(&mut self, records: &[Packed]) -> io::Result<Vec<Pointer>> {
         let (mut pointers, mut offset) = (Vec::with_capacity(records.len()), self.bytes);
         for record in records {
             self.file.write_all_at(&record.bytes, offset)?;
-            pointers.push(record.pointer(Row { file: self.id, offset }));
+            pointers.push(record.pointer(self.id, offset));
             offset += record.bytes.len() as u64;
             step_done();
         }

@@ -38,8 +38,8 @@ impl ValueCache {
     }
 
     pub(super) fn keep(&mut self, row: Row, record: &Bytes) {
-        let most_bytes = self.shared_bytes / 2;
-        if record.len() > most_bytes / 2 {
+        let most_bytes = self.shared_bytes / 4 * 3;
+        if record.len() > most_bytes / 4 {
             return;
         }
         self.forget(&row);
@@ -79,19 +79,19 @@ mod tests {
     use crate::RocksOptions;
 
     #[test]
-    fn the_cache_takes_at_most_half_of_the_memory_and_only_while_its_records_are_used() {
+    fn the_cache_takes_at_most_three_quarters_of_the_memory_and_only_while_its_records_are_used() {
         let options = RocksOptions { block_cache_bytes: 8 << 20, ..RocksOptions::default() };
         let mut cache = ValueCache::new(&SharedOptions::new(&options));
-        let row = |offset| Row { file: FileId([0; 8]), offset };
+        let row = |offset| Row { file: FileId([0; 8]), offset, bytes: 0 };
         for offset in 0..9 {
             cache.keep(row(offset), &vec![0; 1 << 20].into());
             assert!(cache.get(&row(0)).is_some(), "it is used all the time");
         }
         cache.keep(row(9), &vec![0; 2 << 20].into());
         let kept = (0..10).filter(|offset| cache.get(&row(*offset)).is_some());
-        assert_eq!(kept.collect::<Vec<_>>(), [0, 7, 8]);
+        assert_eq!(kept.collect::<Vec<_>>(), [0, 5, 6, 7, 8]);
         cache.share_memory(Instant::now());
-        assert_eq!(cache.bytes(), 3 << 20);
+        assert_eq!(cache.bytes(), 5 << 20);
         cache.share_memory(Instant::now() + LONGEST_UNUSED);
         assert_eq!(cache.bytes(), 0);
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, linkat, openat, statat, unlinkat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, fstat, linkat, openat, statat, unlinkat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +68,12 @@ impl Folder {
         }
     }
 
+    /// Whether an open file is still here under its name.
+    pub(super) fn has(&self, file: FileId, open: &File) -> bool {
+        let named = statat(&self.0, file.to_string(), AtFlags::empty());
+        matches!((named, fstat(open)), (Ok(named), Ok(open)) if named.st_ino == open.st_ino)
+    }
+
     /// Whether a file has another name, as in a checkpoint. Removing it would then free nothing.
     pub(super) fn is_shared(&self, file: FileId) -> bool {
         statat(&self.0, file.to_string(), AtFlags::empty()).is_ok_and(|found| found.st_nlink > 1)
@@ -103,8 +109,12 @@ fn unless_missing(done: rustix::io::Result<()>) -> io::Result<()> {
     if done == Err(Errno::NOENT) { Ok(()) } else { Ok(done?) }
 }
 
-/// Whether a read has failed because the file is missing, too short, changed, or on a bad sector.
+/// Whether a read has failed because the file is missing, too short or changed.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
-        || Errno::from_io_error(error) == Some(Errno::IO)
+}
+
+/// Whether a read has failed as it does on a bad sector. A disk that is away for a moment gives the same error.
+pub(super) fn is_bad_sector(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }

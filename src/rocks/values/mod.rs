@@ -9,6 +9,7 @@
 
 mod append;
 mod cache;
+mod checks;
 mod folder;
 mod pointer;
 mod replaced;
@@ -16,12 +17,13 @@ mod sweep;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+mod upkeep;
 mod writer;
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
+use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -32,12 +34,13 @@ use starling_storage::{Cached, EngineError, PageBuilder, ReadError, Space, Store
 use crate::options::SharedOptions;
 use append::{Lane, OpenFile};
 use cache::ValueCache;
+pub(crate) use checks::LostRecords;
 pub use folder::is_value_file;
-use folder::{FileId, Folder};
+use folder::{FileId, Folder, is_bad_sector, is_damage};
 pub(crate) use pointer::{Pointer, Row};
 pub(crate) use replaced::Replaced;
-pub(crate) use sweep::{Sweeping, note_incomplete_rows};
 use table::FileTable;
+pub(crate) use upkeep::Upkeep;
 pub(crate) use writer::ValueWriter;
 
 /// Keeps value files from being swept or removed, until its last clone is dropped.
@@ -67,6 +70,7 @@ pub(crate) struct ValueFiles {
     file_bytes: u64,
     table: Mutex<FileTable>,
     cache: Mutex<ValueCache>,
+    pub lost: Arc<LostRecords>,
     /// The files that are being appended to, by [`Lane`]. Take these locks before `table`.
     open: [Mutex<Option<OpenFile>>; 2],
     /// The pin of the reads that begin now.
@@ -80,9 +84,10 @@ impl ValueFiles {
     pub(crate) fn new(dir: &Path, shared: &SharedOptions) -> io::Result<Self> {
         Ok(Self {
             folder: Folder::open(dir)?,
-            file_bytes: shared.file_bytes,
+            file_bytes: shared.value_file_bytes,
             table: Mutex::default(),
             cache: Mutex::new(ValueCache::new(shared)),
+            lost: Arc::default(),
             open: Default::default(),
             readers: ArcSwap::default(),
             written_bytes: AtomicU64::new(0),
@@ -162,20 +167,33 @@ impl ValueFiles {
         read: io::Result<T>,
     ) -> Result<Option<T>, ReadError> {
         let file = pointer.row.file;
-        match read {
-            Ok(read) => Ok(Some(read)),
-            Err(error) if folder::is_damage(&error) => {
-                self.cache.lock().forget(&pointer.row);
-                if self.table.lock().note_damage(file) {
-                    tracing::error!(%file, %error, "a value file is damaged");
-                }
-                Ok(None)
-            }
-            Err(error) => {
-                let cause = EngineError::new(&format!("{file}: {error}"));
-                Err(ReadError::Io { space: Space::Records, cause })
-            }
+        let error = match read {
+            Ok(read) => return Ok(Some(read)),
+            Err(error) => error,
+        };
+        if is_damage(&error) || is_bad_sector(&error) {
+            self.note_damage(file, &error);
         }
+        if is_damage(&error) || (is_bad_sector(&error) && self.table.lock().stays_unreadable(file))
+        {
+            self.cache.lock().forget(&pointer.row);
+            return Ok(None);
+        }
+        let cause = EngineError::new(&format!("{file}: {error}"));
+        Err(ReadError::Io { space: Space::Records, cause })
+    }
+
+    /// Has a file swept soon, which reads all its live records.
+    fn note_damage(&self, file: FileId, error: &dyn fmt::Display) {
+        if self.table.lock().note_damage(file) {
+            tracing::error!(%file, %error, "a value file is damaged");
+        }
+    }
+
+    /// Takes over the damage that reads of a checkpoint have found.
+    pub(crate) fn note_damage_in(&self, checkpoint: &Self) {
+        let damaged = checkpoint.table.lock().damaged();
+        damaged.into_iter().for_each(|file| self.note_damage(file, &"a backup has found it"));
     }
 
     /// Seals all files, and links them into a checkpoint. Needs a pin that was taken before RocksDB's checkpoint.
@@ -183,10 +201,10 @@ impl ValueFiles {
         let files = {
             let mut open = self.open.each_ref().map(Mutex::lock);
             open.iter_mut().for_each(|open| **open = None);
-            self.table.lock().files()
+            self.table.lock().lengths()
         };
         let checkpoint = Folder::open(checkpoint)?;
-        files.into_iter().try_for_each(|file| self.folder.link(file, &checkpoint))
+        files.into_iter().try_for_each(|(file, _)| self.folder.link(file, &checkpoint))
     }
 
     /// Seals a file, if it is open.
@@ -194,11 +212,6 @@ impl ValueFiles {
         for lane in [Lane::Commits, Lane::Sweeps] {
             self.open[lane as usize].lock().take_if(|open| open.id == file);
         }
-    }
-
-    /// The free space that a sweep needs for the live records of a file.
-    pub(crate) fn sweep_bytes(&self) -> u64 {
-        if self.table.lock().is_empty() { 0 } else { self.file_bytes }
     }
 
     pub(crate) fn report(&self, statistics: &mut StoreStatistics) {

@@ -23,16 +23,23 @@ const ZSTD_LEVEL: i32 = 3;
 pub(crate) struct Row {
     pub file: FileId,
     pub(super) offset: u64,
+    /// The length in the file.
+    pub(super) bytes: u64,
 }
 
 impl Row {
     pub(super) fn key(&self) -> Bytes {
-        [self.file.0, self.offset.to_be_bytes()].concat().into()
+        [self.file.0, self.offset.to_be_bytes(), self.bytes.to_be_bytes()].concat().into()
     }
 
     pub(crate) fn of_key(key: &[u8]) -> Option<Self> {
-        let (file, offset) = key.split_first_chunk()?;
-        Some(Self { file: FileId(*file), offset: u64::from_be_bytes(offset.try_into().ok()?) })
+        let (&[file, offset, bytes], []) = key.as_chunks() else { return None };
+        let [offset, bytes] = [offset, bytes].map(u64::from_be_bytes);
+        Some(Self { file: FileId(file), offset, bytes })
+    }
+
+    pub(super) fn add_to(&self, batch: &mut Batch, record_key: Bytes) {
+        batch.put(Space::Values, self.key(), record_key);
     }
 
     /// The rows of one file.
@@ -45,8 +52,7 @@ impl Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pointer {
     pub row: Row,
-    /// The length in the file. The record is compressed if this is less than `record_bytes`.
-    pub(super) packed_bytes: u64,
+    /// The record is compressed if this is more than its length in the file.
     pub(super) record_bytes: usize,
     /// xxh3-64 of the bytes in the file.
     checksum: u64,
@@ -62,7 +68,7 @@ impl Pointer {
     /// Adds the pointer and its row to a batch.
     pub(super) fn add_to(&self, batch: &mut Batch, key: &Bytes) {
         batch.put(Space::Records, key.clone(), frame::encode(FORMAT, self));
-        batch.put(Space::Values, self.row.key(), key.clone());
+        self.row.add_to(batch, key.clone());
     }
 
     /// Reads the record's bytes, and checks them. Blocks.
@@ -70,8 +76,8 @@ impl Pointer {
         let mut file = folder.read(self.row.file)?;
         file.seek(SeekFrom::Start(self.row.offset))?;
         // Unlike `read_exact_at`, this needs no zeroed buffer.
-        let mut bytes = Vec::with_capacity(self.packed_bytes as usize);
-        if file.take(self.packed_bytes).read_to_end(&mut bytes)? as u64 != self.packed_bytes {
+        let mut bytes = Vec::with_capacity(self.row.bytes as usize);
+        if file.take(self.row.bytes).read_to_end(&mut bytes)? as u64 != self.row.bytes {
             return Err(io::Error::new(ErrorKind::UnexpectedEof, "it is too short"));
         }
         if XxHash3_64::oneshot(&bytes) != self.checksum {
@@ -107,9 +113,13 @@ impl Packed {
         Ok(record.into())
     }
 
-    pub(super) fn pointer(&self, row: Row) -> Pointer {
+    pub(super) fn pointer(&self, file: FileId, offset: u64) -> Pointer {
         let Self { record_bytes, checksum, .. } = *self;
-        Pointer { row, packed_bytes: self.bytes.len() as u64, record_bytes, checksum }
+        Pointer {
+            row: Row { file, offset, bytes: self.bytes.len() as u64 },
+            record_bytes,
+            checksum,
+        }
     }
 }
 
@@ -132,14 +142,14 @@ mod tests {
 
     #[test]
     fn the_layouts_of_a_pointer_and_its_row_never_change() {
-        let row = Row { file: FileId(*b"file--id"), offset: 0x0102 };
-        let pointer = Pointer { row, packed_bytes: 3, record_bytes: 4, checksum: 5 };
+        let row = Row { file: FileId(*b"file--id"), offset: 0x0102, bytes: 3 };
+        let pointer = Pointer { row, record_bytes: 4, checksum: 5 };
         let (mut batch, mut expected) = (Batch::new(), Batch::new());
         pointer.add_to(&mut batch, &"key".into());
         let body = b"\xfffile--id\x82\x02\x03\x04\x05";
         let stored = [&body[..], &XxHash3_64::oneshot(body).to_be_bytes()].concat();
         expected.put(Space::Records, "key", stored.clone());
-        expected.put(Space::Values, &b"file--id\0\0\0\0\0\0\x01\x02"[..], "key");
+        expected.put(Space::Values, &b"file--id\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03"[..], "key");
         assert_eq!(batch, expected);
         assert_eq!(Pointer::of(Space::Records, &stored), Some(pointer));
         assert_eq!(Pointer::of(Space::Hints, &stored), None);

@@ -1,5 +1,5 @@
-//! Finds the large records that a commit replaces. The result only decides which files are worth a sweep: a sweep looks
-//! up each key again.
+//! Finds the large records that a commit replaces. The result decides when a file is swept. The sweep looks up each key
+//! again.
 
 use std::collections::BTreeMap;
 
@@ -54,15 +54,16 @@ impl Replaced {
 
     /// Counts the records as dead, once the commit has ended.
     pub(crate) fn note(self, database: &Database, has_succeeded: bool) {
-        let table = || database.values().table.lock();
+        let (files, sequence) = (database.values(), || database.db().latest_sequence_number());
         match self {
-            Self::These(pointers) if has_succeeded => {
-                for pointer in pointers {
-                    table().add_dead(pointer.row.file, pointer.packed_bytes);
-                    database.values().cache.lock().forget(&pointer.row);
+            _ if !has_succeeded => files.table.lock().note_failed_commit(sequence() + 1),
+            Self::Unknown => files.table.lock().note_all_replaced(sequence()),
+            Self::These(pointers) => {
+                for Pointer { row, .. } in pointers {
+                    files.table.lock().note_replaced(&row, sequence());
+                    files.cache.lock().forget(&row);
                 }
             }
-            _ => table().doubt_all(),
         }
     }
 }

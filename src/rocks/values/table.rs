@@ -6,19 +6,22 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use tokio::time::Instant;
 
-use super::{FileId, PinWatch};
+use super::{FileId, PinWatch, Row};
 
 /// Without writes, dead records may take one part in this many of the live bytes.
 const LIVE_FOR_EACH_DEAD: u64 = 8;
 
-/// Dead records may take one part in this many of the free space.
+/// Dead records may take one part in this many of the space that is left for writes.
 const FREE_FOR_EACH_DEAD: u64 = 4;
 
 /// A file with a smaller share of dead bytes is never swept.
 const LEAST_DEAD_SHARE: f64 = 1.0 / 20.0;
 
 /// The free space that a sweep leaves for commits.
-const SPARE_BYTES: u64 = 16 << 20;
+const SPARE_BYTES: u64 = 4 << 20;
+
+/// Bad sectors count as damage once this many sweeps in a row have met them, while the disk was otherwise sound.
+const MOST_FAILED_SWEEPS: u8 = 3;
 
 #[derive(Default)]
 pub(super) struct FileTable(BTreeMap<FileId, FileState>);
@@ -30,7 +33,13 @@ struct FileState {
     dead_bytes: u64,
     /// `dead_bytes` may be far too low.
     is_doubted: bool,
+    /// The file was created since the store was opened.
+    is_new: bool,
     is_damaged: bool,
+    /// How many sweeps in a row have met a bad sector.
+    failed_sweeps: u8,
+    /// Once the log is durable up to this sequence number, no crash changes which pointers name the file.
+    changed_at: u64,
     /// The file has been swept, and waits for its last readers.
     is_swept: bool,
     /// Held while the file is open, or has pointers on their way to the log.
@@ -45,6 +54,8 @@ pub(super) struct Pressure {
     /// The bytes that commits have appended lately; 0 if the store is idle.
     pub recent_bytes: u64,
     pub free_bytes: u64,
+    /// The free space beyond the reserve.
+    pub writable_bytes: u64,
     pub now: Instant,
 }
 
@@ -70,8 +81,13 @@ impl FileTable {
         self.0.is_empty()
     }
 
-    pub(super) fn files(&self) -> Vec<FileId> {
-        self.0.keys().copied().collect()
+    /// All files, with the lengths that they should have.
+    pub(super) fn lengths(&self) -> Vec<(FileId, u64)> {
+        self.0.iter().map(|(file, state)| (*file, state.bytes)).collect()
+    }
+
+    pub(super) fn damaged(&self) -> Vec<FileId> {
+        self.0.iter().filter(|(_, state)| state.is_damaged).map(|(file, _)| *file).collect()
     }
 
     /// The size of all files, and their dead bytes.
@@ -84,11 +100,60 @@ impl FileTable {
     }
 
     pub(super) fn add_new(&mut self, file: FileId, writers: PinWatch) {
-        self.0.insert(file, FileState { writers, ..FileState::default() });
+        self.0.insert(file, FileState { writers, is_new: true, ..FileState::default() });
     }
 
-    pub(super) fn remove(&mut self, file: FileId) {
+    /// A file that still has rows stays as an empty one, so that a later sweep deletes them.
+    pub(super) fn remove(&mut self, file: FileId, has_rows: bool) {
         self.0.remove(&file);
+        self.0.extend(
+            has_rows.then(|| (file, FileState { changed_at: u64::MAX, ..FileState::default() })),
+        );
+    }
+
+    pub(super) fn expect_length(&mut self, file: FileId, bytes: u64) {
+        let state = self.0.entry(file).or_default();
+        state.bytes = state.bytes.max(bytes);
+    }
+
+    /// Notes a record that a commit with this sequence number has replaced.
+    pub(super) fn note_replaced(&mut self, row: &Row, sequence: u64) {
+        self.change(row.file, |it| {
+            (it.dead_bytes, it.changed_at) = (it.dead_bytes + row.bytes, sequence)
+        });
+    }
+
+    /// Notes a commit that may have replaced any record.
+    pub(super) fn note_all_replaced(&mut self, sequence: u64) {
+        self.0
+            .values_mut()
+            .for_each(|state| (state.is_doubted, state.changed_at) = (true, sequence));
+    }
+
+    /// Notes a commit that has failed. Its pointers may appear after a restart, unless a later commit is durable.
+    pub(super) fn note_failed_commit(&mut self, next_sequence: u64) {
+        for state in self.0.values_mut().filter(|state| state.writers.is_held()) {
+            (state.is_doubted, state.changed_at) = (true, next_sequence);
+        }
+    }
+
+    pub(super) fn changed_at(&self, file: FileId) -> u64 {
+        self.0.get(&file).map_or(0, |state| state.changed_at)
+    }
+
+    pub(super) fn is_new(&self, file: FileId) -> bool {
+        self.0.get(&file).is_some_and(|state| state.is_new)
+    }
+
+    pub(super) fn note_sweep_reads(&mut self, file: FileId, has_bad_sector: bool) {
+        self.change(file, |state| {
+            state.failed_sweeps =
+                if has_bad_sector { state.failed_sweeps.saturating_add(1) } else { 0 };
+        });
+    }
+
+    pub(super) fn stays_unreadable(&self, file: FileId) -> bool {
+        self.0.get(&file).is_some_and(|state| state.failed_sweeps >= MOST_FAILED_SWEEPS)
     }
 
     pub(super) fn grow(&mut self, file: FileId, bytes: u64) {
@@ -101,10 +166,6 @@ impl FileTable {
 
     pub(super) fn doubt(&mut self, file: FileId) {
         self.change(file, |state| state.is_doubted = true);
-    }
-
-    pub(super) fn doubt_all(&mut self) {
-        self.0.values_mut().for_each(|state| state.is_doubted = true);
     }
 
     /// Returns whether the damage is news. A missing file gets an entry, so that its rows are swept.
@@ -144,11 +205,11 @@ impl FileTable {
     /// Under a load of overwrites, most files die whole within seconds, and copying would only slow the load down. So
     /// as many dead bytes are tolerated as were written lately.
     pub(super) fn next_to_sweep(&self, pressure: Pressure) -> Option<FileId> {
-        let Pressure { recent_bytes, free_bytes, now } = pressure;
+        let Pressure { recent_bytes, free_bytes, writable_bytes, now } = pressure;
         let (bytes, dead) = totals(self.0.values().filter(|state| !state.is_swept));
         let tolerated = (bytes - dead) / LIVE_FOR_EACH_DEAD + recent_bytes;
         let least_share = match recent_bytes {
-            _ if dead > tolerated.min(free_bytes / FREE_FOR_EACH_DEAD) => LEAST_DEAD_SHARE,
+            _ if dead > tolerated.min(writable_bytes / FREE_FOR_EACH_DEAD) => LEAST_DEAD_SHARE,
             0 => 0.5,
             _ => 1.0,
         };
@@ -186,6 +247,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
     const PLENTY: u64 = 1 << 20;
+    const RESERVE: u64 = 256;
 
     /// The index of the file that is swept next. Each file has 100 MiB; the other figures are in MiB too.
     fn chosen(dead: &[u64], recent: u64, free: u64) -> Option<u8> {
@@ -195,7 +257,10 @@ mod tests {
             table.add_dead(FileId([index; 8]), dead * MIB);
         }
         let (recent_bytes, free_bytes, now) = (recent * MIB, free * MIB, Instant::now());
-        table.next_to_sweep(Pressure { recent_bytes, free_bytes, now }).map(|file| file.0[0])
+        let writable_bytes = free_bytes.saturating_sub(RESERVE * MIB);
+        table
+            .next_to_sweep(Pressure { recent_bytes, free_bytes, writable_bytes, now })
+            .map(|file| file.0[0])
     }
 
     #[test]
@@ -220,8 +285,9 @@ mod tests {
     #[test]
     fn a_full_disk_is_swept_sooner_but_only_if_the_live_records_fit() {
         assert_eq!(chosen(&[90, 80, 0], 200, 400), Some(0));
-        assert_eq!(chosen(&[90, 80, 0], 200, 20), None);
+        assert_eq!(chosen(&[90, 80, 0], 200, 12), None);
         assert_eq!(chosen(&[90, 100, 0], 200, 0), Some(1));
-        assert_eq!(chosen(&[4; 100], 0, 200), None);
+        assert_eq!(chosen(&[10, 9, 9], 0, RESERVE), Some(0));
+        assert_eq!(chosen(&[4; 100], 0, RESERVE), None);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,14 +11,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustix::io::Errno;
 use tokio::time::{sleep, timeout};
 use zstd_safe::CCtx;
 
 use super::append::Lane;
-use super::is_value_file;
 use super::pointer::Packed;
+use super::{Row, is_value_file};
 use crate::{CheckpointReader, RocksOptions, RocksStore};
-use starling_storage::{Batch, Cached, KeyRange, ScanLimit, Space, Store, Syncing};
+use starling_storage::{Batch, Cached, Health, KeyRange, ScanLimit, Space, Store, Syncing};
 use starling_types::{FeatureLevel, VALUE_FILES_SINCE};
 
 pub(crate) const LARGE: usize = 100_000;
@@ -26,6 +28,9 @@ const ALL: ScanLimit = ScanLimit { entries: 1_000, bytes: 1 << 30 };
 
 /// The time of many looks of the sweep.
 const A_WHILE: Duration = Duration::from_millis(400);
+
+/// Longer than anything that is bound to happen.
+const LONG: Duration = Duration::from_secs(60);
 
 pub(crate) type Records = BTreeMap<Bytes, Bytes>;
 
@@ -95,7 +100,7 @@ pub(crate) async fn space_returns(dir: &Path, live: usize) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    let waited = timeout(Duration::from_secs(60), waiting).await;
+    let waited = timeout(LONG, waiting).await;
     assert!(waited.is_ok(), "{} bytes for {live} records", file_bytes(dir));
 }
 
@@ -220,7 +225,7 @@ async fn a_file_is_kept_while_a_write_may_still_point_into_it() {
     let database = store.inner.database.load_full().expect("it is open");
     let record = Packed::new(&large(0), &mut CCtx::create());
     let (_, pin) = database.values().append(Lane::Commits, &[record]).expect("healthy");
-    database.values().table.lock().doubt_all();
+    database.values().table.lock().note_all_replaced(0);
     store.sync().await.expect("healthy");
     sleep(A_WHILE).await;
     assert_eq!(file_bytes(dir.path()), LARGE);
@@ -252,6 +257,7 @@ async fn a_snapshot_and_a_checkpoint_keep_their_records() {
     let before = fill(&store, 6).await;
     store.checkpoint(folder.clone()).await.expect("healthy");
     let snapshot = store.snapshot().expect("it is open");
+    let _keeps_nothing = store.snapshot_without_records().expect("it is open");
     set(&store, 9, Some(large(9))).await;
     assert_eq!(file_bytes(&folder), 6 * LARGE, "a linked file never changes");
     for number in 0..6 {
@@ -287,7 +293,7 @@ async fn no_record_is_copied_out_of_a_file_that_a_checkpoint_keeps_on_the_disk()
 #[tokio::test]
 async fn a_record_that_is_missing_short_or_changed_is_empty_and_its_file_goes_once_it_is_replaced()
 {
-    type Harm = fn(&Path) -> std::io::Result<()>;
+    type Harm = fn(&Path) -> io::Result<()>;
     let harms: [(Harm, u64); 3] = [
         (|file| fs::remove_file(file), 0),
         (|file| File::options().write(true).open(file)?.set_len(3 * LARGE as u64 - 1), 2),
@@ -303,9 +309,86 @@ async fn a_record_that_is_missing_short_or_changed_is_empty_and_its_file_goes_on
         expected.extend((first_damaged..3).map(|number| (key(number), Bytes::new())));
         assert!(records(&store).await == expected);
         assert_eq!(store.get(Space::Records, key(2)).await, Ok(Some(Bytes::new())));
+        let reported = timeout(LONG, store.damaged_records()).await.expect("a sweep finds them");
+        assert_eq!(reported, (first_damaged..3).map(key).collect::<Vec<_>>());
         let expected = fill(&store, 3).await;
         space_returns(dir.path(), 3).await;
         assert!(!file.exists() && records(&store).await == expected);
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_is_lost_before_or_after_the_start_is_reported_without_a_read() {
+    for restarts in [true, false] {
+        let dir = tempfile::tempdir().expect("room");
+        let mut store = open(dir.path()).await;
+        fill(&store, 2).await;
+        if restarts {
+            store.close().await.expect("healthy");
+        }
+        fs::remove_file(&value_files(dir.path())[0]).expect("it is there");
+        if restarts {
+            store = open(dir.path()).await;
+            store.sync().await.expect("healthy");
+        }
+        assert_eq!(timeout(LONG, store.damaged_records()).await, Ok(vec![key(0), key(1)]));
+    }
+}
+
+#[tokio::test]
+async fn no_record_is_written_into_a_file_that_was_moved_away() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    fill(&store, 1).await;
+    fs::rename(&value_files(dir.path())[0], dir.path().join("moved")).expect("it can be moved");
+    set(&store, 1, Some(large(1))).await;
+    assert!(store.get(Space::Records, key(1)).await == Ok(Some(large(1))));
+}
+
+#[tokio::test]
+async fn an_io_error_is_damage_only_once_it_has_outlasted_several_sweeps() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    store.end_upkeep();
+    fill(&store, 1).await;
+    let database = store.inner.database.load_full().expect("it is open");
+    let pointer = crate::read::pointer(&database, &key(0)).expect("readable").expect("it is large");
+    let is_damage = |has_bad_sector| {
+        database.values().table.lock().note_sweep_reads(pointer.row.file, has_bad_sector);
+        database.values().unless_damaged::<()>(&pointer, Err(Errno::IO.into())).is_ok()
+    };
+    let sweeps = [true, true, false, true, true, true];
+    assert_eq!(sweeps.map(is_damage), [false, false, false, false, false, true]);
+}
+
+#[tokio::test]
+async fn a_disk_without_any_room_is_freed_of_the_files_whose_deletion_is_durable() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    fill(&store, 8).await;
+    let keep_full = async {
+        loop {
+            drop(store.inner.monitor.append::<()>(|| Err(ErrorKind::StorageFull.into())));
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let delete = async {
+        sleep(A_WHILE).await;
+        assert!(matches!(store.health(), Health::NoRoom(_)));
+        for number in 0..8 {
+            let syncing = if number < 4 { Syncing::Always } else { Syncing::Later };
+            store.commit(change(number, None), syncing).await.expect("healthy");
+        }
+        space_returns(dir.path(), 4).await;
+        sleep(A_WHILE).await;
+        // The store's own probe may have found room meanwhile, and a sweep has then synced the log.
+        let is_synced = store.synced_sequence() == store.last_sequence();
+        assert!(file_bytes(dir.path()) == 4 * LARGE || is_synced);
+    };
+    tokio::select! {
+        biased;
+        () = keep_full => {}
+        () = delete => {}
     }
 }
 
@@ -319,25 +402,20 @@ async fn records_stay_readable_while_their_directory_is_moved() {
 }
 
 #[tokio::test]
-async fn no_record_is_swept_away_after_the_rows_of_the_files_were_lost() {
+async fn no_record_is_swept_away_after_its_row_was_lost() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path()).await;
     let mut expected = fill(&store, 8).await;
-    store.close().await.expect("healthy");
-    let store = open(dir.path()).await;
-    let live = store.inner.database.load().as_ref().expect("it is open").db().live_files();
-    store.close().await.expect("healthy");
-    for file in live.expect("listed").iter().filter(|it| it.column_family_name == "values") {
-        let path = dir.path().join(file.name.trim_start_matches('/'));
-        fs::write(path, vec![0; file.size]).expect("it is writable");
+    let rows = store.scan(Space::Values, KeyRange::all(), ALL).await.expect("readable").entries;
+    let mut batch = Batch::new();
+    for (row, _) in rows.into_iter().skip(2) {
+        assert!(Row::of_key(&row).is_some());
+        batch.delete(Space::Values, row);
     }
+    store.commit(batch, Syncing::Always).await.expect("healthy");
+    store.close().await.expect("healthy");
     let store = open(dir.path()).await;
-    assert!(store.doubts().iter().any(|doubt| doubt.space == Space::Values));
-    // The node forgets the doubts before the sweep has written the rows again.
-    store.forget_doubts().expect("healthy");
-    drop(store);
-    let store = open(dir.path()).await;
-    for number in 0..3 {
+    for number in [0, 1, 4] {
         set(&store, number, None).await;
         expected.remove(&key(number));
     }

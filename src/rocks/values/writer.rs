@@ -10,9 +10,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use zstd_safe::CCtx;
 
-use super::Pin;
 use super::append::Lane;
 use super::pointer::{Packed, Pointer};
+use super::{Pin, Replaced};
 use crate::monitor::Monitor;
 use crate::open::Database;
 use crate::queue::{Queue, Waiting};
@@ -125,17 +125,15 @@ impl Writing {
         let files = self.database.values();
         let bytes = records.iter().map(|it| it.bytes.len() as u64).sum();
         files.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-        files.append(Lane::Commits, &records).map_err(|error| {
+        self.monitor.append(|| files.append(Lane::Commits, &records)).map_err(|error| {
             tracing::error!(%error, "writing to a value file failed");
-            let cause = EngineError::new(&error);
-            self.monitor.note_trial(Err(error));
-            CommitError::Unknown { cause }
+            CommitError::Unknown { cause: EngineError::new(&error) }
         })
     }
 
     fn pass_on(&self, waiting: Waiting) {
         if let Err((cause, waiting)) = self.next.push_and_ring(waiting) {
-            self.database.values().table.lock().doubt_all();
+            Replaced::Unknown.note(&self.database, false);
             waiting.end(Err(CommitError::NotApplied { cause }));
         }
     }

@@ -52,7 +52,15 @@ pub(crate) struct NodeCheckpoints {
     /// Locked while a checkpoint is made.
     making: tokio::sync::Mutex<()>,
     /// The data files of the last manifest. They never change, so the next backup need not read them again.
-    hashed: Mutex<BTreeMap<String, SavedFile>>,
+    hashed: Mutex<BTreeMap<String, HashedFile>>,
+    /// The files that were downloaded since the last manifest.
+    downloaded: Mutex<BTreeSet<String>>,
+}
+
+struct HashedFile {
+    file: SavedFile,
+    /// The hash is older than the last manifest.
+    is_reused: bool,
 }
 
 impl NodeCheckpoints {
@@ -72,6 +80,7 @@ impl NodeCheckpoints {
             kept: Mutex::default(),
             making: tokio::sync::Mutex::default(),
             hashed: Mutex::default(),
+            downloaded: Mutex::default(),
         });
         remove(checkpoints.folder.clone()).await;
         background.spawn(delete_unused(Arc::downgrade(&checkpoints)));
@@ -143,12 +152,15 @@ impl NodeCheckpoints {
     /// Hashes the files of a checkpoint, and checks the blocks of its new data files. Blocks.
     fn manifest_of(&self, id: BackupId) -> anyhow::Result<Manifest> {
         let mut hashed = self.hashed.lock();
+        // A download fails if the file was damaged after it was hashed. The next attempt must not meet that hash again.
+        let downloaded = std::mem::take(&mut *self.downloaded.lock());
+        hashed.retain(|name, known| !(known.is_reused && downloaded.contains(name)));
         let mut files = Vec::new();
         for entry in fs::read_dir(self.folder_of(id))? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             files.push(match hashed.get(&name) {
-                Some(known) => known.clone(),
+                Some(known) => known.file.clone(),
                 None => {
                     let (bytes, hash) = (entry.metadata()?.len(), hashes::of_file(&entry.path())?);
                     SavedFile { name, bytes, hash }
@@ -159,11 +171,17 @@ impl NodeCheckpoints {
         let reader = CheckpointReader::open(&self.folder_of(id), 64);
         let present: BTreeSet<&str> = files.iter().map(|file| file.name.as_str()).collect();
         let is_known = |name: &str| hashed.contains_key(name) && present.contains(name);
-        let verified = reader.and_then(|reader| reader.verify(|name| !is_known(name)));
+        let verified = reader.and_then(|reader| {
+            reader
+                .verify(|name| !is_known(name))
+                .inspect_err(|_| self.store.note_damage_in(&reader))
+        });
         verified.context("a data file of this node is damaged")?;
         let is_data = |name: &str| name.ends_with(".sst") || is_value_file(name);
         let data_files = files.iter().filter(|file| is_data(&file.name));
-        *hashed = data_files.map(|file| (file.name.clone(), file.clone())).collect();
+        let keep =
+            |file: &SavedFile| HashedFile { file: file.clone(), is_reused: is_known(&file.name) };
+        *hashed = data_files.map(|file| (file.name.clone(), keep(file))).collect();
         Ok(hashes::manifest(files))
     }
 
@@ -223,6 +241,7 @@ impl Checkpoints for NodeCheckpoints {
                 let found = files.find(|it| it.name == file).ok_or(CheckpointError::NoFile)?;
                 Ok((self.folder_of(id).join(&found.name), found.bytes))
             })?;
+            self.downloaded.lock().insert(file.into());
             let piece = spawn_blocking(move || read_piece(&path, offset.min(bytes))).await;
             piece.map_err(of_disk)?.map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => CheckpointError::NoCheckpoint,

@@ -1,10 +1,12 @@
 //! Backups of value files.
 
 use std::fs;
+use std::time::Duration;
 
-use super::{Shell, contents, files_below, flip};
+use super::{Shell, contents, flip};
 use crate::cluster::Cluster;
 use crate::large_values::{BYTES, value_files, write};
+use crate::process::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_values_are_copied_once_verified_and_restored() {
@@ -29,13 +31,16 @@ async fn large_values_are_copied_once_verified_and_restored() {
     assert_eq!(named, format!("damaged: {}\n", saved.display()));
     flip(saved);
 
-    // The node has hashed this file for the earlier backups.
+    // The node has hashed this file for the earlier backups, and a new target lacks it.
     let saved = &value_files(&folder.join("files/node-3"))[0];
     let (_, name) = saved.to_str().and_then(|it| it.rsplit_once('-')).expect("a hash and a name");
-    fs::remove_file(cluster.nodes[2].data_dir().join(name)).expect("it is there");
-    let backup = shell.json(&format!("backup create {target}")).await;
-    let nodes = folder.join("backups").join(backup["name"].as_str().expect("a name")).join("nodes");
-    assert_eq!(files_below(&nodes).len(), 2, "the node that lacks a file takes no part");
+    flip(&cluster.nodes[2].data_dir().join(name));
+    let create = format!("backup create {}", cluster.folder().join("other").display());
+    shell.ends(0, &create).await;
+    eventually("the node is repaired, and takes part again", Duration::from_secs(120), || async {
+        !shell.ends(0, &create).await.1.contains("took no part")
+    })
+    .await;
     // Dropping the cluster fails the test if a log has an internal error.
     cluster.kill9(2);
     assert!(cluster.nodes[2].log().contains(&format!("{name} is missing or damaged")));
