@@ -31,11 +31,12 @@ impl ValueFiles {
     /// Appends records, and makes them durable. Hold the pin until the commit of their pointers has ended. Blocks.
     pub(super) fn append(&self, lane: Lane, records: &[Packed]) -> io::Result<(Vec<Pointer>, Pin)> {
         let mut slot = self.open[lane as usize].lock();
-        // If somebody has deleted or moved the file, further records would be lost as soon as they are written.
-        let mut open = match slot.take().filter(|open| self.folder.has(open.id, &open.file)) {
-            Some(open) => open,
-            None => self.create()?,
-        };
+        // If somebody has deleted or moved the file, further records would be lost. If it was cut, they would hide that.
+        let mut open =
+            match slot.take().filter(|open| self.folder.has(open.id, &open.file, open.bytes)) {
+                Some(open) => open,
+                None => self.create()?,
+            };
         // After a failure the file stays sealed: a later fsync would not report that this one has lost pages.
         let pointers = open.append(records).inspect_err(|_| {
             // If the file can't be shortened, a sweep frees the space.

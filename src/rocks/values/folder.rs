@@ -60,18 +60,18 @@ impl Folder {
         Ok(files)
     }
 
-    /// 0 if the file is missing.
+    /// 0 if the file is missing or unreadable.
     pub(super) fn size_of(&self, file: FileId) -> io::Result<u64> {
         match statat(&self.0, file.to_string(), AtFlags::empty()) {
-            Err(Errno::NOENT) => Ok(0),
+            Err(error) if error == Errno::NOENT || is_bad_sector(&error.into()) => Ok(0),
             found => Ok(found?.st_size.unsigned_abs()),
         }
     }
 
-    /// Whether an open file is still here under its name.
-    pub(super) fn has(&self, file: FileId, open: &File) -> bool {
+    /// Whether an open file is still here under its name, and has this length.
+    pub(super) fn has(&self, file: FileId, open: &File, bytes: u64) -> bool {
         let named = statat(&self.0, file.to_string(), AtFlags::empty());
-        matches!((named, fstat(open)), (Ok(named), Ok(open)) if named.st_ino == open.st_ino)
+        matches!((named, fstat(open)), (Ok(named), Ok(open)) if named.st_ino == open.st_ino && named.st_size.unsigned_abs() == bytes)
     }
 
     /// Whether a file has another name, as in a checkpoint. Removing it would then free nothing.
@@ -114,7 +114,10 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
 }
 
-/// Whether a read has failed as it does on a bad sector. A disk that is away for a moment gives the same error.
+/// Whether a read may have failed because of a bad sector or a damaged file system. A disk that is away for a moment
+/// gives the same errors.
 pub(super) fn is_bad_sector(error: &io::Error) -> bool {
-    Errno::from_io_error(error) == Some(Errno::IO)
+    const OTHERS: [Errno; 6] =
+        [Errno::NOENT, Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::ACCESS, Errno::PERM];
+    Errno::from_io_error(error).is_some_and(|error| !OTHERS.contains(&error))
 }

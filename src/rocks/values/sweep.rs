@@ -10,6 +10,7 @@ use super::pointer::{Pointer, Row};
 use super::upkeep::{RETRY_AFTER, Upkeep, failed};
 use super::{FileId, Pin, PinWatch, step_done};
 use crate::read;
+use crate::statistics::memtable_bytes;
 use starling_storage::{Batch, EngineError, Space, Syncing};
 
 /// The bytes that a sweep moves with one commit, unless one record has more.
@@ -44,8 +45,8 @@ impl Upkeep {
     /// Looks up all keys of a file, and corrects its dead bytes.
     pub(super) fn count(&self, file: FileId) -> Result<Contents, EngineError> {
         let (database, files) = (self.database(), self.files());
-        let bytes = files.folder.size_of(file).map_err(failed)?;
-        files.table.lock().begin_count(file, bytes);
+        let size = files.folder.size_of(file).map_err(failed)?;
+        let bytes = files.table.lock().begin_count(file, size);
         let found =
             read::scan_each(database, Space::Values, &[Row::range(file)], 1, read::checked());
         let (mut rows, mut live) = (Vec::new(), Vec::new());
@@ -57,7 +58,9 @@ impl Upkeep {
         }
         let live_bytes = live.iter().map(|(_, pointer)| pointer.row.bytes).sum();
         files.table.lock().add_dead(file, bytes.saturating_sub(live_bytes));
-        let is_covered = rows.iter().map(|row| row.bytes).sum::<u64>() >= bytes;
+        let end =
+            rows.iter().try_fold(0, |end, row| (row.offset == end).then_some(end + row.bytes));
+        let is_covered = end.is_some_and(|end| end >= bytes);
         Ok(Contents { rows, live, is_covered })
     }
 
@@ -66,7 +69,8 @@ impl Upkeep {
             self.rest(file, RETRY_AFTER);
             return Ok(());
         }
-        let Some(Contents { rows, live, .. }) = self.all_contents(file)? else { return Ok(()) };
+        let Contents { rows, live, is_covered } = self.count(file)?;
+        let has_all_rows = self.has_all_rows(file, is_covered);
         if !self.table().is_worth_a_sweep(file) {
             return Ok(());
         }
@@ -78,6 +82,7 @@ impl Upkeep {
                 bytes >= MOVED_TOGETHER
             };
             let count = rest.iter().position(is_full).map_or(rest.len(), |last| last + 1);
+            self.moved_from.insert(file);
             self.move_records(&rest[..count], &mut unread)?;
             rest = &rest[count..];
         }
@@ -86,6 +91,11 @@ impl Upkeep {
             // The file stays until the node has replaced these records, or until they can be read again.
             self.files().lost.add(unread.damaged);
             self.rest(file, RETRY_AFTER);
+            return Ok(());
+        }
+        if !has_all_rows {
+            self.table().doubt(file);
+            self.rest(file, RETRY_AFTER / 6);
             return Ok(());
         }
         let mut batch = Batch::with_capacity(rows.len());
@@ -99,7 +109,8 @@ impl Upkeep {
     /// Removes a file without a commit, if it has no live record even after a power cut. On a disk without any room,
     /// nothing else would ever free space.
     pub(super) fn sweep_without_room(&mut self, file: FileId) -> Result<(), EngineError> {
-        let is_dead = self.all_contents(file)?.is_some_and(|contents| contents.live.is_empty());
+        let Contents { live, is_covered, .. } = self.count(file)?;
+        let is_dead = live.is_empty() && self.has_all_rows(file, is_covered);
         let is_durable = || {
             let turn = self.committer.turn();
             self.table().changed_at(file) <= turn.synced_sequence()
@@ -111,18 +122,12 @@ impl Upkeep {
         Ok(())
     }
 
-    /// The contents of a file. `None` while they may lack live records.
+    /// Whether each pointer into a file is known to have its row.
     ///
     /// Bytes without a row are usually from a write that a crash has cut off. But a damaged log or data file can also
     /// lose rows and keep their pointers.
-    fn all_contents(&mut self, file: FileId) -> Result<Option<Contents>, EngineError> {
-        let contents = self.count(file)?;
-        if contents.is_covered || self.table().is_new(file) || self.rows.require_all() {
-            return Ok(Some(contents));
-        }
-        self.table().doubt(file);
-        self.rest(file, RETRY_AFTER / 6);
-        Ok(None)
+    fn has_all_rows(&mut self, file: FileId, is_covered: bool) -> bool {
+        is_covered || self.table().is_new(file) || self.rows.require_all()
     }
 
     /// Copies records into another file, and replaces their pointers.
@@ -174,11 +179,26 @@ impl Upkeep {
         self.swept.push_back(SweptFile { file, readers, has_rows });
     }
 
+    /// Writes the pointers of moved records into a data file. While they are only in the log, damage to the log would
+    /// lose records of any age, once their old file is gone.
+    pub(super) fn flush_moves(&mut self, free_bytes: u64) -> Result<(), EngineError> {
+        let database = self.database();
+        // On a full disk, the old files have to go first.
+        if !self.moved_from.is_empty() && free_bytes > 2 * memtable_bytes(database) {
+            database.db().flush_cf(database.family(Space::Records)).map_err(failed)?;
+            step_done();
+        }
+        self.moved_from.clear();
+        Ok(())
+    }
+
     /// Removes the swept files that no read can need any longer.
     pub(super) fn remove_unread(&mut self) -> Result<(), EngineError> {
         // An older read may need the files that were swept later too, so none overtakes the first.
-        while let Some(&SweptFile { file, has_rows, .. }) =
-            self.swept.front().filter(|it| !it.readers.is_held())
+        while let Some(&SweptFile { file, has_rows, .. }) = self
+            .swept
+            .front()
+            .filter(|it| !it.readers.is_held() && !self.moved_from.contains(&it.file))
         {
             self.swept.pop_front();
             self.table().remove(file, has_rows);

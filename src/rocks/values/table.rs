@@ -21,7 +21,7 @@ const LEAST_DEAD_SHARE: f64 = 1.0 / 20.0;
 const SPARE_BYTES: u64 = 4 << 20;
 
 /// Bad sectors count as damage once this many sweeps in a row have met them, while the disk was otherwise sound.
-const MOST_FAILED_SWEEPS: u8 = 3;
+const MOST_FAILED_SWEEPS: u8 = 4;
 
 #[derive(Default)]
 pub(super) struct FileTable(BTreeMap<FileId, FileState>);
@@ -185,11 +185,12 @@ impl FileTable {
         self.0.get(&file).is_some_and(|state| state.writers.is_held())
     }
 
-    /// Begins a count. A record that dies during the count may be added twice, but is never missed.
-    pub(super) fn begin_count(&mut self, file: FileId, bytes: u64) {
-        self.change(file, |state| {
-            (state.bytes, state.dead_bytes, state.is_doubted) = (bytes, 0, false);
-        });
+    /// Begins a count, and returns the length that the file should have. A record that dies during the count may be
+    /// added twice, but is never missed.
+    pub(super) fn begin_count(&mut self, file: FileId, size: u64) -> u64 {
+        let state = self.0.entry(file).or_default();
+        (state.bytes, state.dead_bytes, state.is_doubted) = (state.bytes.max(size), 0, false);
+        state.bytes
     }
 
     /// The next file whose dead bytes have to be counted. Going on after `last` reaches all files, even if all are

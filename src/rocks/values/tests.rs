@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -336,13 +336,69 @@ async fn a_file_that_is_lost_before_or_after_the_start_is_reported_without_a_rea
 }
 
 #[tokio::test]
-async fn no_record_is_written_into_a_file_that_was_moved_away() {
+async fn no_record_is_written_into_a_file_that_was_moved_away_or_cut() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path()).await;
     fill(&store, 1).await;
     fs::rename(&value_files(dir.path())[0], dir.path().join("moved")).expect("it can be moved");
     set(&store, 1, Some(large(1))).await;
     assert!(store.get(Space::Records, key(1)).await == Ok(Some(large(1))));
+    let cut = &value_files(dir.path())[0];
+    fs::write(cut, "").expect("it is writable");
+    set(&store, 2, Some(large(2))).await;
+    assert_eq!(cut.metadata().expect("it is there").len(), 0);
+}
+
+#[tokio::test]
+async fn a_file_that_can_not_even_be_listed_keeps_no_store_from_starting_and_is_given_up() {
+    let dir = tempfile::tempdir().expect("room");
+    fill(&open(dir.path()).await, 1).await;
+    let file = &value_files(dir.path())[0];
+    fs::remove_file(file).and_then(|()| symlink(file, file)).expect("it becomes a loop");
+    let store = open(dir.path()).await;
+    store.sync().await.expect("healthy");
+    assert_eq!(timeout(LONG, store.damaged_records()).await, Ok(vec![key(0)]));
+}
+
+#[tokio::test]
+async fn moved_records_survive_the_loss_of_the_log() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    fill(&store, 4).await;
+    store.close().await.expect("healthy");
+    let store = open(dir.path()).await;
+    set(&store, 0, None).await;
+    space_returns(dir.path(), 3).await;
+    drop(store);
+    for file in fs::read_dir(dir.path()).expect("readable").map(|it| it.expect("readable").path()) {
+        if file.extension().is_some_and(|it| it == "log") {
+            fs::write(file, "").expect("it is writable");
+        }
+    }
+    let store = open(dir.path()).await;
+    store.sync().await.expect("healthy");
+    sleep(A_WHILE).await;
+    assert!(records(&store).await == (1..4).map(|number| (key(number), large(number))).collect());
+}
+
+#[tokio::test]
+async fn rows_beyond_the_end_of_a_short_file_do_not_hide_lost_rows() {
+    let dir = tempfile::tempdir().expect("room");
+    let store = open(dir.path()).await;
+    fill(&store, 4).await;
+    let rows = store.scan(Space::Values, KeyRange::all(), ALL).await.expect("readable").entries;
+    let mut batch = Batch::new();
+    batch.delete(Space::Values, rows[0].0.clone());
+    store.commit(batch, Syncing::Always).await.expect("healthy");
+    store.close().await.expect("healthy");
+    let file = File::options().write(true).open(&value_files(dir.path())[0]);
+    file.and_then(|file| file.set_len(2 * LARGE as u64)).expect("it is writable");
+    let store = open(dir.path()).await;
+    for number in 1..4 {
+        set(&store, number, None).await;
+    }
+    space_returns(dir.path(), 1).await;
+    assert!(records(&store).await == [(key(0), large(0))].into());
 }
 
 #[tokio::test]
@@ -357,8 +413,11 @@ async fn an_io_error_is_damage_only_once_it_has_outlasted_several_sweeps() {
         database.values().table.lock().note_sweep_reads(pointer.row.file, has_bad_sector);
         database.values().unless_damaged::<()>(&pointer, Err(Errno::IO.into())).is_ok()
     };
-    let sweeps = [true, true, false, true, true, true];
-    assert_eq!(sweeps.map(is_damage), [false, false, false, false, false, true]);
+    let sweeps = [true, true, false, true, true, true, true];
+    let too_many_files =
+        || database.values().unless_damaged::<()>(&pointer, Err(Errno::MFILE.into()));
+    assert_eq!(sweeps.map(is_damage), [false, false, false, false, false, false, true]);
+    assert!(too_many_files().is_err());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The thread that looks after the value files. It decides when a file is counted, swept or checked.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,7 +36,7 @@ const RECENT: Duration = LOOK_EVERY.saturating_mul(30);
 /// The store is idle after this time without a large record.
 const IDLE_AFTER: Duration = LOOK_EVERY.saturating_mul(10);
 
-/// Sweeps pause while this many swept files wait for a long read, because their copies only take more space.
+/// Sweeps pause while this many swept files wait for a flush or a long read, because their copies only take more space.
 const MOST_WAITING: usize = 4;
 
 /// The bytes that commits have appended, fading with time.
@@ -67,6 +67,8 @@ pub(crate) struct Upkeep {
     pub(super) rows: RowScan,
     /// The oldest is first.
     pub(super) swept: VecDeque<SweptFile>,
+    /// The files out of which records were moved since the last flush.
+    pub(super) moved_from: BTreeSet<FileId>,
     last_counted: Option<FileId>,
     last_check: Option<Instant>,
     recent: RecentWrites,
@@ -88,6 +90,7 @@ impl Upkeep {
             floor,
             rows: RowScan::NotNeeded,
             swept: VecDeque::new(),
+            moved_from: BTreeSet::new(),
             last_counted: None,
             last_check: None,
             recent: RecentWrites { bytes: 0.0, looked: now, written: now },
@@ -111,7 +114,6 @@ impl Upkeep {
     fn step(&mut self) -> Result<Duration, EngineError> {
         let now = Instant::now();
         self.files().cache.lock().share_memory(now);
-        self.remove_unread()?;
         // The node compares the store's sequence number at its start with that of its last stop. So a sweep must not
         // make the first commit.
         let has_room = match self.monitor.health() {
@@ -120,9 +122,10 @@ impl Upkeep {
             _ => return Ok(LOOK_EVERY),
         };
         if self.last_check.is_none_or(|last| now - last >= CHECK_EVERY) {
-            if self.last_check.replace(now).is_none() {
+            if self.last_check.is_none() {
                 self.expect_lengths_of_rows()?;
             }
+            self.last_check = Some(now);
             self.check_lengths()?;
         }
         if self.table().is_empty() {
@@ -130,10 +133,15 @@ impl Upkeep {
         }
         let pressure = self.pressure(has_room, now);
         let to_sweep = self.table().next_to_sweep(pressure);
-        let to_sweep = to_sweep.filter(|_| self.swept.len() < MOST_WAITING);
-        if let Some(file) = to_sweep {
-            self.work_on(file, if has_room { Self::sweep } else { Self::sweep_without_room })?;
+        let waiting = self.swept.len();
+        let to_sweep = to_sweep.filter(|_| waiting < MOST_WAITING);
+        match to_sweep {
+            Some(file) if has_room => self.work_on(file, Self::sweep)?,
+            Some(file) => self.work_on(file, Self::sweep_without_room)?,
+            // Several sweeps share a flush.
+            None => self.flush_moves(pressure.free_bytes)?,
         }
+        self.remove_unread()?;
         let (begun, to_count) =
             (Instant::now(), self.table().next_to_count(self.last_counted, now));
         if let Some(file) = to_count {
@@ -142,7 +150,8 @@ impl Upkeep {
         }
         let has_scanned = has_room && self.scan_for_rows()?;
         // Counts and scans take at most half of a processor.
-        let is_busy = to_sweep.is_some() || to_count.is_some() || has_scanned;
+        let has_removed = self.swept.len() < waiting;
+        let is_busy = has_removed || to_sweep.is_some() || to_count.is_some() || has_scanned;
         Ok(if is_busy { begun.elapsed().min(LOOK_EVERY) } else { LOOK_EVERY })
     }
 
