@@ -16,7 +16,7 @@ def preloading(library: Path, disk: "Disk") -> dict[str, str]:
 
 
 def build_library(folder: Path, binary: Path) -> Path | None:
-    """Compiles the library that power cuts and full disks need. None if that fails, or if the binary does not load it.
+    """Compiles the library of power cuts and full disks. None if that fails, or the binary does not load it.
 
     Without the library, no data would count as synced, and a power cut would destroy the node.
     """
@@ -68,7 +68,7 @@ class Disk:
         self.count_as_synced()
 
     def cut_power(self, dice: random.Random) -> None:
-        """Removes new files whose folder was not synced, and what was appended to files after their last fsync.
+        """Removes new files whose folder was not synced, and what each file got after its last fsync.
 
         Some files keep a part of that, which may end within a record. Renamed and deleted files stay as they
         are. So does a new manifest, because the renamed file CURRENT may name it.

@@ -5,7 +5,7 @@
 //! The same batch adds a row to `Space::Values`, which lists the keys of each file. A file that is *sealed* never
 //! changes again. A *sweep* moves the live records out of a file with many dead ones, and removes the file.
 //!
-//! Section 8 of `correctness.md` has the rules that keep the data.
+//! The rules that keep the data are in correctness, section 8.
 
 mod append;
 mod cache;
