@@ -39,7 +39,7 @@ impl RocksStore {
         made.await.map_err(failed)?
     }
 
-    /// Has the value files checked in which the reader of a checkpoint has found damage.
+    /// Schedules a check of each value file in which the reader of a checkpoint has found damage.
     pub fn note_damage_in(&self, checkpoint: &CheckpointReader) {
         if let Some(database) = self.inner.database.load().as_ref() {
             database.values().note_damage_in(&checkpoint.values);

@@ -10,7 +10,7 @@ use super::{FileId, Pin, ValueFiles, step_done};
 /// A file with this many records is sealed, however well they compress. A sweep holds all keys of a file in memory.
 const MOST_RECORDS: usize = 4_096;
 
-/// Who appends. Records that have survived a sweep tend to live long, so they share no file with new records.
+/// The source of appended records. Records that have survived a sweep tend to live long, so they share no file with new records.
 #[derive(Clone, Copy)]
 pub(super) enum Lane {
     Commits,

@@ -183,7 +183,7 @@ impl ValueFiles {
         Err(ReadError::Io { space: Space::Records, cause })
     }
 
-    /// Has a file swept soon, which reads all its live records.
+    /// Marks a file for an early sweep, which reads all its live records.
     fn note_damage(&self, file: FileId, error: &dyn fmt::Display) {
         if self.table.lock().note_damage(file) {
             tracing::error!(%file, %error, "a value file is damaged");

@@ -1,5 +1,5 @@
-//! What is known of each value file, and which file is swept next. Nothing of it is persisted: the dead bytes of all
-//! files are counted again after each start.
+//! Tracks the state of each value file, and chooses the next file to sweep. The table is not persisted: the dead bytes
+//! of all files are counted again after each start.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};

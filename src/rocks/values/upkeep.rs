@@ -149,9 +149,9 @@ impl Upkeep {
             self.work_on(file, |this, file| this.count(file).map(drop))?;
         }
         let has_scanned = has_room && self.scan_for_rows()?;
-        // Counts and scans take at most half of a processor.
         let has_removed = self.swept.len() < waiting;
         let is_busy = has_removed || to_sweep.is_some() || to_count.is_some() || has_scanned;
+        // Counts and scans take at most half of a processor.
         Ok(if is_busy { begun.elapsed().min(LOOK_EVERY) } else { LOOK_EVERY })
     }
 
