@@ -28,7 +28,8 @@ NEVER_ALLOWED = frozenset({"unknown-value", "failed-write-shown", "replicas-diff
 CALM_SECONDS = 4
 
 # The part of the grace time that is kept for `verify`, and the length of its run after an accepted loss.
-JUDGING_SECONDS, SECOND_RUN_SECONDS = 120, 8
+# `verify` draws its operations at random, and needs ten of each kind. A short run may draw too few.
+JUDGING_SECONDS, SECOND_RUN_SECONDS = 120, 24
 
 
 def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
