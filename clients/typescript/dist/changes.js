@@ -1,7 +1,7 @@
 // Follows the changes of a bucket, and waits for the change of one key.
 import { isMissing } from "./core/answer.js";
 import { read } from "./entry.js";
-import { Unavailable } from "./errors.js";
+import { Refused, Unavailable } from "./errors.js";
 import { keyPath, nameOf, toBytes } from "./keys.js";
 import { milliseconds, readLevel, } from "./options.js";
 import { begin, send } from "./scope.js";
@@ -11,6 +11,8 @@ const POLL_MS = 15_000;
 /** Nodes count in milliseconds. */
 const LEAST_MS = 2;
 const PAUSE_MS = 250;
+/** A position grows with the cluster, and proxies limit the length of a URL. */
+const MAX_URL_POSITION_CHARS = 2_000;
 /** Reads one page of changes after the other, through any node. */
 export async function* changes(scope, prefix, options) {
     const { kind, transport } = scope;
@@ -22,19 +24,17 @@ export async function* changes(scope, prefix, options) {
         const task = begin(scope, "changes", `changes of ${kind.bucket}`, options);
         task.extend(waitMs);
         const request = {
-            method: "GET",
             path: `/v1/changes/${kind.bucket}`,
             parameters: {
                 prefix: beginning.length > 0 ? beginning : undefined,
                 values: "true",
-                since,
                 timeout: true,
             },
             waitsUntil: transport.world.now() + waitMs,
         };
         let page;
         try {
-            page = parseJson(await transport.send(request, task));
+            page = parseJson(await sendWithPosition(transport, request, since, task));
         }
         catch (error) {
             if (!(error instanceof Unavailable))
@@ -52,6 +52,21 @@ export async function* changes(scope, prefix, options) {
         waitMs = caughtUp ? POLL_MS : 0;
         yield { entries, next, reset, caughtUp, [Symbol.iterator]: () => entries[Symbol.iterator]() };
     }
+}
+async function sendWithPosition(transport, request, since, task) {
+    if (since.length > MAX_URL_POSITION_CHARS) {
+        const headers = { "Content-Type": "text/plain" };
+        try {
+            return await transport.send({ ...request, method: "POST", headers, body: since }, task);
+        }
+        catch (error) {
+            // Older nodes accept only GET.
+            if (!(error instanceof Refused && error.status === 405))
+                throw error;
+        }
+    }
+    const parameters = { ...request.parameters, since };
+    return transport.send({ ...request, method: "GET", parameters }, task);
 }
 /** Returns the key's new entry, or `entry` itself if the key has not changed in time. */
 export async function wait(scope, entry, time, options) {

@@ -1,8 +1,9 @@
 // Follows the changes of a bucket, and waits for the change of one key.
 
-import { isMissing } from "./core/answer.js";
+import { type Answer, isMissing } from "./core/answer.js";
+import type { Task } from "./core/task.js";
 import { type Entry, read } from "./entry.js";
-import { Unavailable } from "./errors.js";
+import { Refused, Unavailable } from "./errors.js";
 import { type Key, keyPath, nameOf, toBytes } from "./keys.js";
 import {
   type CallOptions,
@@ -13,12 +14,15 @@ import {
 } from "./options.js";
 import { begin, type Scope, send } from "./scope.js";
 import { fromAnswer, fromListed, type Listed, parseJson } from "./seen.js";
+import type { Request, Transport } from "./transport.js";
 
 /** How long one request waits. A node that hangs is noticed only after this time. */
 const POLL_MS = 15_000;
 /** Nodes count in milliseconds. */
 const LEAST_MS = 2;
 const PAUSE_MS = 250;
+/** A position grows with the cluster, and proxies limit the length of a URL. */
+const MAX_URL_POSITION_CHARS = 2_000;
 
 /** Keys that have changed, each in its latest state. */
 export interface ChangePage<V, T = V> extends Iterable<Entry<V, T>> {
@@ -55,19 +59,17 @@ export async function* changes<T extends V, V>(
     const task = begin(scope, "changes", `changes of ${kind.bucket}`, options);
     task.extend(waitMs);
     const request = {
-      method: "GET",
       path: `/v1/changes/${kind.bucket}`,
       parameters: {
         prefix: beginning.length > 0 ? beginning : undefined,
         values: "true",
-        since,
         timeout: true,
       } as const,
       waitsUntil: transport.world.now() + waitMs,
     };
     let page: SentPage;
     try {
-      page = parseJson<SentPage>(await transport.send(request, task));
+      page = parseJson<SentPage>(await sendWithPosition(transport, request, since, task));
     } catch (error) {
       if (!(error instanceof Unavailable)) throw error;
       transport.log.warn?.(`starling: the changes are requested again: ${error.message}`);
@@ -82,6 +84,25 @@ export async function* changes<T extends V, V>(
     waitMs = caughtUp ? POLL_MS : 0;
     yield { entries, next, reset, caughtUp, [Symbol.iterator]: () => entries[Symbol.iterator]() };
   }
+}
+
+async function sendWithPosition(
+  transport: Transport,
+  request: Omit<Request, "method">,
+  since: string,
+  task: Task,
+): Promise<Answer> {
+  if (since.length > MAX_URL_POSITION_CHARS) {
+    const headers = { "Content-Type": "text/plain" };
+    try {
+      return await transport.send({ ...request, method: "POST", headers, body: since }, task);
+    } catch (error) {
+      // Older nodes accept only GET.
+      if (!(error instanceof Refused && error.status === 405)) throw error;
+    }
+  }
+  const parameters = { ...request.parameters, since };
+  return transport.send({ ...request, method: "GET", parameters }, task);
 }
 
 /** Returns the key's new entry, or `entry` itself if the key has not changed in time. */

@@ -13,6 +13,28 @@ const MAX_ROWS = 100;
 const PAUSE_MS = 500;
 /** After this many changes without catching up, the view skips to the present. */
 const MAX_BACKLOG = 1000;
+/** A position grows with the cluster, and proxies limit the length of a URL. */
+const MAX_URL_POSITION_CHARS = 2000;
+
+/**
+ * @param {string} url
+ * @param {string} position
+ * @param {AbortSignal} signal
+ */
+async function waitForChanges(url, position, signal) {
+  const waitUrl = `${url}&wait=${WAIT_MS}ms`;
+  const options = { signal, waitMs: WAIT_MS };
+  if (position.length > MAX_URL_POSITION_CHARS) {
+    try {
+      const headers = { "Content-Type": "text/plain" };
+      return await ask(waitUrl, { ...options, method: "POST", headers, body: position });
+    } catch (error) {
+      // Older nodes accept only GET.
+      if (!(error instanceof Refusal && error.status === 405)) throw error;
+    }
+  }
+  return ask(`${waitUrl}&since=${encodeURIComponent(position)}`, options);
+}
 
 /**
  * @param {string} bucket
@@ -35,10 +57,7 @@ export function liveView(bucket, prefix, signal) {
   async function showNextPage(stop) {
     position ??= /** @type {string} */ ((await ask(url, { signal: stop })).next);
     fill(summary, `Following changes. The last ${MAX_ROWS} changed keys appear here, the newest first.${gap}`);
-    const page = await ask(`${url}&since=${encodeURIComponent(position)}&wait=${WAIT_MS}ms`, {
-      signal: stop,
-      waitMs: WAIT_MS,
-    });
+    const page = await waitForChanges(url, position, stop);
     // A reset begins a copy of the whole bucket.
     const changes = /** @type {Entry[]} */ (page.reset ? [] : page.changes.reverse());
     await addPreviews(bucket, changes, stop);

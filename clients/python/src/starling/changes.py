@@ -7,9 +7,10 @@ from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
+from .answers import Answer
 from .calls import Calls
 from .entry import Entry, Found, Missing
-from .errors import Unavailable
+from .errors import Refused, Unavailable
 from .keys import Key, encode, path_of
 from .nodes import log
 from .options import OF_READS
@@ -25,6 +26,8 @@ _POLL_SECONDS = 15.0
 # Nodes count in milliseconds.
 _LEAST_SECONDS = 0.002
 _PAUSE_SECONDS = 0.25
+# A position grows with the cluster, and proxies limit the length of a URL.
+_MAX_URL_POSITION_CHARS = 2000
 
 
 class ChangePage(Generic[T, D]):
@@ -75,14 +78,26 @@ class Follower(Generic[T]):
             return page
 
     def _ask(self) -> Steps[ChangePage[T, Any]]:
-        sender = self._calls.sender
-        request = Request("GET", f"/v1/changes/{self._calls.bucket}", self._query)
-        request.query += f"&since={encode(self._since)}"
-        request.waits_until = sender.now() + self._wait_seconds
-        answer = yield from sender.send(request, Deadline(self._options.timeout, request.waits_until))
-        page = answer.json()
+        page = (yield from self._send()).json()
         entries = [self._entry(change) for change in page["changes"]]
         return ChangePage(entries, page["next"], reset=page["reset"], caught_up=page["caught_up"])
+
+    def _send(self) -> Steps[Answer]:
+        sender, path = self._calls.sender, f"/v1/changes/{self._calls.bucket}"
+        waits_until = sender.now() + self._wait_seconds
+        deadline = Deadline(self._options.timeout, waits_until)
+        if len(self._since) > _MAX_URL_POSITION_CHARS:
+            headers = [("Content-Type", "text/plain")]
+            request = Request("POST", path, self._query, headers, self._since.encode())
+            request.waits_until = waits_until
+            try:
+                return (yield from sender.send(request, deadline))
+            except Refused as error:
+                if error.status != 405:  # Older nodes accept only GET.
+                    raise
+        request = Request("GET", path, f"{self._query}&since={encode(self._since)}")
+        request.waits_until = waits_until
+        return (yield from sender.send(request, deadline))
 
     def _entry(self, change: Mapping[str, Any]) -> Found[T, Any]:
         if change["deleted"]:
