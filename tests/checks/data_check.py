@@ -28,6 +28,20 @@ window.fetch = async (url, options) => {
 };
 """
 
+# Adds 10,000 buckets to each list, and counts the lists.
+MANY_BUCKETS = """
+const real = fetch;
+window.lists = 0;
+window.fetch = async (url, options) => {
+  const response = await real(url, options);
+  if (url.split("?")[0] !== "v1/buckets") return response;
+  window.lists += 1;
+  const list = await response.json();
+  for (let number = 0; number < 10000; number++) list.buckets[`tenant-${number}`] = {ttl: "1d"};
+  return Response.json(list);
+};
+"""
+
 BAR_VALUES = """
 return import("./ui/verdict.mjs").then(({showVerdict, ISOLATED}) => arguments[0].map(([phase, done]) => {
   showVerdict(ISOLATED, {transition: {to_layout: 9, phase, partitions_done: done, partitions_total: 8}});
@@ -264,6 +278,32 @@ class DataCheck:
         values = self.browser.run(BAR_VALUES, reports)
         assert values == sorted(values) and values[0] < values[-1], values
 
+    def many_buckets_are_filtered_and_not_polled(self) -> None:
+        browser = self.browser
+        browser.click("starling")
+        browser.wait_for("#buckets", "notes")
+        browser.run(MANY_BUCKETS)
+        browser.click("Show 100")
+        assert browser.count("#buckets tbody tr") == 100
+        self.type_into("buckets-filter", "Tenant-999")
+        browser.wait_for("#buckets", "Showing 11 of 11 matching")
+        browser.check_looks("many-buckets", self.pictures)
+        lists = browser.run("return window.lists")
+        self.cluster.send_json("PUT", "/v1/buckets/newest", ttl="7d")
+        self.open("newest/")
+        browser.wait_for("#view", "ttl 7d")
+        browser.click("starling")
+        self.type_into("buckets-filter", Keys.BACKSPACE * 10 + "newest")
+        browser.wait_for("#buckets", "Showing 0 of 0 matching")
+        polled = browser.text("#who")
+        browser.wait("next poll", lambda: browser.text("#who") != polled)
+        assert browser.run("return window.lists") == lists
+        browser.click("Reload the list")
+        browser.wait_for("#buckets", "ttl 7d")
+        self.cluster.ask("DELETE", "/v1/buckets/newest")
+        browser.driver.refresh()
+        browser.wait_for("#buckets", "notes")
+
     def narrow_token_sees_its_keys(self, **scope: str) -> None:
         browser = self.browser
         made = self.cluster.send_json(
@@ -304,6 +344,7 @@ class DataCheck:
         self.stored_markup_never_runs()
         self.bar_never_goes_back()
         self.live_view_is_bounded()
+        self.many_buckets_are_filtered_and_not_polled()
         self.narrow_token_sees_its_keys()
         self.narrow_token_sees_its_keys(prefix="ada/")
         self.no_script_has_failed()

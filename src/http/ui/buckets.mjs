@@ -1,19 +1,31 @@
 // The table of buckets.
 
-import { bucketNames, catalog, loadContents, loadLeaders } from "./catalog.mjs";
-import { at, fill, make, prose, sign } from "./dom.mjs";
+import { describe } from "./api.mjs";
+import { bucketNames, catalog, hasManyBuckets, loadCatalog, loadContents, loadLeaders } from "./catalog.mjs";
+import { at, fill, make, notice, prose, sign } from "./dom.mjs";
 import { bucketLink } from "./route.mjs";
-import { button, small, table } from "./widgets.mjs";
-import { count, number, rounded, size } from "./words.mjs";
+import { VERBATIM, button, small, table } from "./widgets.mjs";
+import { clock, count, number, rounded, size } from "./words.mjs";
 
 /** @typedef {import("./catalog.mjs").Properties} Properties */
 
 const FOLDED_ROWS = 15;
+/** With more buckets, the table gets a filter. */
+const MAX_ROWS = 100;
 const COLUMNS = ["Bucket", "Kind", "Keys", "Size", "Requests", "Properties"];
 
 let isUnfolded = false;
+let filter = "";
+let isReloading = false;
+/** @type {string[]} */
+let shownNames = [];
 
-const shownNames = () => bucketNames().slice(0, isUnfolded ? undefined : FOLDED_ROWS);
+export function filterOnInput() {
+  at("buckets").addEventListener("input", ({ target }) => {
+    filter = /** @type {HTMLInputElement} */ (target).value;
+    draw();
+  });
+}
 
 /**
  * Shows the buckets at once, and again when the slower figures arrive.
@@ -21,22 +33,59 @@ const shownNames = () => bucketNames().slice(0, isUnfolded ? undefined : FOLDED_
  */
 export function showBuckets(maxAgeMs) {
   draw();
-  loadContents(maxAgeMs).then(draw);
-  loadLeaders(shownNames()).then(draw);
+  loadContents(hasManyBuckets() ? Infinity : maxAgeMs).then(draw);
+  loadLeaders(shownNames).then(draw);
+}
+
+async function reload() {
+  if (isReloading) return;
+  isReloading = true;
+  catalog.listedAt = 0;
+  draw();
+  await Promise.all([loadCatalog().catch((error) => notice(describe(error))), loadContents(0)]);
+  isReloading = false;
+  draw();
 }
 
 function draw() {
-  const total = bucketNames().length;
+  const all = bucketNames();
+  const hasFilter = all.length > MAX_ROWS;
+  const text = hasFilter ? filter.trim().toLowerCase() : "";
+  const names = all.filter((name) => name.toLowerCase().includes(text));
+  shownNames = names.slice(0, isUnfolded ? MAX_ROWS : FOLDED_ROWS);
   const toggle = () => {
     isUnfolded = !isUnfolded;
     draw();
   };
+  const unfold = names.length > MAX_ROWS ? `Show ${MAX_ROWS}` : `Show all ${number(names.length)}`;
   fill(
     at("buckets"),
-    make("p", { class: "about" }, prose(introduction(total))),
-    table("Buckets", COLUMNS, shownNames().map(row)),
-    total > FOLDED_ROWS && button(isUnfolded ? "Show fewer" : `Show all ${number(total)}`, toggle, { class: "more" }),
+    make("p", { class: "about" }, prose(introduction(all.length))),
+    (hasFilter || hasManyBuckets()) && controls(hasFilter, names.length, all.length),
+    table("Buckets", COLUMNS, shownNames.map(row)),
+    names.length > FOLDED_ROWS && button(isUnfolded ? "Show fewer" : unfold, toggle, { class: "more" }),
   );
+}
+
+/**
+ * @param {boolean} hasFilter
+ * @param {number} matches
+ * @param {number} total
+ */
+function controls(hasFilter, matches, total) {
+  const input = make("input", { id: "buckets-filter", value: filter, ...VERBATIM });
+  const among = matches < total ? `${number(matches)} matching, among ` : "";
+  const summary = `Showing ${number(shownNames.length)} of ${among}${count(total, "bucket")}.`;
+  const age = hasManyBuckets() && catalog.listedAt > 0 && ` The list is from ${clock(catalog.listedAt)}.`;
+  return [
+    make(
+      "div",
+      { class: "filter" },
+      hasFilter && make("label", {}, "Name contains", input),
+      hasManyBuckets() && button(isReloading ? "Reloading …" : "Reload the list", reload),
+    ),
+    make("p", { class: "help", role: "status" }, summary, age),
+  ];
 }
 
 /** @param {number} total */

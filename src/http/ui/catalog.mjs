@@ -34,10 +34,14 @@ import { ask, describe } from "./api.mjs";
 /** Counting keys makes every node read from its disk. */
 const COUNT_EVERY_MS = 60_000;
 const LEADERS_EVERY_MS = 5000;
+/** A longer list is not polled. It takes about 300 bytes for each bucket. */
+const MAX_POLLED_BUCKETS = 500;
 
 export const catalog = {
-  /** @type {Map<string, Properties>} only buckets with properties of their own */
+  /** @type {Map<string, Properties>} buckets with properties of their own, and `unlisted` ones */
   buckets: new Map(),
+  /** The time of the last list of all buckets, or 0 if the next view needs a new list. */
+  listedAt: 0,
   /** @type {Map<string, Contents> | null} `null` until the keys are counted */
   contents: null,
   countError: "",
@@ -49,8 +53,10 @@ export const catalog = {
   top: null,
 };
 
-let countedAt = 0;
+let countedAt = -Infinity;
 let leadersAt = 0;
+/** @type {Set<string>} opened buckets that the last list did not have */
+const unlisted = new Set();
 /** @type {Promise<void> | null} */
 let counting = null;
 
@@ -70,16 +76,38 @@ export function may(right, bucket = "") {
 /** The sorted names of the known buckets that the token may read. */
 export function bucketNames() {
   const granted = catalog.grant?.buckets.filter((name) => !name.endsWith("*")) ?? [];
-  const names = new Set([...catalog.buckets.keys(), ...(catalog.contents?.keys() ?? []), ...granted]);
+  const listed = [...catalog.buckets.keys()].filter((name) => !unlisted.has(name));
+  const names = new Set([...listed, ...(catalog.contents?.keys() ?? []), ...granted]);
   return [...names].filter((name) => may("read", name)).sort();
 }
 
-export async function loadCatalog() {
-  const { buckets, grant = null } = await ask("v1/buckets");
-  if (JSON.stringify(grant) !== JSON.stringify(catalog.grant)) countedAt = 0;
-  catalog.buckets = new Map(Object.entries(buckets));
-  catalog.grant = grant;
+export const hasManyBuckets = () => Math.max(catalog.buckets.size, catalog.contents?.size ?? 0) > MAX_POLLED_BUCKETS;
+
+/**
+ * Loads the properties of all buckets, and their load. A long list is loaded once, and then only `bucket` is updated.
+ * @param {string} [bucket]
+ */
+export async function loadCatalog(bucket) {
+  if (!catalog.listedAt || !hasManyBuckets()) await loadList();
+  else if (bucket) await loadBucket(bucket);
   catalog.top = may("admin") ? await ask("v1/top").catch(() => null) : null;
+}
+
+async function loadList() {
+  const { buckets, grant = null } = await ask("v1/buckets");
+  if (JSON.stringify(grant) !== JSON.stringify(catalog.grant)) countedAt = -Infinity;
+  catalog.buckets = new Map(Object.entries(buckets));
+  unlisted.clear();
+  catalog.grant = grant;
+  catalog.listedAt = Date.now();
+}
+
+/** @param {string} name */
+async function loadBucket(name) {
+  const properties = await ask(`v1/buckets/${name}`);
+  // Any name has default properties, so a mistyped name must not be listed.
+  if (!catalog.buckets.has(name)) unlisted.add(name);
+  catalog.buckets.set(name, properties);
 }
 
 /**

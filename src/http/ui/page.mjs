@@ -2,8 +2,8 @@
 
 import { Refusal, ask } from "./api.mjs";
 import { bucketView } from "./browse.mjs";
-import { showBuckets } from "./buckets.mjs";
-import { loadCatalog } from "./catalog.mjs";
+import { filterOnInput, showBuckets } from "./buckets.mjs";
+import { catalog, loadCatalog } from "./catalog.mjs";
 import { at, notice } from "./dom.mjs";
 import { KeyView } from "./key.mjs";
 import { showOverview } from "./overview.mjs";
@@ -83,8 +83,10 @@ async function openView() {
   view?.abort();
   view = new AbortController();
   const { signal } = view;
+  // The token may be new, and only the list reports its rights.
+  if (isFirst) catalog.listedAt = 0;
   // After a failure, the view works with the last known properties, and reports its own errors.
-  await loadCatalog().catch(() => {});
+  await loadCatalog(currentRoute().path?.bucket).catch(() => {});
   if (signal.aborted) return;
   // Questions and notices belong to the previous view.
   at("no").click();
@@ -117,6 +119,7 @@ function viewOfRoute(signal) {
 }
 
 chooseOnInput();
+filterOnInput();
 searchOnSubmit();
 takeTokenOnInput(poll);
 at("tasks-node").addEventListener("change", loadTasks);
