@@ -16,6 +16,7 @@ import { credentials } from "./token.mjs";
  * @property {number} incomplete_partitions
  * @property {number} damaged_keys
  * @property {string[]} alarms
+ * @property {number} [hints]
  * @property {number} oldest_proof_seconds
  * @property {boolean} overloaded
  * @property {number | null} [clock_ahead_ms]

@@ -13,6 +13,8 @@ import { clock, count, list, number, pageOf, size, span } from "./words.mjs";
 const MOST_SHOWN = 12;
 /** The number of healthy nodes that a folded table still shows. */
 const HEALTHY_SHOWN = 4;
+/** The loss of a whole zone must not push the other cards out of sight. */
+const MAX_FOLDED_ROWS = 16;
 const COLUMNS = ["Node", "State", "Partitions", "Up to date", "Disk", "Can it stop now?"];
 
 let isUnfolded = false;
@@ -25,7 +27,8 @@ export function showNodes(cluster, hints) {
   const nodes = [...cluster.nodes].sort((a, b) => rank(a) - rank(b));
   const ill = nodes.filter((node) => rank(node) < HEALTHY).length;
   const isFolded = nodes.length > MOST_SHOWN && !isUnfolded;
-  const shown = isFolded ? nodes.slice(0, Math.max(ill + HEALTHY_SHOWN, MOST_SHOWN / 2)) : nodes;
+  const foldedRows = Math.min(Math.max(ill + HEALTHY_SHOWN, MOST_SHOWN / 2), MAX_FOLDED_ROWS);
+  const shown = isFolded ? nodes.slice(0, foldedRows) : nodes;
   fill(at("nodes-about"), prose(`Any node takes any request. ${whichMayStop(cluster.nodes)}`));
   const rows = shown.map((node) => row(node, cluster, hints));
   fill(at("nodes-rows"), rows);
@@ -33,7 +36,7 @@ export function showNodes(cluster, hints) {
   const button = at("nodes-fold");
   button.hidden = nodes.length <= MOST_SHOWN || (isFolded && rest === 0);
   button.setAttribute("aria-expanded", String(!isFolded));
-  button.textContent = isFolded ? `Show ${number(rest)} more, all up` : "Show fewer";
+  button.textContent = isFolded ? `Show ${number(rest)} more${summary(nodes.slice(shown.length))}` : "Show fewer";
   button.onclick = () => {
     isUnfolded = !isUnfolded;
     showNodes(cluster, hints);
@@ -41,6 +44,18 @@ export function showNodes(cluster, hints) {
 }
 
 const HEALTHY = 4;
+/** By rank. */
+const GROUPS = ["down", "suspect", "with problems", "joining or leaving", "healthy"];
+
+/** @param {ClusterNode[]} hidden */
+function summary(hidden) {
+  if (hidden.every((node) => rank(node) === HEALTHY)) return ", all up";
+  const groups = GROUPS.flatMap((name, index) => {
+    const members = hidden.filter((node) => rank(node) === index).length;
+    return members > 0 ? `${number(members)} ${name}` : [];
+  });
+  return `: ${groups.join(", ")}`;
+}
 
 /**
  * The worst comes first.

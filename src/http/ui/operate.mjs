@@ -4,7 +4,7 @@ import { catalog, may } from "./catalog.mjs";
 import { at, fill, make, prose, sign } from "./dom.mjs";
 import { bucketLink } from "./route.mjs";
 import { small, table } from "./widgets.mjs";
-import { clock, rounded, size, span } from "./words.mjs";
+import { clock, count, rounded, size, span } from "./words.mjs";
 
 /** @typedef {import("./catalog.mjs").Rates} Rates */
 /** @typedef {{state: string | null, behind_seconds: number | null, error: string | null}} Direction */
@@ -15,6 +15,9 @@ import { clock, rounded, size, span } from "./words.mjs";
 const OLD_BACKUP_SECONDS = 36 * 3600;
 const FAR_BEHIND_SECONDS = 60;
 const BUSIEST = 4;
+const MAX_BUCKETS_PER_SITE = 10;
+/** The worst comes first. */
+const KINDS = ["bad", "warn", "unknown", "info", "ok"];
 
 /** @type {Record<string, [import("./dom.mjs").Kind, string]>} */
 const PULL_STATES = {
@@ -58,8 +61,37 @@ function siteItems([name, site]) {
   return [
     isRolledBack(site, "there") && rollbackItem(make("b", {}, name), `at ${name}`),
     site.clock_ahead_seconds !== undefined && clockItem(name, site.clock_ahead_seconds),
-    ...pulls.flatMap(([bucket, pull]) => pullItems(name, bucket, pull)),
+    ...(pulls.length > MAX_BUCKETS_PER_SITE
+      ? worstPullItems(name, pulls)
+      : pulls.flatMap(([bucket, pull]) => pullItems(name, bucket, pull))),
   ];
+}
+
+/**
+ * @param {string} site
+ * @param {[string, Pull][]} pulls
+ */
+function worstPullItems(site, pulls) {
+  const sorted = [...pulls].sort(([, a], [, b]) => rank(a) - rank(b));
+  const hidden = sorted.splice(MAX_BUCKETS_PER_SITE);
+  const unwell = hidden.filter(([, pull]) => rank(pull) < KINDS.indexOf("ok")).length;
+  const note = unwell > 0 ? `Not up to date: ${count(unwell, "bucket")}.` : "All are following.";
+  const text = `${count(hidden.length, "more bucket")} shared with `;
+  return [
+    ...sorted.flatMap(([bucket, pull]) => pullItems(site, bucket, pull)),
+    make("li", {}, text, make("b", {}, site), make("small", {}, prose(`${note} See \`starling site status\`.`))),
+  ];
+}
+
+/** @param {Pull} pull */
+function rank(pull) {
+  return Math.min(KINDS.indexOf(directionKind(pull)), KINDS.indexOf(directionKind(pull.reverse ?? pull)));
+}
+
+/** @param {Direction} direction */
+function directionKind({ state, behind_seconds: behind }) {
+  const [kind] = PULL_STATES[state ?? ""] ?? ["unknown"];
+  return kind === "ok" && (behind ?? 0) > FAR_BEHIND_SECONDS ? "warn" : kind;
 }
 
 /**
@@ -97,14 +129,15 @@ function clockItem(site, aheadSeconds) {
 function pullItems(site, bucket, pull) {
   const { reverse, rolled_back: rolledBack } = pull;
   /** @type {(way: "from" | "to", direction: Direction) => Element} */
-  const item = (way, { state, behind_seconds: behind, error }) => {
-    const [kind, meaning] = PULL_STATES[state ?? ""] ?? ["unknown", ""];
+  const item = (way, direction) => {
+    const { state, behind_seconds: behind, error } = direction;
+    const meaning = PULL_STATES[state ?? ""]?.[1] ?? "";
     // The meanings are worded for this site's own pull.
     const note = error ?? (way === "from" ? meaning : "");
     return make(
       "li",
       {},
-      sign(kind === "ok" && (behind ?? 0) > FAR_BEHIND_SECONDS ? "warn" : kind),
+      sign(directionKind(direction)),
       " ",
       make("a", { href: bucketLink(bucket) }, bucket),
       ` ${way} `,

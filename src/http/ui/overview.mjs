@@ -14,6 +14,11 @@ import { loadTasks, offerNodes } from "./tasks.mjs";
 /** @typedef {import("./ring.mjs").Table} Table */
 /** @typedef {import("./nodes.mjs").Hints} Hints */
 
+/** `/v1/repair` describes each pair of nodes, so a large cluster is asked less often. */
+const REPAIR_MS_PER_NODE = 100;
+const SITES_MS_PER_BUCKET = 5;
+const MAX_INTERVAL_MS = 30_000;
+
 /** @type {Hints[]} */
 let hints = [];
 /** @type {Table | null} */
@@ -24,6 +29,8 @@ let next = null;
 let drawn = "";
 /** @type {Set<Function>} */
 const loading = new Set();
+let hintsDueAt = 0;
+let sitesDueAt = 0;
 
 /**
  * Updates each card by itself, so that a slow or failed request delays no other card.
@@ -64,11 +71,21 @@ async function loadBuckets(cluster) {
 }
 
 async function loadSites() {
-  showSites((await ask("v1/sites")).sites);
+  if (Date.now() < sitesDueAt) return;
+  /** @type {{sites: Record<string, import("./operate.mjs").Site>}} */
+  const { sites } = await ask("v1/sites");
+  const shared = Object.values(sites).flatMap((site) => Object.keys(site.buckets)).length;
+  sitesDueAt = Date.now() + Math.min(shared * SITES_MS_PER_BUCKET, MAX_INTERVAL_MS);
+  showSites(sites);
 }
 
-async function loadHints() {
-  hints = (await ask("v1/repair")).nodes.flatMap((/** @type {{hints: Hints[]}} */ node) => node.hints);
+/** @param {Cluster} cluster */
+async function loadHints({ nodes }) {
+  if (nodes.every(({ status }) => !status || status.hints === 0)) hints = [];
+  else if (Date.now() >= hintsDueAt) {
+    hintsDueAt = Date.now() + Math.min(nodes.length * REPAIR_MS_PER_NODE, MAX_INTERVAL_MS);
+    hints = (await ask("v1/repair")).nodes.flatMap((/** @type {{hints: Hints[]}} */ node) => node.hints);
+  }
 }
 
 /** @param {Cluster} cluster */
