@@ -15,6 +15,7 @@ BASE_PORT="${CLUSTER_BASE_PORT:-7070}"
 BINARY="${CLUSTER_BINARY:-}"
 # CATCH_UP_SECONDS: how long the others may take to see a node up and send it what it has missed.
 readonly READY_SECONDS=60 STOP_SECONDS=12 CATCH_UP_SECONDS=60
+readonly MOST_AT_ONCE=100
 
 usage() {
     cat <<USAGE
@@ -30,7 +31,7 @@ Usage: scripts/cluster.sh [--site NAME] COMMAND
   resume I    let node I go on
   restart I   start node I again; stops it first if it runs
   wipe I      delete node I's data, as if its disk was lost; says how the node gets its place back
-  add         start one more node, and add it to the cluster
+  add [N]     start N more nodes (1), and add them to the cluster in one transition
   remove I    remove node I: it hands over its data and stops
   replace I   give node I's place to a new node; if node I does not run, it is declared dead
 
@@ -129,28 +130,44 @@ check_node() {
     ! has_left "$1" || die "node-$1 has left the cluster; take in a new one with: $SELF add"
 }
 
-# Writes the settings of node I: as one of N founders, or with "join" as a later node.
+# check_count COMMAND N: rejects a number of new nodes that is malformed or too large.
+check_count() {
+    [[ "$2" =~ ^[1-9][0-9]{0,3}$ && "$2" -le $MOST_AT_ONCE ]] || die "$1 takes a number of nodes, 1 to $MOST_AT_ONCE"
+}
+
+# Exits unless all ten ports of node I exist. The relay between sites uses the last eight.
+check_ports() {
+    (($(http_port "$1") + 9 <= 65535)) || die "node-$1 would need ports above 65535; use fewer nodes, or a lower CLUSTER_BASE_PORT"
+}
+
+# Prints the setting that names N founders.
+founders_setting() {
+    local i
+    printf 'initial_nodes = [\n'
+    for ((i = 1; i <= $1; i++)); do
+        printf '  { id = "node-%s", peer = "127.0.0.1:%s" },\n' "$i" "$(peer_port "$i")"
+    done
+    printf ']'
+}
+
+# Prints the setting that leads a new node to the present ones.
+join_setting() {
+    local i
+    printf 'join = ['
+    for i in $(present); do printf '"127.0.0.1:%s", ' "$(peer_port "$i")"; done
+    printf ']'
+}
+
+# write_settings I PEERS: writes the settings of node I. PEERS is the output of founders_setting or join_setting.
 write_settings() {
-    local i="$1" n="$2" how="${3:-}" j dir
+    local i="$1" dir
     dir="$(node_dir "$i")"
     mkdir -p "$dir/data"
     {
         printf 'id = "node-%s"\nhttp = "127.0.0.1:%s"\n' "$i" "$(http_port "$i")"
         printf 'peer = "127.0.0.1:%s"\ndata_dir = "%s/data"\n' "$(peer_port "$i")" "$dir"
         ! is_secure || printf 'auth = "enforce"\n'
-        if [[ "$how" == join ]]; then
-            printf 'join = ['
-            for ((j = 1; j <= n; j++)); do
-                [[ "$j" == "$i" || ! -d "$(node_dir "$j")" ]] || printf '"127.0.0.1:%s", ' "$(peer_port "$j")"
-            done
-            printf ']\n'
-        else
-            printf 'initial_nodes = [\n'
-            for ((j = 1; j <= n; j++)); do
-                printf '  { id = "node-%s", peer = "127.0.0.1:%s" },\n' "$j" "$(peer_port "$j")"
-            done
-            printf ']\n'
-        fi
+        printf '%s\n' "$2"
         ! is_secure || "$BINARY" cert node "node-$i" --dir "$DIR/certs" --force 2>/dev/null
     } >"$dir/starling.toml"
 }
@@ -314,13 +331,14 @@ make_token() {
 }
 
 cmd_up() {
-    local n="" secure="" argument there i started=() outdated=()
+    local n="" secure="" argument there founders i started=() outdated=()
     for argument in "$@"; do
         if [[ "$argument" == --secure ]]; then secure=1; else n="$argument"; fi
     done
     there="$(present | wc -l)"
     [[ -z "$n" ]] && n=$((there > 0 ? there : 3))
-    [[ "$n" =~ ^[1-9][0-9]?$ ]] || die "up takes a number of nodes, 1 to 99"
+    # A cluster may have grown beyond the limit.
+    [[ $there -gt 0 && "$n" == "$there" ]] || check_count up "$n"
     if ((there > 0 && there != n)); then
         die "$DIR holds a cluster of $there nodes; start it with: $SELF up. To make one of $n: '$SELF down', and delete that folder"
     fi
@@ -330,7 +348,9 @@ cmd_up() {
         "$BINARY" cert init --dir "$DIR/certs" 2>/dev/null
     fi
     if ((there == 0)); then
-        for ((i = 1; i <= n; i++)); do write_settings "$i" "$n"; done
+        check_ports "$n"
+        founders="$(founders_setting "$n")"
+        for ((i = 1; i <= n; i++)); do write_settings "$i" "$founders"; done
         printf '%s\n' "$n" >"$DIR/nodes"
     fi
     for i in $(present); do
@@ -461,54 +481,67 @@ is_taken_in() {
     tr -d '\n' <<<"$cluster" | grep -Eq "\"id\": \"node-$1\"[^{}]*\"role\": \"(member|joining)\""
 }
 
-# Begins a transition through node J once the cluster knows the candidate, node I. Removes the candidate on failure.
+# apply_through I J ARGUMENT...: adds the candidates, node I and all later nodes, in one transition through node J.
+# Waits until they respond. Removes them on failure.
 apply_through() {
-    local i="$1" through="$2" node tenths said="" fits=""
+    local first="$1" through="$2" node i tenths joins=() late="$1" said="" fits="" nodes_are="node-$1 is"
     shift 2
     node="$(url "$through")"
+    for i in $(seq "$first" "$(last)"); do joins+=(--join "node-$i=127.0.0.1:$(peer_port "$i")"); done
+    ((first == i)) || nodes_are="node-$first to node-$i are"
     for ((tenths = 0; tenths < READY_SECONDS * 10; tenths++)); do
-        said="$("$BINARY" cluster plan --node "$node" "$@" 2>&1 >/dev/null)" && fits=1 && break
-        # Retry only while the candidate is still starting. Other errors are permanent.
-        [[ "$said" == *"does not answer as a node that wants to join"* ]] || break
-        running_pid "$i" >/dev/null || ((tenths < 10)) || break
+        said="$("$BINARY" cluster plan --node "$node" "${joins[@]}" "$@" 2>&1 >/dev/null)" && fits=1 && break
+        # Retry only while a candidate is still starting. Other errors are permanent.
+        [[ "$said" =~ node-([0-9]+)\ does\ not\ answer\ as\ a\ node\ that\ wants\ to\ join ]] || break
+        late="${BASH_REMATCH[1]}"
+        running_pid "$late" >/dev/null || ((tenths < 10)) || break
         sleep 0.1
     done
     if [[ -n "$fits" ]]; then
-        "$BINARY" cluster apply --yes --wait --node "$node" "$@" && return
-        ! is_taken_in "$i" "$through" ||
-            die "node-$i was started, and the change goes on without this script; see: $SELF status"
+        "$BINARY" cluster apply --yes --wait --node "$node" "${joins[@]}" "$@" && return
+        ! is_taken_in "$first" "$through" ||
+            die "$nodes_are started, and the change goes on without this script; see: $SELF status"
     else
         printf '%s\n' "$said" >&2
-        running_pid "$i" >/dev/null || tail -n 1 "$(node_dir "$i")/log" >&2
+        running_pid "$late" >/dev/null || tail -n 1 "$(node_dir "$late")/log" >&2
     fi
-    stop "$i"
-    rm -rf "$(node_dir "$i")"
-    printf '%s\n' "$((i - 1))" >"$DIR/nodes"
-    die "nothing was changed, and node-$i is gone again"
+    for i in $(seq "$first" "$(last)"); do
+        stop "$i"
+        rm -rf "$(node_dir "$i")"
+    done
+    printf '%s\n' "$((first - 1))" >"$DIR/nodes"
+    die "nothing was changed, and $nodes_are gone again"
 }
 
-# Starts a candidate node with the variables of node J, and prints its number.
-start_candidate() {
-    local i
-    i=$(($(last) + 1))
-    printf '%s\n' "$i" >"$DIR/nodes"
-    write_settings "$i" "$i" join
-    (umask 077 && kept_variables "$1" >"$(node_dir "$i")/environment")
-    start "$i"
-    printf '%s' "$i"
+# start_candidates N J: starts N candidates with the variables of node J, and prints the number of the first one.
+start_candidates() {
+    local first peers i
+    first=$(($(last) + 1))
+    check_ports $((first + $1 - 1))
+    peers="$(join_setting)"
+    for ((i = first; i < first + $1; i++)); do
+        printf '%s\n' "$i" >"$DIR/nodes"
+        write_settings "$i" "$peers"
+        (umask 077 && kept_variables "$2" >"$(node_dir "$i")/environment")
+        start "$i"
+    done
+    printf '%s' "$first"
 }
 
 cmd_add() {
-    local i through
+    local n="${1-1}" first i through
+    check_count add "$n"
     check_cluster
     find_binary
     through="$(ready_other_than)"
     make_token "$through"
     refuse_while_changing "$through"
-    i="$(start_candidate "$through")"
-    apply_through "$i" "$through" --join "node-$i=127.0.0.1:$(peer_port "$i")"
-    wait_ready "$i"
-    say "node-$i is in the cluster: $(url "$i")"
+    first="$(start_candidates "$n" "$through")"
+    apply_through "$first" "$through"
+    for ((i = first; i < first + n; i++)); do
+        wait_ready "$i"
+        say "node-$i is in the cluster: $(url "$i")"
+    done
 }
 
 cmd_remove() {
@@ -531,9 +564,8 @@ cmd_replace() {
     make_token "$through"
     refuse_while_changing "$through"
     running_pid "$1" >/dev/null || dead=(--dead "node-$1")
-    i="$(start_candidate "$1")"
-    apply_through "$i" "$through" --join "node-$i=127.0.0.1:$(peer_port "$i")" \
-        --replace "node-$1=node-$i" "${dead[@]}"
+    i="$(start_candidates 1 "$1")"
+    apply_through "$i" "$through" --replace "node-$1=node-$i" "${dead[@]}"
     touch "$(node_dir "$1")/left"
     stop "$1"
     wait_ready "$i"
@@ -615,9 +647,9 @@ main() {
         return
     fi
     case "$command" in
-        down | status | add | heal) takes 0 "$@" ;;
+        down | status | heal) takes 0 "$@" ;;
         up | slow) takes 2 "$@" ;;
-        kill | pause | resume | restart | wipe | remove | replace | isolate) takes 1 "$@" ;;
+        add | kill | pause | resume | restart | wipe | remove | replace | isolate) takes 1 "$@" ;;
         cut | split) ;;
         -h | --help | help)
             usage
@@ -637,7 +669,7 @@ main() {
         up) cmd_up "$@" ;;
         down) cmd_down ;;
         status) cmd_status ;;
-        add) cmd_add ;;
+        add) cmd_add "$@" ;;
         cut | split | slow | heal) "cmd_$command" "$@" ;;
         kill | pause | resume | restart | wipe | remove | replace | isolate)
             check_node "${1:-}"

@@ -4,7 +4,7 @@
 # Each site is a cluster in a folder of its own. Sites call each other only through the relay of the folder above theirs.
 # The relay has a port for each node and each calling site: the eight ports after the node's peer port.
 
-readonly MOST_SITES=8 SHARED_BUCKET=demo
+readonly MOST_SITES=8 MOST_SITE_URLS=32 SHARED_BUCKET=demo
 
 has_sites() { [[ -s "$DIR/sites" ]]; }
 sites() { cat "$DIR/sites"; }
@@ -53,7 +53,7 @@ make_sites() {
     [[ ${#names[@]} -le $MOST_SITES ]] || die "--sites takes at most $MOST_SITES names"
     [[ -z "$(printf '%s\n' "${names[@]}" | sort | uniq -d)" ]] || die "--sites has a name twice"
     [[ ! ",$1," =~ ,(none|sites|shared|relay|nodes|binary|node-1), ]] || die "a site can't have the name ${BASH_REMATCH[1]}"
-    [[ "$2" =~ ^[1-9][0-9]?$ ]] || die "up takes a number of nodes, 1 to 99"
+    check_count up "$2"
     for site in "${names[@]}"; do
         mkdir -p "$DIR/$site"
         printf '%s %s\n' "$2" "${#names[@]}" >"$DIR/$site/ports"
@@ -62,9 +62,10 @@ make_sites() {
 }
 
 # route FROM TO: opens the relay's ports from one site to the nodes of another one, and prints their URLs.
+# `starling site add` takes only MOST_SITE_URLS, so later nodes get none.
 route() {
     local i target port
-    for i in $(at_site "$2" present); do
+    for i in $(at_site "$2" present | sed -n "1,${MOST_SITE_URLS}p"); do
         target="$(at_site "$2" url "$i")"
         port="$(relay route "$1" "$2" $((${target##*:} + 2 + $(site_place "$1"))) "${target##*:}")" || return 1
         printf '%s:%s\n' "${target%:*}" "$port"
