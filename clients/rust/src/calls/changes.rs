@@ -23,6 +23,8 @@ const POLL: Duration = Duration::from_secs(15);
 /// With less time left than this, no further poll is sent, because nodes measure waits in whole milliseconds.
 const LEAST: Duration = Duration::from_millis(2);
 const PAUSE: Duration = Duration::from_millis(250);
+/// A longer position is sent as the body of a POST, because proxies limit the length of URLs.
+const LONGEST_IN_URL: usize = 2_000;
 
 /// Keys that have changed, each in its latest state.
 #[derive(Clone, Debug, Deserialize)]
@@ -99,14 +101,25 @@ impl<F: Format> Changes<F> {
         check_bucket(&self.scope.bucket)?;
         let path = format!("/v1/changes/{}", self.scope.bucket);
         let since = percent_encode(self.since.as_bytes(), ENCODED);
-        let mut query = format!("&values={with_values}&since={since}");
+        let mut query = format!("&values={with_values}");
         if !self.prefix.as_bytes().is_empty() {
             query += &format!("&prefix={}", percent_encode(self.prefix.as_bytes(), ENCODED));
         }
+        let mut is_posted = self.since.len() > LONGEST_IN_URL;
         let answer = loop {
             let mut request = Outgoing::new(Method::GET, path.clone(), query.clone());
+            if is_posted {
+                (request.method, request.body) = (Method::POST, self.since.clone().into());
+                request.set("content-type", "text/plain")?;
+            } else {
+                request.query += &format!("&since={since}");
+            }
             let deadline = begin_poll(&self.scope, &mut request, self.wait)?;
             match self.scope.sender.send(&mut request, deadline).await {
+                // Nodes before 0.5.0 take only a GET.
+                Ok(answer) if is_posted && answer.status == StatusCode::METHOD_NOT_ALLOWED => {
+                    is_posted = false
+                }
                 Err(Error::Unavailable(why)) => {
                     tracing::warn!(
                         "the changes of {} are requested again: {why}",
