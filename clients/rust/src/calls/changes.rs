@@ -117,9 +117,7 @@ impl<F: Format> Changes<F> {
             let deadline = begin_poll(&self.scope, &mut request, self.wait)?;
             match self.scope.sender.send(&mut request, deadline).await {
                 // Nodes before 0.5.0 take only a GET.
-                Ok(answer) if is_posted && answer.status == StatusCode::METHOD_NOT_ALLOWED => {
-                    is_posted = false
-                }
+                Err(error) if is_posted && rejects_method(&error) => is_posted = false,
                 Err(Error::Unavailable(why)) => {
                     tracing::warn!(
                         "the changes of {} are requested again: {why}",
@@ -139,6 +137,10 @@ impl<F: Format> Changes<F> {
         self.wait = if page.caught_up { POLL } else { Duration::ZERO };
         Ok(page)
     }
+}
+
+fn rejects_method(error: &Error) -> bool {
+    error.answer().is_some_and(|answer| answer.status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
 impl<F: Format> std::fmt::Debug for Changes<F> {
