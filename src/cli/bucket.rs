@@ -71,6 +71,10 @@ pub(super) struct SetArgs {
     change: ChangeArgs,
     #[command(flatten)]
     ending: site::list::EndingArgs,
+    /// Set --exact, --documents or --group-by although nodes are down. They remove their keys of the bucket when they are
+    /// back. That can lose only writes below quorum
+    #[arg(long)]
+    accept_loss: bool,
     #[command(flatten)]
     of: BucketArgs,
 }
@@ -177,7 +181,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
 }
 
 async fn set(
-    SetArgs { change, ending, of }: SetArgs,
+    SetArgs { change, ending, accept_loss, of }: SetArgs,
     declared: Option<bool>,
 ) -> anyhow::Result<()> {
     let ChangeArgs {
@@ -216,7 +220,8 @@ async fn set(
         limits: limits::patch(&limit).map(Some),
         min_revision,
     };
-    match of.change(client.request("PATCH", &of.path()).json(&patch)).await {
+    let path = of.path() + if accept_loss { "?accept_loss=true" } else { "" };
+    match of.change(client.request("PATCH", &path).json(&patch)).await {
         changed if patch.sites.is_some() => SITES.explain(&client, changed).await,
         changed if patch.limits.is_some() => LIMITS.explain(&client, changed).await,
         changed => changed,

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::client::{Client, json, problem, send};
 use crate::exit::Unanswered;
 use crate::output::tell;
+use starling_client::Answer;
 use starling_types::Ttl;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -72,13 +73,26 @@ pub(crate) async fn until<T>(
 
 /// Fetches JSON. A temporary refusal is a [`NotYet`].
 pub(crate) async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
-    let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
+    json_or_not_yet(&send(client.request("GET", path).timeout(PATIENCE)).await?)
+}
+
+/// Like [`fetch`], for a node's own view. The node then asks no other, unless its release is older than 0.5.0.
+pub(crate) async fn fetch_local(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
+    let response =
+        send(client.request("GET", &format!("{path}?local=true")).timeout(PATIENCE)).await?;
+    match response.status {
+        StatusCode::BAD_REQUEST => fetch(client, path).await,
+        _ => json_or_not_yet(&response),
+    }
+}
+
+fn json_or_not_yet(response: &Answer) -> anyhow::Result<serde_json::Value> {
     if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
         // Strip the request id. Otherwise each poll would seem to fail for a new reason, and print a line.
-        let problem = problem(&response).to_string();
+        let problem = problem(response).to_string();
         bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
     }
-    json(&response)
+    json(response)
 }
 
 #[cfg(test)]

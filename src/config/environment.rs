@@ -8,7 +8,7 @@ use super::value::{Sourced, Table, Value};
 
 /// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
 /// are not valid in variable names.
-pub(super) const KEYS: [&str; 68] = [
+pub(super) const KEYS: [&str; 69] = [
     "id",
     "http",
     "peer",
@@ -61,6 +61,7 @@ pub(super) const KEYS: [&str; 68] = [
     "log.format",
     "log.filter",
     "log.slow_requests",
+    "metrics.peer_histograms",
     "audit.buckets",
     "audit.file",
     "traces.endpoint",

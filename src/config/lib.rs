@@ -27,8 +27,8 @@ pub use memory_limit::{MemoryLimit, SetBy};
 pub use memory_plan::MemoryPlan;
 pub use settings::{
     AuditSettings, BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings,
-    MembershipSettings, ReadRepair, RepairSettings, Secret, Settings, StorageSettings,
-    StreamingSettings, TlsSettings, TraceSettings,
+    MembershipSettings, MetricsSettings, ReadRepair, RepairSettings, Secret, Settings,
+    StorageSettings, StreamingSettings, TlsSettings, TraceSettings,
 };
 
 #[cfg(test)]

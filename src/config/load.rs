@@ -13,8 +13,8 @@ use super::invitation;
 use super::section::{Findings, Section};
 use super::settings::{
     AuditSettings, BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings,
-    MembershipSettings, RepairSettings, Secret, Settings, StorageSettings, StreamingSettings,
-    TlsSettings, TraceSettings,
+    MembershipSettings, MetricsSettings, RepairSettings, Secret, Settings, StorageSettings,
+    StreamingSettings, TlsSettings, TraceSettings,
 };
 use super::value::{
     Count, DurationOrZero, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
@@ -176,6 +176,7 @@ fn read(mut root: Section<'_>) -> Settings {
         storage: storage(root.take_section("storage")),
         membership: membership(root.take_section("membership")),
         log: log(root.take_section("log")),
+        metrics: metrics(root.take_section("metrics")),
         audit: audit(root.take_section("audit")),
         traces: traces(root.take_section("traces")),
         tls: tls(root.take_section("tls")),
@@ -271,6 +272,12 @@ fn log(mut section: Section<'_>) -> LogSettings {
     };
     section.finish();
     log
+}
+
+fn metrics(mut section: Section<'_>) -> MetricsSettings {
+    let metrics = MetricsSettings { peer_histograms: section.take_or("peer_histograms", true) };
+    section.finish();
+    metrics
 }
 
 fn audit(mut section: Section<'_>) -> AuditSettings {

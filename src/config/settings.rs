@@ -114,6 +114,7 @@ pub struct Settings {
     pub storage: StorageSettings,
     pub membership: MembershipSettings,
     pub log: LogSettings,
+    pub metrics: MetricsSettings,
     pub audit: AuditSettings,
     pub traces: TraceSettings,
     pub tls: TlsSettings,
@@ -242,6 +243,13 @@ pub struct LogSettings {
     pub filter: String,
     /// `log.slow_requests`: requests for keys that take this long are logged; 0: none are. Default 1 s.
     pub slow_requests: Duration,
+}
+
+/// `metrics.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetricsSettings {
+    /// `metrics.peer_histograms`: whether histograms have the label `peer`. Default true.
+    pub peer_histograms: bool,
 }
 
 /// `audit.*`: the log of writes.

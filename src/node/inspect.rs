@@ -35,7 +35,7 @@ impl Node {
     }
 
     pub fn cluster_state(&self) -> Option<ClusterState> {
-        self.layout.get().map(|layout| layout.state.clone())
+        self.layout.get().map(|layout| ClusterState::clone(&layout.state))
     }
 
     /// This node's vnodes that may lack acknowledged data, each with its replicas.

@@ -458,6 +458,11 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`].
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError>;
 
+    /// Whether [`Self::buckets`] may return more than `count` buckets. Takes time in proportion to `count`.
+    fn has_more_buckets_than(&self, _count: usize) -> bool {
+        false
+    }
+
     /// The buckets that hold keys, and how many. Asks all nodes.
     ///
     /// # Errors
@@ -519,6 +524,19 @@ pub trait Service: Send + Sync + 'static {
         bucket: Bucket,
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
+
+    /// Like [`Service::patch_bucket`], or like [`Service::change_bucket`] if `is_whole`. Nodes that are down need not
+    /// confirm that the bucket is empty. They remove their keys of it when they are back.
+    fn set_up_bucket(
+        &self,
+        _: Bucket,
+        _: BucketPatch,
+        _is_whole: bool,
+    ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
+            "a bucket can be set up while nodes are down".into(),
+        ))))
+    }
 
     /// Drops a bucket, and returns its properties. If the drop takes more than a few seconds, returns early with
     /// `dropping` set.

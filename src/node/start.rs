@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::access::Access;
-use crate::buckets::Buckets;
+use crate::buckets::{Buckets, UsedNameRounds};
 use crate::changes::Changes;
 use crate::cluster::startup::mentions;
 use crate::cluster::startup::{FirstState, Restoration};
@@ -74,9 +74,9 @@ use crate::start_error::StartError;
 use crate::transfer::Transfer;
 use starling_config::Settings;
 use starling_peer::Transport;
-use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::formation::FormationError;
 use starling_protocol::cluster::renewal::NewCluster;
+use starling_protocol::cluster::{ClusterState, StampedState};
 use starling_storage::{Doubtful, Store};
 use starling_telemetry::{Metrics, Tracer};
 use starling_types::{NodeId, Release};
@@ -300,6 +300,16 @@ impl Node {
         self.runtime.advance(Phase::Serving);
     }
 
+    fn parts(&self) -> CoreParts {
+        CoreParts {
+            runtime: Arc::clone(&self.runtime),
+            layout: Arc::clone(&self.layout),
+            disk: Arc::clone(&self.disk),
+            replica: Arc::clone(&self.replica),
+            peers: Arc::clone(&self.peers),
+        }
+    }
+
     /// Starts all background work.
     async fn start_work(self: &Arc<Self>, is_new: bool) {
         self.exact.start();
@@ -318,6 +328,7 @@ impl Node {
         }
         self.cluster.upgrades.start();
         self.buckets.kinds.start();
+        self.runtime.run(UsedNameRounds::new(&self.parts(), &self.cluster.register));
         self.buckets.drops.start();
         self.buckets.founder.start();
         self.access.start();
@@ -386,7 +397,7 @@ impl Node {
     /// Installs the initial state. False if this node may not serve in it.
     pub(super) async fn enter(&self, state: ClusterState) -> Result<bool, StartError> {
         let identity = &self.runtime.opened.identity;
-        match Layout::new(state, &identity.node, identity.incarnation, None) {
+        match Layout::new(StampedState::new(state), &identity.node, identity.incarnation, None) {
             Ok(layout) => {
                 let layout = Arc::new(layout);
                 // A crash may have interrupted the adoption of this state, so finish dropping the vnodes that this node

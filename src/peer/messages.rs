@@ -34,8 +34,8 @@ use serde::{Deserialize, Serialize};
 use crate::PeerAddress;
 use starling_protocol::changes::Witness;
 use starling_protocol::cluster::formation::Offer;
-use starling_protocol::cluster::register::Ask;
-use starling_protocol::cluster::{Change, ClusterState, Joiner, StateStamp};
+use starling_protocol::cluster::register::{Ask, Ballot};
+use starling_protocol::cluster::{Change, ClusterState, Joiner, StateDelta, StateStamp};
 use starling_protocol::operation::Mutation;
 use starling_types::{
     BootNumber, Bucket, DataIncarnation, KeyPath, Level, NodeId, OperationId, PurgeNumber,
@@ -276,6 +276,23 @@ pub enum Request {
     AllNotes,
     /// Takes the place of [`Request::Batch`], and of the single requests that a batch can hold. Since version 15.
     Bundle(Bundle),
+    /// Takes the place of [`Request::Vote`] with [`Ask::Accept`]. Since version 15.
+    AcceptDelta(Box<(Ballot, StateDelta)>),
+    /// Takes the place of [`Request::Keep`]. Refused as [`Refusal::Unlearnt`] if the receiver lacks the delta's base.
+    /// Since version 15.
+    KeepDelta(Box<StateDelta>),
+    /// Takes the place of [`Request::Learn`] in the same way. Since version 15.
+    LearnDelta(Box<StateDelta>),
+    /// Takes the place of [`Request::State`] for a sender that has this state. Since version 15.
+    StateAfter(Box<StateStamp>),
+    /// Takes the place of [`Request::Join`] for a sender that has this state. Since version 15.
+    Announce(Box<(Candidate, StateStamp)>),
+    /// Asks for the nodes that have told the receiver that they want to join. Since version 15.
+    Candidates,
+    /// Like [`Request::Found`], and also asks for the other founders' offers. Since version 15.
+    FoundWithAll(Box<Offer>),
+    /// Asks which buckets without properties have records, from this key of the receiver's store on. Since version 15.
+    UsedNames(Bytes),
 }
 
 impl Request {

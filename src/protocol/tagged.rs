@@ -25,6 +25,20 @@ impl Tagged {
         let bytes = postcard::to_stdvec(value).expect("plain data always encodes");
         self.0.insert(number, bytes.into());
     }
+
+    /// All fields with their encoded values.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Bytes)> {
+        self.0.iter().map(|(number, encoded)| (*number, encoded))
+    }
+
+    /// A field's encoded value; empty if the field is absent.
+    pub(crate) fn encoded(&self, number: u32) -> &[u8] {
+        self.0.get(&number).map_or(&[], |encoded| encoded)
+    }
+
+    pub(crate) fn set_encoded(&mut self, number: u32, encoded: Bytes) {
+        self.0.insert(number, encoded);
+    }
 }
 
 #[cfg(test)]

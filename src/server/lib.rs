@@ -333,7 +333,7 @@ impl Running {
         let options = peer_options(settings, credentials);
         let transport = Arc::new(HttpTransport::new(options, random.u64()));
         let background = Background::start().context("can't start threads")?;
-        let metrics = Arc::new(Metrics::new());
+        let metrics = Arc::new(Metrics::with_peer_histograms(settings.metrics.peer_histograms));
         register_samples(&metrics, store, &transport);
         register_census(&metrics, Arc::clone(store) as _, clock_of(settings), background.handle());
         if let Some(credentials) = credentials {

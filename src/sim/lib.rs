@@ -26,6 +26,7 @@ pub mod exact;
 pub mod families;
 mod finders;
 mod followers;
+pub mod growth;
 mod history;
 pub mod levels;
 mod log;

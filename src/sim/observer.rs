@@ -9,7 +9,7 @@ use super::history::ValueId;
 use super::history::value_id;
 use starling_node::record_of_hint;
 use starling_protocol::causality::{Context, Dot, Origin, Record};
-use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::{ClusterState, StampedState, StateDelta, StateStamp};
 use starling_storage::schema::{MetaKey, parse_hint_key, parse_record_key};
 use starling_storage::{Batch, BatchEntry, MemoryStore, Space, frame};
 use starling_types::{KeyPath, NodeId};
@@ -45,6 +45,8 @@ pub struct Observer {
 struct ObserverState {
     versions: SeenVersions,
     states: BTreeMap<Bytes, usize>,
+    /// The same states, for applying deltas.
+    bases: BTreeMap<StateStamp, StampedState>,
     /// The newest persisted cluster state.
     latest: Option<ClusterState>,
     /// The machines that have persisted a cluster state.
@@ -108,6 +110,11 @@ impl Observer {
                     state.formed.insert(node);
                     state.persisted(node, value);
                 }
+                BatchEntry::Put { space: Space::Meta, key, value }
+                    if *key == MetaKey::StateDelta.to_bytes() =>
+                {
+                    state.persisted_delta(node, value);
+                }
                 _ => {}
             }
         }
@@ -133,12 +140,12 @@ impl Observer {
         let state = &mut *self.state.lock();
         (state.states, state.latest) = <_>::default();
         for (node, disk) in snapshots.iter().enumerate() {
-            let stored = disk
-                .entries(Space::Meta)
-                .into_iter()
-                .find(|(key, _)| *key == MetaKey::ClusterState.to_bytes());
-            if let Some((_, value)) = stored {
-                state.persisted(node, &value);
+            for (key, value) in disk.entries(Space::Meta) {
+                match MetaKey::from_bytes(&key) {
+                    Some(MetaKey::ClusterState) => state.persisted(node, &value),
+                    Some(MetaKey::StateDelta) => state.persisted_delta(node, &value),
+                    _ => {}
+                }
             }
         }
     }
@@ -208,10 +215,18 @@ impl ObserverState {
         }
         let state: ClusterState =
             frame::decode(value, u8::MAX).expect("nodes persist whole states");
+        self.bases.insert(state.stamp(), StampedState::new(state.clone()));
         let version = |state: &ClusterState| (state.recovery, state.epoch);
         if self.latest.as_ref().is_none_or(|latest| version(latest) < version(&state)) {
             self.latest = Some(state);
         }
+    }
+
+    fn persisted_delta(&mut self, node: usize, value: &Bytes) {
+        let delta: StateDelta = frame::decode(value, u8::MAX).expect("nodes persist whole deltas");
+        let base = self.bases.get(&delta.base).expect("a delta follows a state that was persisted");
+        let result = delta.apply(base).expect("a delta fits its base");
+        self.persisted(node, &frame::encode(0, &*result.state));
     }
 
     fn hint(&mut self, node: usize, key: &Bytes, value: &Bytes) {

@@ -108,6 +108,9 @@ pub enum MetaKey {
     PullNotes,
     /// Present while this node may have lost records of shared buckets, and the pulls have not started over yet.
     UnreportedLoss,
+    /// If present, the cluster state is the result of applying this delta to [`MetaKey::ClusterState`]. From feature
+    /// level 4 on.
+    StateDelta,
 }
 
 impl MetaKey {
@@ -137,6 +140,7 @@ impl MetaKey {
             Self::Drop => Bytes::from_static(b"drop"),
             Self::PullNotes => Bytes::from_static(b"pull-notes"),
             Self::UnreportedLoss => Bytes::from_static(b"unreported-loss"),
+            Self::StateDelta => Bytes::from_static(b"cluster-state-delta"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -160,6 +164,7 @@ impl MetaKey {
             b"lineage" => Some(Self::Lineage),
             b"pull-notes" => Some(Self::PullNotes),
             b"unreported-loss" => Some(Self::UnreportedLoss),
+            b"cluster-state-delta" => Some(Self::StateDelta),
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
             b"drop" => Some(Self::Drop),
@@ -491,6 +496,7 @@ mod tests {
             MetaKey::Drop,
             MetaKey::PullNotes,
             MetaKey::UnreportedLoss,
+            MetaKey::StateDelta,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -3,7 +3,9 @@
 
 use std::fmt::{Error, Write};
 
-use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::encoding::{
+    EncodeLabel, EncodeLabelSet, EncodeLabelValue, LabelSetEncoder, LabelValueEncoder,
+};
 use smallvec::SmallVec;
 
 use starling_types::NodeId;
@@ -40,11 +42,21 @@ pub(super) struct RequestLabels {
     pub(super) outcome: ShortText,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ReplicaCallLabels {
-    pub(super) peer: NodeName,
+    /// `None` in a series for all peers.
+    pub(super) peer: Option<NodeName>,
     pub(super) message: &'static str,
     pub(super) outcome: &'static str,
+}
+
+impl EncodeLabelSet for ReplicaCallLabels {
+    fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> Result<(), Error> {
+        let peer = self.peer.as_ref().map(|peer| ("peer", peer.0.as_str()));
+        let mut all =
+            peer.into_iter().chain([("message", self.message), ("outcome", self.outcome)]);
+        all.try_for_each(|label| EncodeLabel::encode(&label, encoder.encode_label()))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -101,12 +101,21 @@ impl Default for Metrics {
 impl Metrics {
     /// The metrics of a node that has just started.
     pub fn new() -> Self {
+        Self::with_peer_histograms(true)
+    }
+
+    /// Like [`Self::new`]. With `false`, one histogram has the calls to all peers.
+    pub fn with_peer_histograms(has_peers: bool) -> Self {
         let mut registry = Registry::with_prefix("starling");
         let build = Family::<BuildLabels, Gauge>::default();
         build.get_or_create(&BuildLabels { version: env!("CARGO_PKG_VERSION") }).set(1);
         registry.register("build_info", "The version that runs; always 1", build);
         registry.register_collector(Box::new(ProcessCollector));
-        let shared = MetricFamilies::register(registry);
+        let mut shared = MetricFamilies::register(registry);
+        if !has_peers {
+            shared.replica_calls =
+                shared.replica_calls.timed_as(|it| ReplicaCallLabels { peer: None, ..*it });
+        }
         Self { shared: Arc::new(shared) }
     }
 
@@ -154,7 +163,7 @@ impl Metrics {
         outcome: &'static str,
         seconds: f64,
     ) {
-        let labels = ReplicaCallLabels { peer: NodeName(peer.clone()), message, outcome };
+        let labels = ReplicaCallLabels { peer: Some(NodeName(peer.clone())), message, outcome };
         self.shared.replica_calls.add(&labels, seconds);
     }
 

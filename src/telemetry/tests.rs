@@ -264,3 +264,22 @@ fn a_line_has_the_public_target_and_its_message_is_unchanged() {
     assert_eq!(json["target"], "starling::peer::http");
     assert_eq!(json["message"], "from starling_peer::http");
 }
+
+#[test]
+fn histograms_can_do_without_the_label_peer_and_counters_keep_it() {
+    for (has_peers, labels) in [
+        (true, r#"{peer="b",message="read",outcome="ok"} 1"#),
+        (false, r#"{message="read",outcome="ok"} 2"#),
+    ] {
+        let metrics = Metrics::with_peer_histograms(has_peers);
+        ["b", "c"].iter().for_each(|peer| metrics.replica_call(&node(peer), "read", "ok", 0.1));
+        let text = metrics.encode();
+        assert!(text.contains(&format!("starling_replica_call_seconds_count{labels}")), "{text}");
+        assert!(
+            text.contains(
+                r#"starling_replica_calls_total{peer="c",message="read",outcome="ok"} 1"#
+            ),
+            "{text}"
+        );
+    }
+}

@@ -19,13 +19,20 @@ pub(super) type Latencies<L> = Family<L, Histogram, fn() -> Histogram>;
 pub(super) struct Timed<L> {
     counts: Family<L, Counter>,
     seconds: Latencies<L>,
+    /// The labels of the histogram for those of a counter.
+    timed_as: fn(&L) -> L,
     known: RwLock<HashMap<L, (Counter, Histogram), foldhash::fast::RandomState>>,
 }
 
 impl<L: Clone + Eq + Hash> Timed<L> {
     /// Wraps two registered families.
     pub(super) fn new(counts: Family<L, Counter>, seconds: Latencies<L>) -> Self {
-        Self { counts, seconds, known: RwLock::default() }
+        Self { counts, seconds, timed_as: L::clone, known: RwLock::default() }
+    }
+
+    /// Lets several counters share a histogram, which has twenty times as many series.
+    pub(super) fn timed_as(self, timed_as: fn(&L) -> L) -> Self {
+        Self { timed_as, ..self }
     }
 
     /// Records one event and its duration.
@@ -37,8 +44,10 @@ impl<L: Clone + Eq + Hash> Timed<L> {
         if let Some(series) = self.known.read().get(labels) {
             return add(series);
         }
-        let series =
-            (self.counts.get_or_create_owned(labels), self.seconds.get_or_create_owned(labels));
+        let series = (
+            self.counts.get_or_create_owned(labels),
+            self.seconds.get_or_create_owned(&(self.timed_as)(labels)),
+        );
         add(&series);
         self.known.write().insert(labels.clone(), series);
     }

@@ -90,6 +90,22 @@ pub const BUNDLES_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, a store keeps large records in value files.
 pub const VALUE_FILES_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, nodes send and store the difference between two cluster states, not the whole state.
+pub const DELTAS_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a running transition can go on without nodes that are declared dead.
+pub const LOST_SOURCES_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a new bucket can be set up while nodes are down.
+pub const UNASKED_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a node stores the state of a vnode once for all its change lists, and its reports leave out
+/// buckets that need no attention.
+pub const MANY_BUCKETS_SINCE: FeatureLevel = FeatureLevel(4);
+
+/// From this level on, a node that wants to join announces itself to a few nodes, which the others ask.
+pub const FIRST_VOTERS_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];

@@ -17,6 +17,9 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 /// The page sizes, used in rotation. Small pages test resuming from the middle of the feed.
 const LIMITS: [usize; 4] = [3, 1_000, 30, 1_000];
 
+/// A longer position is sent as the body of a POST. Only large clusters have one.
+const LONGEST_IN_URL: usize = 2_000;
+
 const BEGINNING: &str = "beginning";
 
 pub(crate) struct Follower<'a> {
@@ -54,8 +57,11 @@ impl<'a> Follower<'a> {
         self.requests += 1;
         let (bucket, limit) =
             (run.bucket(self.workload.bucket), LIMITS[self.requests % LIMITS.len()]);
-        let query = format!("values=true&limit={limit}&prefix={prefix}&since={}", self.position);
-        let request = Request::get(format!("/v1/changes/{bucket}?{query}"));
+        let target = format!("/v1/changes/{bucket}?values=true&limit={limit}&prefix={prefix}");
+        let request = match self.position.len() > LONGEST_IN_URL {
+            true => Request::new(reqwest::Method::POST, target).text(&self.position),
+            false => Request::get(format!("{target}&since={}", self.position)),
+        };
         let begun_us = run.now_us();
         let response = run.nodes().send(self.requests, &request, TIMEOUT).await;
         let page = response.json();

@@ -540,3 +540,31 @@ async fn measure_readers_and_writes() {
     let percent = 100.0 * writes[1] as f64 / writes[0] as f64;
     println!("writes without and with changes: {writes:?}, {percent:.1} %");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_position_in_a_post_is_a_read_also_in_a_full_bucket_and_from_another_origin() {
+    let cluster = Cluster::start(1).await;
+    let patch = json!({"changes": true, "limits": {"stored_bytes": 1}}).to_string();
+    let patch = Request::new("PATCH", "/v1/buckets/b")
+        .header("Content-Type", "application/json")
+        .body(patch);
+    cluster.ask(0, patch).await.expect(200);
+    let position = text(&page(&cluster, 0, "since=now").await["next"]).to_owned();
+    put(&cluster, "k", "value").await;
+    let is_full =
+        || async { cluster.ask(0, Request::put("/v1/kv/b/k", "value")).await.status != 204 };
+    eventually("the quota is exceeded", WITHIN, is_full).await;
+    let post = |query: &str, body: &str| {
+        Request::new("POST", format!("/v1/changes/b?{query}")).body(body.to_owned())
+    };
+    let foreign =
+        post("wait=1s", &format!("{position}\n")).header("Origin", "https://other.example");
+    assert_eq!(cluster.ask(0, foreign).await.expect(200).json()["changes"][0]["key"], "k");
+    for (query, body, code) in [
+        ("", "", "invalid-parameter"),
+        ("since=now", &*position, "invalid-parameter"),
+        ("", &"x".repeat(30_000), "invalid-position"),
+    ] {
+        assert_eq!(cluster.ask(0, post(query, body)).await.expect(400).json()["code"], code);
+    }
+}

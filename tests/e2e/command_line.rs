@@ -24,7 +24,7 @@ struct Dev {
 impl Dev {
     async fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let ports = Port::row(&[0, 1, 10, 11, 20, 21]);
+        let ports = Port::row(&[0, 1, 10, 11, 20, 21, 30, 31, 40, 41]);
         let process = launch(folder.path(), &ports, &[]);
         let dev = Self { process, ports, folder };
         dev.wait_ready().await;
@@ -124,6 +124,28 @@ async fn dev_keeps_its_data_unless_started_fresh() {
     }
     dev.stop().await;
     dev.assert_logs_clean();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_adds_nodes_in_one_transition_and_starts_them_again() {
+    let mut dev = Dev::start().await;
+    let data_dir = dev.folder.path().join("dev");
+    let add = ["dev", "--add", "2", "--data-dir", data_dir.to_str().expect("UTF-8")];
+    let added = process::run(&add).await;
+    assert!(added.status.success() && added.stdout.ends_with(b"ready\n"), "{added:?}");
+    dev.stop().await;
+    let refused = process::run(&add).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("no `starling dev` is running"));
+    std::fs::remove_file(dev.folder.path().join("dev.log")).expect("the log of the run before");
+    dev.process = launch(dev.folder.path(), &dev.ports, &[]);
+    dev.wait_ready().await;
+    let cluster = ask(dev.ports[8].address(), &Request::get("/v1/cluster")).await;
+    let cluster = cluster.expect("an answer").expect(200).json();
+    assert_eq!(
+        (cluster["nodes"].as_array().map(Vec::len), cluster["layout_version"].as_u64()),
+        (Some(5), Some(2))
+    );
+    dev.stop().await;
 }
 
 /// Runs a command against node i, and returns its output.

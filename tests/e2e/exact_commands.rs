@@ -38,3 +38,31 @@ async fn commands_make_a_bucket_exact_and_show_its_leader_and_members() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exact_bucket_is_created_while_a_node_is_down_only_with_consent() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    let node = format!("http://{}", cluster.http(0));
+    let create = ["bucket", "create", "orders", "--exact", "true", "--node", &node];
+    let refused = run(&create).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--accept-loss"), "{refused:?}");
+    let created = run(&[&create[..], &["--accept-loss"]].concat()).await;
+    assert!(created.status.success(), "{created:?}");
+    cluster.ask(1, crate::http::Request::put("/v1/kv/orders/1", "paid")).await.expect(204);
+    cluster.launch(2);
+    cluster.wait_node_ready(2).await;
+    let waited = run(&["cluster", "wait", "--node", &node]).await;
+    assert!(waited.status.success(), "{waited:?}");
+    cluster.kill9(0);
+    let is_read = || async {
+        cluster.ask(2, crate::http::Request::get("/v1/kv/orders/1")).await.text() == "paid"
+    };
+    crate::process::eventually(
+        "the returned node has a vote",
+        std::time::Duration::from_secs(60),
+        is_read,
+    )
+    .await;
+}

@@ -23,12 +23,12 @@ struct LocalCluster {
 
 impl LocalCluster {
     fn new() -> Self {
-        let ports = Port::row(&[0, 1, 10, 11, 20, 21]);
+        let ports = Port::row(&[0, 1, 10, 11, 20, 21, 30, 31, 40, 41]);
         Self { ports, folder: tempfile::tempdir().expect("a folder") }
     }
 
     fn nodes(&self) -> Vec<SocketAddr> {
-        self.ports.iter().step_by(2).map(Port::address).collect()
+        self.ports.iter().step_by(2).take(3).map(Port::address).collect()
     }
 
     fn command(&self, arguments: &[&str], settings: &[(&str, &str)]) -> std::process::Command {
@@ -160,4 +160,17 @@ async fn network_faults_affect_the_named_links_until_they_are_healed() {
     cluster.say("up").await;
     cluster.assert_reach([3; 3]).await;
     assert!(!cluster.say("status").await.contains("relay"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn several_nodes_are_added_in_one_transition() {
+    let cluster = LocalCluster::new();
+    cluster.say("up").await;
+    cluster.say("add 2").await;
+    let view =
+        ask(cluster.nodes()[0], &Request::get("/v1/cluster")).await.expect("an answer").json();
+    assert_eq!(
+        (view["nodes"].as_array().map(Vec::len), view["layout_version"].as_u64()),
+        (Some(5), Some(2))
+    );
 }

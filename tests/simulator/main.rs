@@ -8,6 +8,7 @@ mod exact_plots;
 mod families;
 mod finders;
 mod followers;
+mod growth;
 mod levels;
 mod parsers;
 mod planted_bugs;

@@ -156,15 +156,22 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
         output::show(&answer, args.json, render)?;
         return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
     }
-    request.epoch = Some(read::<PlanView>(&answer)?.epoch);
-    // Remember the cluster's state, so that `--wait` can compare with it. If the state has changed since the plan was
-    // made, the apply request below fails its epoch check.
+    // Remember the cluster's state, so that `--wait` can compare with it.
     let before: ClusterView = client.get("/v1/cluster").await?;
     if args.wait && is_sent_away(&before.this_node, &request) {
         let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";
         return Err(WrongUsage(why.into()).into());
     }
-    let answer = client.post_json("/v1/cluster/apply", &request).await?;
+    request.epoch = Some(read::<PlanView>(&answer)?.epoch);
+    let mut response = send(client.request("POST", "/v1/cluster/apply").json(&request)).await?;
+    // Each new bucket or token is an epoch too, but changes no plan.
+    if response.header("starling-error") == Some("epoch-changed")
+        && ring_of(&client.get("/v1/cluster").await?) == ring_of(&before)
+    {
+        request.epoch = None;
+        response = send(client.request("POST", "/v1/cluster/apply").json(&request)).await?;
+    }
+    let answer = client::json(&response)?;
     output::show(&answer, args.json, render)?;
     if args.wait {
         wait(&client, &before, &request).await?;
@@ -176,6 +183,11 @@ pub(crate) async fn abort(args: AbortArgs) -> anyhow::Result<Outcome> {
     args.node.client()?.post_json("/v1/cluster/abort", &json!({})).await?;
     tell!("aborted: every node keeps what it held before");
     Ok(Outcome::Done)
+}
+
+/// Changes whenever a transition begins or ends.
+fn ring_of(cluster: &ClusterView) -> (u64, u64, bool) {
+    (cluster.recovery, cluster.layout_version, cluster.transition.is_some())
 }
 
 /// Whether a change takes a node out of the cluster.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::client::{Client, NodeArgs, read, send};
 use crate::exit::{Outcome, WrongUsage};
 use crate::output;
-use crate::polling::{self, NotYet, PATIENCE, fetch};
+use crate::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
 use starling_types::{NodeId, Ttl};
@@ -63,7 +63,7 @@ impl Wait<'_> {
         };
         self.compared_since = Some(since);
         for (node, client) in nodes.iter().zip(&clients) {
-            let repair: RepairView = read(&fetch(client, "/v1/repair").await?)?;
+            let repair: RepairView = read(&fetch_local(client, "/v1/repair").await?)?;
             let is_up = |id: &NodeId| {
                 members(&cluster).any(|it| it.id == *id && it.state != NodeState::Down)
             };
@@ -81,7 +81,7 @@ impl Wait<'_> {
     async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
         for node in members(cluster).filter(|node| node.state == NodeState::Up) {
             let client = self.args.node.client_for(cluster, node)?;
-            let theirs: ClusterView = read(&fetch(&client, "/v1/cluster").await?)?;
+            let theirs: ClusterView = read(&fetch_local(&client, "/v1/cluster").await?)?;
             let is_seen =
                 |id: &NodeId| members(&theirs).any(|it| it.id == *id && it.state == NodeState::Up);
             if let Some(unseen) = awaited.iter().find(|it| !is_seen(&it.id)) {

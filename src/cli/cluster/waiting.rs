@@ -1,6 +1,7 @@
 //! Advice for a transition that waits for a node that is down.
 
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
+use starling_types::LOST_SOURCES_SINCE;
 
 /// Returns advice for each node that blocks the transition because it is down.
 pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
@@ -20,6 +21,7 @@ pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
     down.map(|id| match is_ending {
         true => to_end(id),
         false if is_new(id) => to_do_without(id),
+        false if cluster.feature_level >= LOST_SOURCES_SINCE.get() => to_give_up(id),
         false => to_go_on(id),
     })
     .collect()
@@ -28,6 +30,13 @@ pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
 fn to_do_without(id: &str) -> String {
     format!(
         "{id} is down, and the transition can't add it: start it. If it will never run again: `starling cluster abort`"
+    )
+}
+
+fn to_give_up(id: &str) -> String {
+    format!(
+        "{id} is down, and the transition waits for it: start it. If it will never run again: `starling cluster apply \
+         --dead {id} --yes`. The transition then goes on without it"
     )
 }
 

@@ -19,6 +19,9 @@ const MARKER: &str = "starling-dev.toml";
 /// This file exists once the sites share their bucket. The name can't collide with a site's folder.
 const CONNECTED: &str = ".sites-connected";
 
+/// The number of nodes that were added with `--add`. The running `starling dev` watches this file.
+const ADDED: &str = ".added-nodes";
+
 /// The parameters that a cluster was created with. They can't change later, because nodes find each other by them.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Made {
@@ -53,6 +56,45 @@ impl Folder {
             }
             Err(TryLockError::Error(error)) => Err(error).context("can't lock the folder"),
         }
+    }
+
+    /// Opens the folder of a cluster that another process runs, and returns the plan of its founders.
+    pub(super) fn visit(path: &Path) -> anyhow::Result<(Self, Plan)> {
+        let marker = File::open(path.join(MARKER)).ok();
+        let folder =
+            path.canonicalize().ok().zip(marker).map(|(path, marker)| Self { path, marker });
+        let Some(folder) = folder.filter(Self::is_claimed) else {
+            bail!(
+                "no `starling dev` is running in {}; start it first, or name its --data-dir",
+                path.display()
+            );
+        };
+        let made =
+            std::io::read_to_string(&folder.marker).context("can't read the folder's marker")?;
+        let Made { nodes, base_port, sites } =
+            toml::from_str(&made).context("the cluster is not set up yet")?;
+        Ok((folder, Plan::new(nodes.try_into()?, base_port, sites)?))
+    }
+
+    /// Whether another process holds the lock.
+    pub(super) fn is_claimed(&self) -> bool {
+        let is_claimed = matches!(self.marker.try_lock_shared(), Err(TryLockError::WouldBlock));
+        drop(self.marker.unlock());
+        is_claimed
+    }
+
+    pub(super) fn added_nodes(&self) -> u16 {
+        let text = fs::read_to_string(self.path.join(ADDED)).unwrap_or_default();
+        text.trim().parse().unwrap_or_default()
+    }
+
+    /// Writes the folders and settings of the added nodes. The running `starling dev` then starts them.
+    pub(super) fn add_nodes(&self, plan: &Plan) -> anyhow::Result<()> {
+        plan.added().iter().try_for_each(|node| self.prepare_node(node, plan))?;
+        crate::output::write_file(
+            &self.path.join(ADDED),
+            format!("{}\n", plan.added().len()).as_bytes(),
+        )
     }
 
     /// Writes the nodes' folders and settings. With `fresh`, empties the folder first.
@@ -222,12 +264,21 @@ fn settings_of(
     table.insert("data_dir".into(), data_dir.into());
     // This keeps the pid file correct if the node is restarted by hand.
     table.insert("pid_file".into(), pid_file.into());
-    let founders = plan.nodes_of(node.site.as_ref()).map(|node| {
+    let founders = || plan.nodes_of(node.site.as_ref());
+    let founder = |node: &NodePlan| {
         let id = ("id".to_owned(), toml::Value::from(node.id.clone()));
         let peer = ("peer".to_owned(), toml::Value::from(node.peer.to_string()));
         toml::Value::Table([id, peer].into_iter().collect())
-    });
-    table.insert("initial_nodes".into(), toml::Value::Array(founders.collect()));
+    };
+    if plan.added().contains(node) {
+        table.insert(
+            "join".into(),
+            founders().map(|it| it.peer.to_string()).collect::<Vec<_>>().into(),
+        );
+        table.insert("auto_join".into(), true.into());
+    } else {
+        table.insert("initial_nodes".into(), toml::Value::Array(founders().map(founder).collect()));
+    }
     let text = toml::to_string(&table).context("can't write settings as TOML")?;
     Ok(format!(
         "# Written by `starling dev`, which reads it again and keeps what you change.\n{text}"

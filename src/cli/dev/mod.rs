@@ -3,6 +3,7 @@
 //! Each node is a separate process, so that it can be killed. Nodes are not restarted. They exit when this process
 //! exits, for whatever reason.
 
+mod add;
 mod folder;
 mod plan;
 mod processes;
@@ -16,7 +17,7 @@ use clap::Args;
 use tokio::time::sleep;
 
 use self::folder::Folder;
-use self::plan::Plan;
+use self::plan::{MOST_NODES, NodePlan, Plan, check_ports};
 use self::processes::{EndedProcess, Processes};
 use super::client::Client;
 use super::exit::Outcome;
@@ -27,6 +28,8 @@ use crate::site;
 use starling_types::SiteName;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a running cluster looks for added nodes.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The total timeout of a request. Each attempt gets a third.
 const ASK_TIME: Duration = Duration::from_secs(6);
 
@@ -34,7 +37,7 @@ const ASK_TIME: Duration = Duration::from_secs(6);
 #[derive(Args, Debug)]
 pub(super) struct DevArgs {
     /// How many nodes, at each site
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(MOST_NODES)))]
     nodes: u16,
     /// Run a cluster for each of these names, such as fra,nyc. They share the bucket `demo`. Each site's ports follow
     /// those of the previous site
@@ -50,14 +53,23 @@ pub(super) struct DevArgs {
     /// Begin with empty nodes: delete what an earlier run left in DIR
     #[arg(long)]
     fresh: bool,
+    /// Add N nodes to the cluster that another `starling dev` runs in DIR, and wait until they have their data. They join
+    /// in one transition
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(conflicts_with_all = ["nodes", "sites", "base_port", "fresh"])]
+    add: Option<u16>,
 }
 
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<Outcome> {
+    if let Some(count) = args.add {
+        return add::run(&args.data_dir, count).await;
+    }
     let plan = Plan::new(args.nodes, args.base_port, args.sites)?;
     // Keeps the folder locked until the nodes are gone.
     let mut folder = Folder::claim(&args.data_dir)?;
+    let plan = plan.with_added(if args.fresh { 0 } else { folder.added_nodes() })?;
     // Check the ports first, so that nothing is deleted or written for a cluster that can't run.
-    plan.check_ports()?;
+    check_ports(plan.nodes())?;
     folder.prepare(&plan, args.fresh)?;
     let mut stop = StopSignals::catch().context("can't catch signals")?;
     let mut processes = Processes::default();
@@ -73,16 +85,7 @@ async fn serve(
     processes: &mut Processes,
     stop: &mut StopSignals,
 ) -> anyhow::Result<()> {
-    for node in plan.nodes() {
-        processes.start(node, folder)?;
-    }
-    for node in plan.nodes() {
-        output::write_line(&format!(
-            "{node}  http://{}  log {}",
-            node.http,
-            folder.log(node).display()
-        ))?;
-    }
+    start(plan.nodes(), folder, processes)?;
     tokio::select! {
         biased;
         () = stop.received() => return Ok(()),
@@ -90,13 +93,35 @@ async fn serve(
         ready = all_ready(plan, folder) => ready?,
     }
     output::write_line("ready")?;
+    let mut added = plan.added().len();
     loop {
         tokio::select! {
             biased;
             () = stop.received() => return Ok(()),
             ended = processes.any_ended() => report(&ended, folder),
+            () = sleep(WATCH_INTERVAL) => {
+                let grown = plan.with_added(folder.added_nodes())?;
+                let new = grown.added().get(added..).unwrap_or_default();
+                start(new, folder, processes)?;
+                added += new.len();
+            }
         }
     }
+}
+
+fn start(nodes: &[NodePlan], folder: &Folder, processes: &mut Processes) -> anyhow::Result<()> {
+    nodes.iter().try_for_each(|node| processes.start(node, folder))?;
+    show(nodes, folder)
+}
+
+fn show(nodes: &[NodePlan], folder: &Folder) -> anyhow::Result<()> {
+    Ok(nodes.iter().try_for_each(|node| {
+        output::write_line(&format!(
+            "{node}  http://{}  log {}",
+            node.http,
+            folder.log(node).display()
+        ))
+    })?)
 }
 
 async fn all_ready(plan: &Plan, folder: &Folder) -> anyhow::Result<()> {

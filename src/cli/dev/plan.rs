@@ -13,6 +13,9 @@ use starling_types::SiteName;
 /// A cluster knows at most seven others.
 const MOST_SITES: usize = 8;
 
+/// The limit of nodes at each site.
+pub(super) const MOST_NODES: u16 = 128;
+
 /// One node that is to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodePlan {
@@ -38,7 +41,9 @@ pub(super) struct Plan {
     pub(super) base_port: u16,
     /// Empty for a single cluster.
     pub(super) sites: Vec<SiteName>,
+    /// First the founders of all sites, then the added nodes.
     nodes: Vec<NodePlan>,
+    founders: usize,
 }
 
 impl Plan {
@@ -67,26 +72,51 @@ impl Plan {
             http: address(base_port + 10 * index),
             peer: address(base_port + 10 * index + 1),
         };
-        Ok(Self { base_port, nodes: (0..count).map(node).collect(), sites })
+        Ok(Self { base_port, nodes: (0..count).map(node).collect(), sites, founders: count.into() })
+    }
+
+    /// The plan of a single cluster that has `count` nodes beside its founders.
+    pub(super) fn with_added(&self, count: u16) -> Result<Self, WrongUsage> {
+        if count == 0 {
+            return Ok(self.clone());
+        }
+        if !self.sites.is_empty() {
+            return Err(WrongUsage(
+                "--add is for a cluster without --sites; use scripts/cluster.sh for sites".into(),
+            ));
+        }
+        match count.saturating_add(self.founders as u16) {
+            all @ ..=MOST_NODES => {
+                Ok(Self { founders: self.founders, ..Self::new(all, self.base_port, Vec::new())? })
+            }
+            all => Err(WrongUsage(format!(
+                "that makes {all} nodes, and a dev cluster has at most {MOST_NODES}"
+            ))),
+        }
+    }
+
+    /// The nodes that join the cluster after it has formed.
+    pub(super) fn added(&self) -> &[NodePlan] {
+        &self.nodes[self.founders..]
     }
 
     pub(super) fn nodes(&self) -> &[NodePlan] {
         &self.nodes
     }
 
-    /// The nodes of one cluster.
+    /// The founders of one cluster.
     pub(super) fn nodes_of(&self, site: Option<&SiteName>) -> impl Iterator<Item = &NodePlan> {
-        self.nodes.iter().filter(move |node| node.site.as_ref() == site)
+        self.nodes[..self.founders].iter().filter(move |node| node.site.as_ref() == site)
     }
+}
 
-    /// Finds out before anything is started whether all ports are free.
-    pub(super) fn check_ports(&self) -> anyhow::Result<()> {
-        for node in &self.nodes {
-            check_port(node.http, node, "HTTP")?;
-            check_port(node.peer, node, "peer")?;
-        }
-        Ok(())
+/// Finds out before the nodes are started whether their ports are free.
+pub(super) fn check_ports(nodes: &[NodePlan]) -> anyhow::Result<()> {
+    for node in nodes {
+        check_port(node.http, node, "HTTP")?;
+        check_port(node.peer, node, "peer")?;
     }
+    Ok(())
 }
 
 fn check_port(address: SocketAddr, node: &NodePlan, what: &str) -> anyhow::Result<()> {

@@ -83,6 +83,18 @@ pub fn none(query: Option<&str>) -> Result<(), Failure> {
     }
 }
 
+/// The value of the one parameter that a call takes, which is `true` or `false`. The default is `false`.
+///
+/// # Errors
+/// `invalid-parameter`.
+pub fn only_flag(query: Option<&str>, name: &str) -> Result<bool, Failure> {
+    match only(query, name)?.as_deref() {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => Err(Failure::new(Code::InvalidParameter, format!("{name} is true or false"))),
+    }
+}
+
 /// The value of the one parameter that a call takes.
 ///
 /// # Errors

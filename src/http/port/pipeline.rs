@@ -171,7 +171,9 @@ impl App {
             let allow: Vec<&str> = route.methods().map(Method::as_str).collect();
             return Err(Failure::method_not_allowed(&allow.join(", ")));
         };
-        self.origins.check(head)?;
+        if call.is_write() {
+            self.origins.check(head)?;
+        }
         self.authorize(call, shown, route.need(&head.method).expect("it has a handler"))?;
         let is_key_write =
             matches!(route.kind, RouteKind::Keys | RouteKind::Batch) && !head.method.is_safe();
@@ -190,8 +192,8 @@ impl App {
     /// Turns a handler's result into a response, and adds the common headers.
     pub(crate) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
         let is_key = call.kind().is_some_and(RouteKind::is_for_data);
-        let is_write = !call.head.method.is_safe();
-        let error_context = ErrorContext { request_id: &call.request_id, is_write };
+        let error_context =
+            ErrorContext { request_id: &call.request_id, is_write: call.is_write() };
         let mut answer = done.unwrap_or_else(|failure| {
             if failure.code() == Code::Internal {
                 let detail = failure.detail();

@@ -194,6 +194,11 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Whether the request may change something. A POST for changes only carries a long position.
+    pub fn is_write(&self) -> bool {
+        !self.head.method.is_safe() && self.kind() != Some(RouteKind::Changes)
+    }
+
     pub fn is_head(&self) -> bool {
         self.head.method == Method::HEAD
     }

@@ -1,13 +1,15 @@
 //! `/v1/buckets`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::{Method, StatusCode};
 use serde_json::Value;
+use tokio::task::coop::consume_budget;
 
-use super::hints;
+use super::{aside, hints};
 use crate::message::answer::{self, Answer};
-use crate::message::error::{Code, Failure};
+use crate::message::error::Failure;
 use crate::message::{query, target};
 use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
@@ -17,21 +19,21 @@ use starling_api::buckets::{
 };
 use starling_types::{AuthMode, Bucket};
 
+/// A list of up to this many buckets is made faster than another thread could start on it.
+const LISTED_IN_PLACE: usize = 200;
+
 /// `GET /v1/buckets?all=`: the buckets with their own properties, and with `all` also those that hold keys.
 ///
 /// # Errors
 /// `invalid-parameter`, `upgrade-unfinished`, `not-ready`.
 pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
-    let wants_all = match query::only(call.head.uri.query(), "all")?.as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(Failure::new(Code::InvalidParameter, "all is true or false")),
-    };
-    let mut buckets = BTreeMap::new();
+    let wants_all = query::only_flag(call.head.uri.query(), "all")?;
+    let (service, mut buckets) = (Arc::clone(&app.service), BTreeMap::new());
     let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
-    for (bucket, mut properties) in
-        app.service.buckets()?.into_iter().filter(|(it, _)| is_shown(it))
-    {
+    let is_long = service.has_more_buckets_than(LISTED_IN_PLACE);
+    let named = if is_long { aside(move || service.buckets()).await } else { service.buckets() }?;
+    for (bucket, mut properties) in named.into_iter().filter(|(it, _)| is_shown(it)) {
+        consume_budget().await;
         properties.used_bytes.take_if(|_| !may_count(app, call, &bucket));
         let contents = (wants_all && may_count(app, call, &bucket)).then(BucketContents::default);
         buckets.insert(bucket, ListedBucket { properties, contents });
@@ -39,6 +41,7 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     if wants_all {
         let counted = app.service.census().await?.into_iter();
         for (bucket, contents) in counted.filter(|(bucket, _)| may_count(app, call, bucket)) {
+            consume_budget().await;
             let properties = app.service.bucket(&bucket)?;
             buckets.insert(bucket, ListedBucket { properties, contents: Some(contents) });
         }
@@ -46,7 +49,8 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     app.service
         .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
         .await;
-    Ok(answer::json(&BucketsView { buckets, grant: enforced_grant(app, call) }))
+    let view = BucketsView { buckets, grant: enforced_grant(app, call) };
+    Ok(if is_long { aside(move || answer::json(&view)).await } else { answer::json(&view) })
 }
 
 fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {
@@ -81,7 +85,7 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
     Ok(answer::json(&view))
 }
 
-/// `PUT` and `DELETE /v1/buckets/{bucket}`: responds with the bucket's new properties. The status is 202 if the
+/// `PUT /v1/buckets/{bucket}?accept_loss=` and `DELETE /v1/buckets/{bucket}`: responds with the bucket's new properties. The status is 202 if the
 /// bucket's data has to move, or if a declared index is still being built.
 ///
 /// # Errors
@@ -94,21 +98,26 @@ pub async fn change(
 ) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     call.subject = Some(format!("bucket {bucket}"));
-    query::none(call.head.uri.query())?;
-    let change: Option<BucketChange> = match call.head.method == Method::PUT {
-        true => Some(json::parse(call, body).await?),
-        false => None,
+    let query = call.head.uri.query();
+    let (accepts_loss, change): (_, Option<BucketChange>) = match call.head.method == Method::PUT {
+        true => (query::only_flag(query, "accept_loss")?, Some(json::parse(call, body).await?)),
+        false => (query::none(query).map(|()| false)?, None),
     };
     if let Some(change) = &change {
-        call.subject = Some(format!("bucket {bucket}: {}", audit::summary(change)));
+        call.subject = Some(subject(&bucket, &audit::summary(change), accepts_loss));
     }
     let declared = index_names(change.as_ref().and_then(|change| change.indexes.as_ref()));
-    let (mut view, goes_on) = app.service.change_bucket(bucket.clone(), change).await?;
+    let (mut view, goes_on) = match change {
+        Some(change) if accepts_loss => {
+            app.service.set_up_bucket(bucket.clone(), change.into(), true).await?
+        }
+        change => app.service.change_bucket(bucket.clone(), change).await?,
+    };
     view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
     Ok(changed((view, goes_on)))
 }
 
-/// `PATCH /v1/buckets/{bucket}`: changes only the properties that the body names, and answers as a PUT does.
+/// `PATCH /v1/buckets/{bucket}?accept_loss=`: changes only the properties that the body names, and answers as a PUT does.
 ///
 /// # Errors
 /// The errors of [`change`].
@@ -119,13 +128,21 @@ pub async fn patch(
 ) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     call.subject = Some(format!("bucket {bucket}"));
-    query::none(call.head.uri.query())?;
+    let accepts_loss = query::only_flag(call.head.uri.query(), "accept_loss")?;
     let patch: BucketPatch = json::parse_patch(call, body).await?;
-    call.subject = Some(format!("bucket {bucket}: {}", audit::whole(&patch)));
+    call.subject = Some(subject(&bucket, &audit::whole(&patch), accepts_loss));
     let declared = index_names(patch.indexes.as_ref());
-    let (mut view, goes_on) = app.service.patch_bucket(bucket.clone(), patch).await?;
+    let (mut view, goes_on) = match accepts_loss {
+        true => app.service.set_up_bucket(bucket.clone(), patch, false).await?,
+        false => app.service.patch_bucket(bucket.clone(), patch).await?,
+    };
     view.hint = hints::of_declarations(app, call, (&bucket, &view), &declared).await;
     Ok(changed((view, goes_on)))
+}
+
+/// Describes a change for the log.
+fn subject(bucket: &Bucket, change: &str, accepts_loss: bool) -> String {
+    format!("bucket {bucket}: {change}{}", if accepts_loss { ", accept_loss" } else { "" })
 }
 
 fn index_names(indexes: Option<&Value>) -> Vec<String> {

@@ -17,18 +17,22 @@ use starling_api::repair::{ChosenCopy, RepairBegun};
 use starling_api::topology::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
 use starling_types::NodeId;
 
-/// `GET /v1/cluster`.
+/// `GET /v1/cluster?local=`.
 ///
 /// # Errors
 /// `not-ready`.
 pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
-    query::none(call.head.uri.query())?;
+    let is_local = query::only_flag(call.head.uri.query(), "local")?;
     if app.isolated(call).is_some() {
         // An isolated token gets a reduced view, because `starling import` needs the cluster's id and limits. Omit the
         // health verdict, the node statuses and the transition, which would reveal other buckets.
         return Ok(answer::json(&ClusterView { transition: None, ..app.service.cluster()? }));
     }
-    Ok(answer::json(&app.service.overview().await?))
+    Ok(answer::json(&if is_local {
+        app.service.cluster()?
+    } else {
+        app.service.overview().await?
+    }))
 }
 
 /// `PATCH /v1/cluster`: changes the properties that the body names, and responds as a GET does.
@@ -108,13 +112,15 @@ fn which_ring(query: Option<&str>) -> Result<(Option<u8>, bool), Failure> {
     }
 }
 
-/// `GET /v1/repair`.
+/// `GET /v1/repair?local=`.
 ///
 /// # Errors
 /// `not-ready`.
 pub async fn repair(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
-    query::none(call.head.uri.query())?;
-    Ok(answer::json(&app.service.repair_of_all().await?))
+    Ok(answer::json(&match query::only_flag(call.head.uri.query(), "local")? {
+        true => app.service.repair()?,
+        false => app.service.repair_of_all().await?,
+    }))
 }
 
 /// `GET /v1/tasks?node=`.

@@ -1,7 +1,10 @@
 //! The routes for operators and monitors: health, readiness, metrics, the log filter and error pages.
 
+use std::sync::Arc;
+
 use http::{HeaderValue, Method};
 
+use super::aside;
 use crate::message::answer::{self, Answer};
 use crate::message::error::{self, Code, Failure};
 use crate::message::query;
@@ -47,7 +50,8 @@ pub async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `invalid-parameter`.
 pub async fn metrics(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
-    let text = app.observer.metrics_text();
+    let observer = Arc::clone(&app.observer);
+    let text = aside(move || observer.metrics_text()).await;
     Ok(answer::with_type(HeaderValue::from_static(METRICS_TYPE), text))
 }
 

@@ -31,6 +31,7 @@ const PATCH: &[Method] = &[Method::PATCH];
 const CHANGE: &[Method] = &[Method::PUT, Method::DELETE];
 const READ_OR_CHANGE: &[Method] = &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE];
 const POST: &[Method] = &[Method::POST];
+const READ_OR_POST: &[Method] = &[Method::GET, Method::HEAD, Method::POST];
 
 const TO_READ: Need = Need::Right(Right::Read);
 const TO_WRITE: Need = Need::Right(Right::Write);
@@ -94,7 +95,7 @@ pub static ROUTES: [Route; 47] = [
     route(
         "/v1/changes/{bucket}",
         RouteKind::Changes,
-        &[(READ, TO_READ, |app, call, body| Box::pin(changes::follow(app, call, body)))],
+        &[(READ_OR_POST, TO_READ, |app, call, body| Box::pin(changes::follow(app, call, body)))],
     ),
     with_key(KeyForm::Raw, route("/v1/explain/{bucket}/{key}", RouteKind::Explain, EXPLAIN)),
     with_key(KeyForm::Base64, route("/v1/explain64/{bucket}/{key}", RouteKind::Explain, EXPLAIN)),

@@ -147,7 +147,7 @@ impl Access {
     /// The cluster's tokens. `None` until there is a cluster state that supports tokens.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
         let layout = self.layout.get();
-        let present = layout.as_ref().map(|layout| &layout.state);
+        let present = layout.as_ref().map(|layout| &*layout.state);
         // Until it serves, a node uses the state that it had stored when it stopped.
         let state = present.or(self.runtime.opened.state.as_ref())?;
         let features = &state.features;

@@ -1,8 +1,8 @@
 //! Drops buckets (correctness, section 14; `protocol/cluster/drops.rs` has the states).
 //!
-//! While a drop runs, each node has two tasks. One removes the bucket from this node, and then confirms. The other
-//! collects the confirmations of all nodes, and proposes the next state. So a drop finishes even if its initiator dies
-//! or a link fails.
+//! While a drop runs, each node removes the bucket, and then confirms. The first voters collect the confirmations of all
+//! nodes, and propose the next state. So a drop finishes even if its initiator dies or a link fails. Other nodes collect
+//! them only while an operator looks at the bucket.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::cluster::{Epochs, ProposeError, Register, is_first_voter};
+use crate::cluster::{Epochs, ProposeError, Register};
 use crate::exact::Exact;
 use crate::layout::{Layout, Peer};
 use crate::operation::TopologyError;
@@ -46,13 +46,16 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// The delay keeps proposals from colliding often.
 const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
+/// For how long a node collects confirmations after an operator has looked at the bucket.
+const LOOKED_AT_FOR: Duration = Duration::from_secs(5);
+
 /// An upper bound on the unapplied writes in the log of an exact bucket.
 const UNAPPLIED_WRITES: u64 = 1 << 24;
 
-/// Confirms that this node holds no data of the bucket that is being dropped in state `at`.
-#[derive(Clone, Copy)]
+/// Confirms that this node holds no data of the bucket that is being dropped in the ring of layout `at`.
+#[derive(Clone)]
 struct Confirmation {
-    at: StateStamp,
+    at: Arc<Layout>,
     /// The greatest revision that the bucket may have given out.
     revision: u64,
 }
@@ -65,6 +68,7 @@ pub struct BucketDrops {
     confirmation: Watched<Option<Confirmation>>,
     /// The number of the running drop, and the nodes that had confirmed it when they were last asked.
     heard: Mutex<(u64, BTreeSet<NodeId>)>,
+    looked_at: Mutex<Option<Instant>>,
 }
 
 impl BucketDrops {
@@ -81,6 +85,7 @@ impl BucketDrops {
             exact: Arc::clone(exact),
             confirmation: Watched::new(None),
             heard: Mutex::default(),
+            looked_at: Mutex::default(),
         }
     }
 
@@ -165,8 +170,13 @@ impl BucketDrops {
         timeout_at(until, layout.present.wait_for(is_done)).await.is_ok()
     }
 
-    /// The nodes that have not confirmed the running drop.
+    /// The nodes that have not confirmed the running drop, for an operator.
     pub fn waiting_for(&self, layout: &Layout) -> Vec<NodeId> {
+        *self.looked_at.lock() = Some(Instant::now());
+        self.unconfirmed(layout)
+    }
+
+    fn unconfirmed(&self, layout: &Layout) -> Vec<NodeId> {
         let heard = self.heard.lock();
         let has_confirmed = |id: &NodeId| heard.0 == number_of(layout) && heard.1.contains(id);
         layout.peers.iter().map(|peer| peer.id.clone()).filter(|id| !has_confirmed(id)).collect()
@@ -176,7 +186,9 @@ impl BucketDrops {
     /// the confirmation.
     pub async fn answer(&self, at: &StateStamp) -> Reply {
         let layout = self.parts.layout.serving_at(at)?;
-        let revision = |it: &Option<Confirmation>| Some(it.filter(|it| it.at == *at)?.revision);
+        let revision = |it: &Option<Confirmation>| {
+            Some(it.as_ref().filter(|it| it.at.has_ring_of(&layout))?.revision)
+        };
         if layout.state.features.drops().running().is_some() {
             drop(
                 timeout(ANSWER_WAITS, self.confirmation.wait_for(|it| revision(it).is_some()))
@@ -188,10 +200,10 @@ impl BucketDrops {
 
     /// Asks each node for its confirmation. The outer `Option` is `None` if the node did not respond. The inner one has
     /// the node's [`Confirmation::revision`] once the node has confirmed.
-    async fn ask_all(&self, layout: &Layout) -> Vec<(NodeId, Option<Option<u64>>)> {
+    async fn ask_all(&self, layout: &Arc<Layout>) -> Vec<(NodeId, Option<Option<u64>>)> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let ask = async |peer: &Arc<Peer>| {
-            let call = self.parts.peers.call(&layout.stamp, peer, Request::Dropped, deadline, None);
+            let call = self.parts.peers.call_in_ring(layout, peer, &Request::Dropped, deadline);
             match if layout.is_up(peer) { call.await.ok() } else { None } {
                 Some(Answer::Dropped(revision)) => (peer.id.clone(), Some(revision)),
                 _ => (peer.id.clone(), None),
@@ -222,7 +234,9 @@ impl BucketDrops {
         if replica.sending.has_key_of(bucket) && !has(PlantedBug::SendsNotAwaited) {
             return Ok(RoundOutcome::Waiting(format!("writes of bucket {bucket} to end")));
         }
-        let held = replica.holdings(&layout.stamp, bucket).await?;
+        let holdings =
+            |layout: Arc<Layout>| async move { replica.holdings(&layout.stamp, bucket).await };
+        let held = self.parts.layout.in_ring_of(layout, holdings).await?;
         if held.is_some() && !has(PlantedBug::HintsNotAwaited) {
             runtime.due.hand_off();
             return Ok(RoundOutcome::Waiting(format!(
@@ -237,7 +251,7 @@ impl BucketDrops {
             applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
         });
         replica.note_drop(number_of(layout)).await?;
-        let confirmation = Confirmation { at: layout.stamp, revision };
+        let confirmation = Confirmation { at: Arc::clone(layout), revision };
         self.confirmation.change(|it| {
             *it = Some(confirmation);
             true
@@ -248,9 +262,9 @@ impl BucketDrops {
     /// Asks all nodes for their confirmations, and proposes the next state once it has them all.
     async fn go_on(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         bucket: &Bucket,
-        ready: &mut Option<(StateStamp, Instant)>,
+        ready: &mut Option<(Arc<Layout>, Instant)>,
     ) -> RoundOutcome {
         let answers = self.ask_all(layout).await;
         let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
@@ -263,26 +277,27 @@ impl BucketDrops {
                 drop(self.register.propose(|state| Ok(abandoned(state))).await);
             }
             let nodes: Vec<String> =
-                self.waiting_for(layout).iter().map(NodeId::to_string).collect();
+                self.unconfirmed(layout).iter().map(NodeId::to_string).collect();
             return RoundOutcome::Waiting(format!(
                 "{} to remove bucket {bucket}",
                 nodes.join(", ")
             ));
         }
         let revision = revisions().map(|(_, revision)| revision).max().unwrap_or_default();
-        ready.take_if(|(stamp, _)| *stamp != layout.stamp);
-        let (_, since) = *ready.get_or_insert((layout.stamp, Instant::now()));
-        let next = match confirmed(&layout.state, revision) {
-            Ok(next) if is_first_voter(layout) || since.elapsed() >= FIRST_VOTERS_TURN => next,
+        ready.take_if(|(known, _)| !known.has_ring_of(layout));
+        let since = ready.get_or_insert_with(|| (Arc::clone(layout), Instant::now())).1;
+        match confirmed(&layout.state, revision) {
+            Ok(_) if layout.is_first_voter() || since.elapsed() >= FIRST_VOTERS_TURN => {}
             Ok(_) => {
                 return RoundOutcome::Waiting(format!("the end of the drop of bucket {bucket}"));
             }
             Err(error) => return RoundOutcome::Waiting(format!("bucket {bucket}: {error}")),
-        };
-        let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
-            true => Ok(next.clone()),
-            false => Err(ChangeError::EpochChanged),
-        });
+        }
+        let decided =
+            self.register.propose(|state| match self.parts.layout.has_ring_in(state, layout) {
+                true => confirmed(state, revision),
+                false => Err(ChangeError::EpochChanged),
+            });
         match decided.await {
             Ok(state) if !state.features.is_dropping(bucket) => {
                 tracing::info!(%bucket, "a bucket was dropped");
@@ -345,7 +360,7 @@ fn number_of(layout: &Layout) -> u64 {
     layout.state.features.drops().finished() + 1
 }
 
-/// Removes the dropped bucket from this node, once for each state in which a drop runs.
+/// Removes the dropped bucket from this node, once for each ring in which a drop runs.
 struct Emptying {
     drops: Arc<BucketDrops>,
     pause: Duration,
@@ -356,8 +371,11 @@ impl Recurring for Emptying {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let confirmed = self.drops.confirmation.borrow().map(|it| it.at);
-        self.drops.parts.layout.present.wait_for(|present| *present != confirmed).await;
+        let (current, confirmed) =
+            (&self.drops.parts.layout, self.drops.confirmation.borrow().clone());
+        let is_outdated =
+            |_: &_| confirmed.as_ref().is_none_or(|it| current.with_ring_of(&it.at).is_err());
+        current.present.wait_for(is_outdated).await;
         self.drops.until_running().await;
         sleep(self.pause).await;
     }
@@ -386,8 +404,8 @@ impl Recurring for Emptying {
 /// Drives the running drop to completion.
 struct DropRounds {
     drops: Arc<BucketDrops>,
-    /// The last state in which all nodes had confirmed, and since when this node has known that.
-    ready: Option<(StateStamp, Instant)>,
+    /// The last layout in whose ring all nodes had confirmed, and since when this node has known that.
+    ready: Option<(Arc<Layout>, Instant)>,
 }
 
 impl Recurring for DropRounds {
@@ -404,8 +422,13 @@ impl Recurring for DropRounds {
         let Some(bucket) = layout.state.features.drops().running() else {
             return RoundOutcome::Done;
         };
-        let outcome = self.drops.go_on(&layout, bucket, &mut self.ready).await;
-        let changed = current.present.wait_for(|present| *present != Some(layout.stamp));
+        let is_looked_at =
+            self.drops.looked_at.lock().is_some_and(|at| at.elapsed() < LOOKED_AT_FOR);
+        let outcome = match is_looked_at || layout.is_among_first_voters() {
+            true => self.drops.go_on(&layout, bucket, &mut self.ready).await,
+            false => RoundOutcome::Waiting(format!("the end of the drop of bucket {bucket}")),
+        };
+        let changed = current.present.wait_for(|_| current.with_ring_of(&layout).is_err());
         drop(timeout(ANSWER_WAITS, changed).await);
         let runs = current.get().is_some_and(|it| it.state.features.drops().running().is_some());
         if runs { outcome } else { RoundOutcome::Done }

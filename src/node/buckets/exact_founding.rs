@@ -105,7 +105,9 @@ impl GroupFounder {
         while let Ok(layout) = self.layout.serving()
             && let Some(survey) = self.exact.survey(&layout, bucket).await
         {
-            let next = match (survey.founding(), survey.health()) {
+            let is_down = |disk| peer_with(&layout, disk).is_some_and(|it| !layout.is_up(it));
+            let founding = survey.founding().or_else(|| survey.founding_without(is_down));
+            let next = match (founding, survey.health()) {
                 (Some(founding), _) => ExactGroup { founding: Some(founding), ..survey.group },
                 (None, GroupHealth::Lost) => survey.group.ended(),
                 (None, GroupHealth::LostWithWrites) if accepts_loss => survey.group.ended(),

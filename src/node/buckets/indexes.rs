@@ -1,5 +1,6 @@
 //! Indexes as clients see them: a query in either kind of bucket, and the states of builds on all nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::index::{BuildState, DeclaredIndex, positions_after};
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::ReplicaOutcome;
-use starling_types::{Bucket, INDEXES_SINCE, PartitionId};
+use starling_types::{Bucket, INDEXES_SINCE, MANY_BUCKETS_SINCE, PartitionId};
 
 /// The timeout for fetching the states of a node's index builds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,17 +30,24 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The builds of all nodes, in one cluster state.
 pub(super) struct ClusterBuilds {
     layout: Arc<Layout>,
-    reports: Vec<BuildReport>,
+    reports: BTreeMap<Bucket, Vec<BuildReport>>,
     /// A live, reachable node has not reported.
     lacks_a_node: bool,
 }
 
 impl ClusterBuilds {
+    fn reports_of(&self, bucket: &Bucket) -> impl Iterator<Item = &BuildReport> {
+        self.reports.get(bucket).into_iter().flatten()
+    }
+
     pub fn state_of(&self, bucket: &Bucket, index: &DeclaredIndex) -> IndexState {
-        let is_exact = self.layout.state.features.exact(bucket).is_some();
-        let states = self.reports.iter().filter_map(|report| report.state_of(index.id));
-        let state =
-            BuildState::of_nodes(states, is_exact).filter(|_| is_exact || !self.lacks_a_node);
+        let features = &self.layout.state.features;
+        let is_exact = features.exact(bucket).is_some();
+        let states = self.reports_of(bucket).filter_map(|report| report.state_of(index.id));
+        let unreported =
+            (!is_exact && features.level() >= MANY_BUCKETS_SINCE).then_some(BuildState::Built);
+        let state = BuildState::of_nodes(states, is_exact).or(unreported);
+        let state = state.filter(|_| is_exact || !self.lacks_a_node);
         state.as_ref().map_or(IndexState::Building, IndexState::from)
     }
 
@@ -55,8 +63,7 @@ impl ClusterBuilds {
     /// Whether a member of an exact bucket still has an index that was dropped. That index may still refuse writes.
     pub fn has_dropped_index(&self, bucket: &Bucket) -> bool {
         let declared = self.layout.state.features.indexes(bucket);
-        let reports = self.reports.iter().filter(|report| report.bucket == *bucket);
-        reports
+        self.reports_of(bucket)
             .flat_map(|report| &report.indexes)
             .any(|(id, _)| declared.iter().all(|it| it.id != *id))
     }
@@ -168,23 +175,23 @@ impl Buckets {
         let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
         let answers = join_all(up.map(|peer| self.builds_of(&layout, peer, deadline))).await;
         let lacks_a_node = answers.contains(&None);
-        Ok(ClusterBuilds {
-            layout,
-            reports: answers.into_iter().flatten().flatten().collect(),
-            lacks_a_node,
-        })
+        let mut reports: BTreeMap<Bucket, Vec<BuildReport>> = BTreeMap::new();
+        for report in answers.into_iter().flatten().flatten() {
+            reports.entry(report.bucket.clone()).or_default().push(report);
+        }
+        Ok(ClusterBuilds { layout, reports, lacks_a_node })
     }
 
     /// Fetches a node's build reports. Empty if the node does not serve or is unreachable, because it then takes no
-    /// part in this node's queries. `None` if the node is only late, or in another cluster state.
+    /// part in this node's queries. `None` if the node is only late, or has another ring.
     async fn builds_of(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         peer: &Arc<Peer>,
         deadline: Instant,
     ) -> Option<Vec<BuildReport>> {
         let request = Request::Index(Box::new(IndexAsk::Builds));
-        match self.peers.call(&layout.stamp, peer, request, deadline, None).await {
+        match self.peers.call_in_ring(layout, peer, &request, deadline).await {
             Ok(Answer::Index(answer)) => match *answer {
                 IndexAnswer::Builds(reports) => Some(reports),
                 _ => None,

@@ -1,5 +1,6 @@
 //! Changes the properties that need an empty bucket: `group_by`, `exact` and `documents` (`protocol/cluster/groups.rs`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::exact_founding::GroupFounder;
-use crate::cluster::{ProposeError, Register, is_first_voter};
+use crate::cluster::{ProposeError, Register};
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::operation::{Freshness, RequestOptions, TopologyError};
@@ -17,10 +18,12 @@ use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::rfc3339;
 use starling_peer::messages::{Answer, Holdings, Request};
-use starling_protocol::cluster::groups::{Arrangement, closed, opened, regrouped};
+use starling_protocol::cluster::groups::{Arrangement, Emptiness, closed, opened, regrouped_by};
 use starling_protocol::cluster::sites::refuse_other_kind;
-use starling_protocol::cluster::{ChangeError, StateStamp};
-use starling_types::{Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator};
+use starling_protocol::cluster::{ChangeError, ClusterState, StateStamp};
+use starling_types::{
+    Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator, UNASKED_SINCE,
+};
 
 /// The timeout for a node to report whether it holds data of the bucket.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +67,7 @@ impl Recurring for KindRounds {
             self.closed_at = None;
             return RoundOutcome::Done;
         }
-        if self.closed_at.replace(layout.stamp) == Some(layout.stamp) && is_first_voter(&layout) {
+        if self.closed_at.replace(layout.stamp) == Some(layout.stamp) && layout.is_first_voter() {
             for bucket in &shut {
                 self.kinds.open(bucket).await;
             }
@@ -97,13 +100,15 @@ impl BucketKinds {
     }
 
     /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` keeps a property. Concurrent updates of
-    /// the cluster state only delay this one.
+    /// the cluster state only delay this one. With `accepts_loss`, nodes that don't respond later remove their data of
+    /// the bucket.
     pub(super) async fn change(
         self: &Arc<Self>,
         bucket: &Bucket,
         separator: Option<Option<Separator>>,
         is_exact: Option<bool>,
         has_documents: Option<bool>,
+        accepts_loss: bool,
     ) -> Result<(), TopologyError> {
         let until = Instant::now() + YIELD_FOR;
         loop {
@@ -132,7 +137,7 @@ impl BucketKinds {
             if layout.state.features.level() < FeatureLevel::new(1) {
                 return Err(TopologyError::LevelTooLow("a bucket can have a group_by".into()));
             }
-            match self.change_from(&layout, bucket, &wanted, until).await {
+            match self.change_from(&layout, bucket, &wanted, accepts_loss, until).await {
                 Err(TopologyError::EpochChanged) if Instant::now() < until => {}
                 outcome => return outcome,
             }
@@ -151,10 +156,11 @@ impl BucketKinds {
         layout: &Arc<Layout>,
         bucket: &Bucket,
         wanted: &Arrangement,
+        accepts_loss: bool,
         until: Instant,
     ) -> Result<(), TopologyError> {
         // Check first, to avoid closing a bucket that is not empty.
-        self.refuse_held(layout, bucket).await?;
+        self.refuse_held(layout, bucket, accepts_loss).await?;
         match self.register.propose(|state| closed(state, bucket)).await {
             // Continue if the bucket is already closed: the node that closed it may be gone.
             Ok(_) | Err(ProposeError::Change(ChangeError::Closed(_))) => {}
@@ -164,7 +170,7 @@ impl BucketKinds {
             self.layout.get().is_some_and(|it| it.state.features.closed().any(|it| it == bucket))
         };
         let changed = loop {
-            match self.regroup(bucket, wanted).await {
+            match self.regroup(bucket, wanted, accepts_loss).await {
                 // Retry without reopening the bucket. Reopening and closing each change the epoch, so concurrent
                 // updates would keep making one another fail.
                 Err(TopologyError::EpochChanged) if is_closed() && Instant::now() < until => {
@@ -189,16 +195,20 @@ impl BucketKinds {
         self: &Arc<Self>,
         bucket: &Bucket,
         wanted: &Arrangement,
+        accepts_loss: bool,
     ) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         if layout.state.transition.is_some() {
             return Err(ChangeError::TransitionRunning.into());
         }
-        self.refuse_held(&layout, bucket).await?;
+        let emptiness = self.refuse_held(&layout, bucket, accepts_loss).await?;
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
             // `regrouped` fails if the bucket is no longer closed: another node may have reopened it before `layout`
             // was read. Return `EpochChanged`, so that `change` starts over.
-            true => regrouped(state, bucket, wanted.clone()).map_err(|_| ChangeError::EpochChanged),
+            true => match regrouped_by(state, bucket, wanted.clone(), emptiness) {
+                Err(ChangeError::Nothing | ChangeError::Site(_)) => Err(ChangeError::EpochChanged),
+                next => next,
+            },
             false => Err(ChangeError::EpochChanged),
         });
         decided.await.map(drop).map_err(TopologyError::from)
@@ -211,21 +221,22 @@ impl BucketKinds {
         }
     }
 
-    /// Fails unless every node confirms in this state that it holds no data of the bucket.
+    /// Fails unless the nodes confirm in this state that they hold no data of the bucket.
     async fn refuse_held(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         bucket: &Bucket,
-    ) -> Result<(), TopologyError> {
+        accepts_loss: bool,
+    ) -> Result<Emptiness, TopologyError> {
         if layout.state.features.exact(bucket).is_some() {
-            return self.refuse_keys(bucket).await;
+            return self.refuse_keys(bucket).await.map(|()| Emptiness::Known);
         }
         let asked = layout.peers.iter().map(|peer| async move {
             let held = self.ask(layout, peer, bucket).await;
             held.map_err(|()| peer.id.clone())
         });
         let mut held: Option<Holdings> = None;
-        let mut silent_node = None;
+        let mut absent = BTreeSet::new();
         for answer in join_all(asked).await {
             match answer {
                 Ok(None) => {}
@@ -233,14 +244,17 @@ impl BucketKinds {
                 Err(_) if self.layout.is_past(&layout.stamp) => {
                     return Err(TopologyError::EpochChanged);
                 }
-                Err(node) => silent_node = silent_node.or(Some(node)),
+                Err(node) => drop(absent.insert(node)),
             }
         }
         // If the bucket has values, waiting for a silent node would not help.
-        match (held.filter(|held| held.has_values || silent_node.is_none()), silent_node) {
-            (Some(held), _) => Err(TopologyError::NotEmpty(self.not_empty(bucket, &held))),
-            (None, Some(node)) => Err(TopologyError::Silent(silent(bucket, &node))),
-            (None, None) => Ok(()),
+        match held {
+            Some(held) if held.has_values || absent.is_empty() => {
+                Err(TopologyError::NotEmpty(self.not_empty(bucket, &held)))
+            }
+            Some(_) => Err(silent(bucket, &absent, "")),
+            None if absent.is_empty() => Ok(Emptiness::Confirmed),
+            None => without_asking(&layout.state, bucket, &absent, accepts_loss),
         }
     }
 
@@ -273,6 +287,7 @@ impl BucketKinds {
         peer: &Arc<Peer>,
         bucket: &Bucket,
     ) -> Result<Option<Holdings>, ()> {
+        layout.is_up(peer).then_some(()).ok_or(())?;
         let request = Request::Holdings { bucket: bucket.clone() };
         let deadline = Instant::now() + ASK_TIMEOUT;
         match self.peers.call(&layout.stamp, peer, request, deadline, None).await {
@@ -307,9 +322,39 @@ fn drop_advice(bucket: &Bucket) -> String {
     format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
 }
 
-fn silent(bucket: &Bucket, node: &NodeId) -> String {
-    format!(
+/// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones.
+fn without_asking(
+    state: &ClusterState,
+    bucket: &Bucket,
+    absent: &BTreeSet<NodeId>,
+    accepts_loss: bool,
+) -> Result<Emptiness, TopologyError> {
+    // Otherwise the absent nodes could hold quorum writes, or show an empty bucket to a quorum read.
+    let has_quorums = state.table(state.factor_of(bucket)).is_some_and(|table| {
+        state.partitions.iter().all(|partition| {
+            let is_there = |id: &&NodeId| {
+                !absent.contains(id) && state.node(id).is_some_and(|node| state.may_live(node))
+            };
+            2 * table.replicas(partition).filter(is_there).count() > table.replica_count(partition)
+        })
+    });
+    match has_quorums && state.features.level() >= UNASKED_SINCE {
+        false => Err(silent(bucket, absent, "")),
+        true if state.is_unused(bucket) => Ok(Emptiness::Known),
+        true if accepts_loss => Ok(Emptiness::Assumed),
+        true => Err(silent(
+            bucket,
+            absent,
+            ". If no client has written to this name below quorum, use `starling bucket create` with --accept-loss (?accept_loss=true): that node \
+             then removes its keys of the bucket. A cluster with declared_only needs no consent for a new name",
+        )),
+    }
+}
+
+fn silent(bucket: &Bucket, absent: &BTreeSet<NodeId>, advice: &str) -> TopologyError {
+    let node = absent.first().map_or("a node", NodeId::as_str);
+    TopologyError::Silent(format!(
         "{node} does not answer, and all nodes have to confirm that they hold nothing of bucket {bucket}; try again \
-         once it is back"
-    )
+         once it is back{advice}"
+    ))
 }

@@ -2,6 +2,7 @@
 //!
 //! - `properties` changes a bucket, and `views` shows it.
 //! - `kind` changes the properties that need an empty bucket, and `exact_founding` founds the Raft group of an exact one.
+//! - `used_names` lets `kind` do without nodes that are down.
 //! - `indexes` runs queries and reports builds, and `quotas` adds up sizes.
 //! - `drops` removes a bucket from all nodes.
 
@@ -11,6 +12,7 @@ mod indexes;
 mod kind;
 mod properties;
 mod quotas;
+mod used_names;
 mod views;
 
 use std::sync::Arc;
@@ -18,7 +20,9 @@ use std::sync::Arc;
 use self::drops::BucketDrops;
 use self::exact_founding::GroupFounder;
 use self::kind::BucketKinds;
+pub use self::properties::EditTerms;
 use self::quotas::Quotas;
+pub use self::used_names::UsedNameRounds;
 use crate::cluster::{Cluster, Register};
 use crate::coordinator::Coordinator;
 use crate::exact::Exact;

@@ -27,15 +27,23 @@ use starling_types::{
 const BUILD_PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
+/// The options of a change of a bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EditTerms {
+    /// The patch's indexes, if given, replace all existing ones.
+    pub is_whole: bool,
+    /// Nodes that don't respond need not confirm that the bucket is empty.
+    pub accepts_loss: bool,
+}
+
 impl Buckets {
-    /// Changes a bucket's properties; `None` resets all to their defaults. With `is_whole`, the patch's indexes, if
-    /// given, replace all existing ones. Waits a few seconds for new indexes to be built. The returned flag is true if
-    /// work continues in the background.
+    /// Changes a bucket's properties; `None` resets all to their defaults. Waits a few seconds for new indexes to be
+    /// built. The returned flag is true if work continues in the background.
     pub async fn edit(
         &self,
         bucket: Bucket,
         patch: Option<BucketPatch>,
-        is_whole: bool,
+        EditTerms { is_whole, accepts_loss }: EditTerms,
     ) -> Result<(BucketView, bool), TopologyError> {
         let until = Instant::now() + BUILD_PATIENCE;
         let mut change = match patch.as_ref().map(|patch| &patch.indexes) {
@@ -55,7 +63,8 @@ impl Buckets {
             change.failed = failed.map(|index| index.id).collect();
         }
         let sites = self.sharing.check_list(&bucket, patch.as_ref()).await?;
-        let (mut view, moves) = self.decide(bucket.clone(), patch, &change, sites.as_ref()).await?;
+        let (mut view, moves) =
+            self.decide(bucket.clone(), patch, &change, sites.as_ref(), accepts_loss).await?;
         view.used_bytes = self.view(&bucket).ok().and_then(|it| it.used_bytes);
         if before.is_empty() && view.indexes.is_empty() {
             return Ok((view, moves));
@@ -80,6 +89,7 @@ impl Buckets {
         patch: Option<BucketPatch>,
         indexes: &IndexChange,
         sites: Option<&SiteListChange>,
+        accepts_loss: bool,
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
@@ -97,7 +107,7 @@ impl Buckets {
         }
         let was_exact = layout.state.features.exact(&bucket).is_some();
         indexes.applied(&layout.state, &bucket, is_exact.unwrap_or(was_exact))?;
-        self.kinds.change(&bucket, group_by, is_exact, has_documents).await?;
+        self.kinds.change(&bucket, group_by, is_exact, has_documents, accepts_loss).await?;
         if let Some(revision) = min_revision {
             self.raise_revisions(&bucket, revision).await?;
         }
@@ -202,7 +212,7 @@ fn change_of(
     }
     let present = state.buckets.get(bucket);
     let ttl = match patch {
-        Some(patch) => patch.ttl.unwrap_or_else(|| state.features.ttls().get(bucket).copied()),
+        Some(patch) => patch.ttl.unwrap_or_else(|| state.features.ttl(bucket)),
         None => None,
     };
     let change = |own| Change { buckets: [(bucket.clone(), own)].into(), ..Change::default() };

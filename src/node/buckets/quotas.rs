@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use crate::coordinator::census::share_out;
@@ -22,6 +24,15 @@ const SUM_EVERY: Duration = Duration::from_secs(10);
 
 /// The retry delay after some bucket's size could not be computed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The delay before a new quota's bucket is added up. The other nodes measure it meanwhile.
+const MEASURED_AFTER: Duration = Duration::from_millis(100);
+
+/// How many buckets are added up before other tasks get their turn, and how many groups are asked at once.
+const AT_ONCE: usize = 64;
+
+/// Each request names all buckets, so only this many are under way at once.
+const NODES_AT_ONCE: usize = 16;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,7 +55,7 @@ impl Quotas {
             .runtime
             .metrics
             .register_samples(move || quotas.upgrade().map(|it| it.samples()).unwrap_or_default());
-        self.parts.runtime.run(QuotaUpkeep { quotas: Arc::clone(self), seen: None, next: None });
+        self.parts.runtime.run(QuotaUpkeep::new(self));
     }
 
     /// The last computed size of a bucket with a quota.
@@ -60,16 +71,18 @@ impl Quotas {
     }
 
     /// Tells a node the sizes of buckets in some of this node's vnodes.
-    pub fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
+    pub async fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
         let CoreParts { runtime, layout, replica, .. } = &self.parts;
         layout.serving_at(at)?;
         if vnodes.iter().any(|vnode| replica.vnodes.is_incomplete(*vnode)) {
             return Err(Refusal::Incomplete);
         }
-        let now_ms = runtime.shared_ms();
-        Ok(Answer::Sizes(
-            buckets.iter().map(|bucket| replica.sizes.sum(bucket, vnodes, now_ms)).collect(),
-        ))
+        let (vnodes, mut sizes) = (vnodes.iter().copied().collect(), Vec::new());
+        for some in buckets.chunks(AT_ONCE) {
+            sizes.extend(replica.sizes.sums(some, &vnodes, runtime.shared_ms()));
+            yield_now().await;
+        }
+        Ok(Answer::Sizes(sizes))
     }
 
     fn samples(&self) -> Vec<Sample> {
@@ -85,12 +98,12 @@ impl Quotas {
         layout.state.features.quotas().filter_map(sample).collect()
     }
 
-    /// The sizes of all buckets with quotas. Omits a bucket if its size in any partition is unknown.
-    async fn sum_all(&self, layout: &Layout) -> BucketSizes {
+    /// The sizes of buckets with quotas. Omits a bucket if its size in any partition is unknown.
+    async fn sum_all(&self, layout: &Arc<Layout>, buckets: &BTreeSet<Bucket>) -> BucketSizes {
         let state = &layout.state;
         let (mut tables, mut groups) =
             (BTreeMap::<ReplicationFactor, Vec<Bucket>>::new(), Vec::new());
-        for (bucket, _) in state.features.quotas() {
+        for bucket in buckets {
             match state.features.exact(bucket) {
                 Some(_) => groups.push(async {
                     Some((bucket.clone(), self.exact.group_view(bucket).await?.bytes))
@@ -98,70 +111,120 @@ impl Quotas {
                 None => tables.entry(state.factor_of(bucket)).or_default().push(bucket.clone()),
             }
         }
-        let tables = tables.into_iter().map(|(table, buckets)| {
+        let tables = tables.into_iter().map(|(table, buckets)| async move {
             let vnodes = state.partitions.iter().map(|partition| VnodeId { table, partition });
-            self.sum(layout, buckets, vnodes.collect(), BTreeSet::new())
+            let sums = self.sum(layout, &buckets, vnodes.collect(), BTreeSet::new()).await;
+            buckets.into_iter().zip(sums).filter_map(|(bucket, sum)| Some((bucket, sum?)))
         });
-        let (ordinary, exact) = tokio::join!(biased; join_all(tables), join_all(groups));
+        let groups = stream::iter(groups).buffered(AT_ONCE).collect::<Vec<_>>();
+        let (ordinary, exact) = tokio::join!(biased; join_all(tables), groups);
         ordinary.into_iter().flatten().chain(exact.into_iter().flatten()).collect()
     }
 
-    /// The total sizes of buckets across `vnodes`, without asking the nodes in `failed`. Omits a bucket if its size in
-    /// any of the vnodes is unknown.
+    /// The total size of each bucket across `vnodes`, without asking the nodes in `failed`. `None` if the bucket's size
+    /// in any of the vnodes is unknown.
     async fn sum(
         &self,
-        layout: &Layout,
-        buckets: Vec<Bucket>,
+        layout: &Arc<Layout>,
+        buckets: &[Bucket],
         vnodes: Vec<VnodeId>,
         failed: BTreeSet<NodeId>,
-    ) -> BucketSizes {
-        let Ok(shares) = share_out(layout, vnodes, &failed) else { return BucketSizes::new() };
-        let mut parts =
-            join_all(shares.iter().map(|(id, vnodes)| self.ask(layout, id, &buckets, vnodes)))
-                .await;
-        for ((id, vnodes), part) in shares.into_iter().zip(&mut parts) {
-            let lacking: Vec<Bucket> =
-                buckets.iter().filter(|it| !part.contains_key(it)).cloned().collect();
+    ) -> Vec<Option<u64>> {
+        let Ok(shares) = share_out(layout, vnodes, &failed) else {
+            return vec![None; buckets.len()];
+        };
+        let asked = shares.into_iter().map(|(id, vnodes)| async move {
+            (self.ask(layout, &id, buckets, &vnodes).await, id, vnodes)
+        });
+        let parts: Vec<_> = stream::iter(asked).buffered(NODES_AT_ONCE).collect().await;
+        let mut totals = vec![Some(0); buckets.len()];
+        for (mut part, id, vnodes) in parts {
+            let is_lacking = |at: &usize| part[*at].is_none() && totals[*at].is_some();
+            let lacking: Vec<usize> = (0..buckets.len()).filter(is_lacking).collect();
             if !lacking.is_empty() {
+                let names: Vec<Bucket> = lacking.iter().map(|at| buckets[*at].clone()).collect();
                 let failed = failed.iter().cloned().chain([id]).collect();
-                let mut others = Box::pin(self.sum(layout, lacking, vnodes, failed)).await;
-                part.append(&mut others);
+                let others = Box::pin(self.sum(layout, &names, vnodes, failed)).await;
+                lacking.into_iter().zip(others).for_each(|(at, size)| part[at] = size);
             }
-            if part.is_empty() {
-                break;
+            for (total, size) in totals.iter_mut().zip(part) {
+                *total = total.zip(size).map(|(total, size)| total + size);
             }
         }
-        let total =
-            |bucket: &Bucket| parts.iter().map(|part| part.get(bucket)).sum::<Option<u64>>();
-        buckets.iter().filter_map(|bucket| Some((bucket.clone(), total(bucket)?))).collect()
+        totals
     }
 
     async fn ask(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         id: &NodeId,
         buckets: &[Bucket],
         vnodes: &[VnodeId],
-    ) -> BucketSizes {
+    ) -> Vec<Option<u64>> {
         let (request, deadline) =
             (Request::Sizes(buckets.to_vec(), vnodes.to_vec()), Instant::now() + ASK_TIMEOUT);
-        let Some(peer) = layout.peer(id) else { return BucketSizes::new() };
-        match self.parts.peers.call_until_stop(&layout.stamp, peer, request, deadline).await {
-            Ok(Answer::Sizes(sizes)) => buckets
-                .iter()
-                .zip(sizes)
-                .filter_map(|(it, size)| Some((it.clone(), size?)))
-                .collect(),
-            _ => BucketSizes::new(),
+        if let Some(peer) = layout.peer(id)
+            && let Ok(Answer::Sizes(sizes)) =
+                self.parts.peers.call_in_ring(layout, peer, &request, deadline).await
+            && sizes.len() == buckets.len()
+        {
+            return sizes;
         }
+        vec![None; buckets.len()]
     }
 }
 
 struct QuotaUpkeep {
     quotas: Arc<Quotas>,
-    seen: Option<StateStamp>,
-    /// `None` while no bucket has a quota.
-    next: Option<Instant>,
+    seen: Option<Arc<Layout>>,
+    /// The buckets that have changed, or whose last sum has failed.
+    pending: BTreeSet<Bucket>,
+    /// When `pending` is added up, at the earliest.
+    pending_at: Instant,
+    /// When all buckets are added up.
+    all_at: Instant,
+}
+
+impl QuotaUpkeep {
+    fn new(quotas: &Arc<Quotas>) -> Self {
+        let (quotas, now) = (Arc::clone(quotas), Instant::now());
+        Self { quotas, seen: None, pending: BTreeSet::new(), pending_at: now, all_at: now }
+    }
+
+    /// Notes the quotas that a layout has changed.
+    fn follow(&mut self, layout: &Arc<Layout>) {
+        let before = self.seen.replace(Arc::clone(layout)).map(|before| before.stamped());
+        let mut gone = Vec::new();
+        for bucket in layout.changed_buckets(before.as_ref()).iter() {
+            if layout.state.features.quota(bucket).is_none() {
+                self.pending.remove(bucket);
+                gone.extend(self.quotas.used_bytes(bucket).map(|_| bucket.clone()));
+                continue;
+            }
+            if self.pending.is_empty() {
+                self.pending_at = self.pending_at.max(Instant::now() + MEASURED_AFTER);
+            }
+            self.pending.insert(bucket.clone());
+        }
+        if !gone.is_empty() {
+            self.update(|used| used.retain(|bucket, _| gone.binary_search(bucket).is_err()));
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut BucketSizes)) {
+        let mut used = BucketSizes::clone(&self.quotas.used.load());
+        change(&mut used);
+        self.quotas.used.store(Arc::new(used));
+    }
+
+    /// When the next sum is due. `None` while no bucket has a quota.
+    fn next(&self) -> Option<Instant> {
+        let pending = (!self.pending.is_empty()).then_some(self.pending_at);
+        pending
+            .into_iter()
+            .chain((!self.quotas.used.load().is_empty()).then_some(self.all_at))
+            .min()
+    }
 }
 
 impl Recurring for QuotaUpkeep {
@@ -169,31 +232,32 @@ impl Recurring for QuotaUpkeep {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
+        let (seen, next) = (self.seen.as_ref().map(|seen| seen.stamp), self.next());
         tokio::select! {
             biased;
-            () = self.quotas.parts.layout.present.wait_for(|present| *present != self.seen) => {}
-            () = sleep_until(self.next.unwrap_or_else(Instant::now)), if self.next.is_some() => {}
+            () = self.quotas.parts.layout.present.wait_for(|present| *present != seen) => {}
+            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
         }
     }
 
     async fn round(&mut self, _: &Report) -> RoundOutcome {
         let Some(layout) = self.quotas.parts.layout.get() else { return RoundOutcome::Done };
-        (self.seen, self.next) = (Some(layout.stamp), Some(Instant::now() + SUM_EVERY));
-        let CoreParts { runtime, replica, .. } = &self.quotas.parts;
-        replica.sizes.drop_expired(runtime.shared_ms());
-        let mut sums = self.quotas.sum_all(&layout).await;
-        let mut outcome = RoundOutcome::Done;
-        for (bucket, _) in layout.state.features.quotas() {
-            if !sums.contains_key(bucket) {
-                sums.extend(self.quotas.used_bytes(bucket).map(|last| (bucket.clone(), last)));
-                outcome = RoundOutcome::Waiting(format!(
-                    "the size of bucket {bucket} in every partition"
-                ));
-                self.next = Some(Instant::now() + RETRY_AFTER);
-            }
+        self.follow(&layout);
+        let now = Instant::now();
+        if self.next().is_none_or(|next| now < next) {
+            return RoundOutcome::Done;
         }
-        self.next.take_if(|_| layout.state.features.quotas().next().is_none());
-        self.quotas.used.store(Arc::new(sums));
-        outcome
+        if now >= self.all_at {
+            self.pending =
+                layout.state.features.quotas().map(|(bucket, _)| bucket.clone()).collect();
+            self.all_at = now + SUM_EVERY;
+        }
+        let mut sums = self.quotas.sum_all(&layout, &self.pending).await;
+        self.pending.retain(|bucket| !sums.contains_key(bucket));
+        self.pending_at = Instant::now() + RETRY_AFTER;
+        self.update(|used| used.append(&mut sums));
+        self.pending.first().map_or(RoundOutcome::Done, |bucket| {
+            RoundOutcome::Waiting(format!("the size of bucket {bucket} in every partition"))
+        })
     }
 }

@@ -53,6 +53,14 @@ impl Buckets {
         Ok(named.into_iter().map(view).collect())
     }
 
+    /// Whether [`Self::named`] may return more than `count` buckets.
+    pub fn names_more_than(&self, count: usize) -> bool {
+        self.layout.serving().is_ok_and(|layout| {
+            let set = self.runtime.settings.buckets.keys();
+            set.chain(layout.state.buckets_with_properties()).nth(count).is_some()
+        })
+    }
+
     /// The buckets that hold keys.
     pub async fn census(&self) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
         let layout = self.layout.serving()?;
@@ -105,7 +113,7 @@ pub(super) fn view_of(
     let settings = if documents { of_documents(settings) } else { settings };
     let BucketSettings { r, w, resolve, sloppy } = if exact { of_exact } else { settings };
     let group_by = features.separator(bucket).cloned().map(String::from);
-    let ttl = features.ttls().get(bucket).copied();
+    let ttl = features.ttl(bucket);
     let changes = features.feed(bucket).is_some();
     BucketView {
         n,

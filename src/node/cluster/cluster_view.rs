@@ -117,7 +117,7 @@ impl Topology {
             let view = self.node_view(&layout, node, NodeRole::Joining, layout.peer(&node.id));
             nodes.insert((node.id.clone(), 1), view);
         }
-        for candidate in self.transitions.candidates() {
+        for candidate in self.candidates.all().into_values() {
             let joiner = &candidate.joiner;
             if !state.lists(&joiner.id, joiner.incarnation) {
                 nodes.insert((joiner.id.clone(), 2), candidate_view(&candidate));

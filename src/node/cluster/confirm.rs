@@ -11,9 +11,8 @@ use super::Register;
 use super::register::ProposeError;
 use crate::layout::Peer;
 use crate::operation::TopologyError;
-use crate::peers::calls::Outgoing;
-use starling_peer::messages::{Answer, Request};
-use starling_protocol::cluster::{ChangeError, ClusterState, Features, edited};
+use crate::peers::calls::StateOrder;
+use starling_protocol::cluster::{ChangeError, ClusterState, Features, StampedState, edited};
 use starling_types::NodeId;
 
 /// How long a live node may take to adopt an update. A crashed node is known to be down by then.
@@ -54,6 +53,11 @@ impl Register {
     /// Waits until every other live node has adopted `state` or a later one.
     pub async fn confirm(&self, state: &ClusterState) -> Unconfirmed {
         let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
+        let state =
+            &match (layout.state.recovery, layout.state.epoch) >= (state.recovery, state.epoch) {
+                true => layout.stamped(),
+                false => StampedState::new(state.clone()),
+            };
         let deadline = Instant::now() + CONFIRM_WITHIN;
         let sends = layout.others().map(|peer| async move {
             let has_confirmed = self.send_state(peer, state, deadline).await;
@@ -63,16 +67,15 @@ impl Register {
     }
 
     /// Resends a state to a node until the node has adopted it, or is known to be down.
-    async fn send_state(&self, peer: &Peer, state: &ClusterState, deadline: Instant) -> bool {
+    async fn send_state(&self, peer: &Peer, state: &StampedState, deadline: Instant) -> bool {
         loop {
             let now = Instant::now();
-            let learn = Request::Learn(Box::new(state.clone()));
-            let outgoing = Outgoing::control(learn, deadline.min(now + SEND_TIMEOUT));
-            match self.peers.call_address(&peer.address(), outgoing).await {
-                Ok(Answer::Learnt) => return true,
-                _ if !peer.is_up() => return true,
-                _ if now + SEND_AGAIN >= deadline => return false,
-                _ => sleep(SEND_AGAIN).await,
+            let until = deadline.min(now + SEND_TIMEOUT);
+            match self.peers.tell(&peer.address(), state, StateOrder::Learn, until).await {
+                true => return true,
+                false if !peer.is_up() => return true,
+                false if now + SEND_AGAIN >= deadline => return false,
+                false => sleep(SEND_AGAIN).await,
             }
         }
     }

@@ -24,7 +24,7 @@
 //! An update of a record checks its epoch while it holds the key's lock. The gate can't close while such a lock is
 //! held, so no epoch can begin between the check and the commit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::cluster::recovery::Recoveries;
 use crate::disk::Disk;
-use crate::disk::directory::Directory;
+use crate::disk::states::KeptState;
 use crate::greeting::own_past::OwnPast;
 use crate::layout::CurrentLayout;
 use crate::layout::{Layout, LayoutError};
@@ -47,9 +47,13 @@ use crate::transfer::Transfer;
 use crate::transfer::roles::RolesError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
-use starling_protocol::cluster::{ClusterState, Standing, StateStamp};
+use starling_protocol::cluster::{ClusterState, StampedState, Standing, StateDelta, StateStamp};
 use starling_storage::BoxFuture;
 use starling_storage::CommitError;
+use starling_types::DELTAS_SINCE;
+
+/// How many states [`Epochs::recent`] holds.
+const RECENT_STATES: usize = 2;
 
 pub struct Epochs {
     runtime: Arc<Runtime>,
@@ -59,8 +63,12 @@ pub struct Epochs {
     peers: Arc<Peers>,
     transfer: Arc<Transfer>,
     past: Arc<OwnPast>,
-    /// Identifies the last cluster state written to disk. The lock serializes those writes.
-    pub kept: tokio::sync::Mutex<Option<StateStamp>>,
+    /// The last cluster state written to disk. The lock serializes those writes.
+    pub kept: tokio::sync::Mutex<KeptState>,
+    /// The last states that were proposed here or built from deltas. One state arrives up to three times.
+    recent: Mutex<VecDeque<StampedState>>,
+    /// Held while a state is fetched because of gossip.
+    fetching: Arc<tokio::sync::Mutex<()>>,
     /// The newest state that this node has received while it has no layout.
     offered: Mutex<Option<ClusterState>>,
     /// Notified when such a state arrives.
@@ -101,6 +109,8 @@ impl Epochs {
             past: Arc::clone(past),
             recoveries,
             kept: tokio::sync::Mutex::default(),
+            recent: Mutex::default(),
+            fetching: Arc::default(),
             offered: Mutex::default(),
             is_offered: Notify::new(),
         }
@@ -116,8 +126,35 @@ impl Epochs {
     pub fn is_between_recoveries(&self, present: &StateStamp) -> bool {
         // A held lock means that an update is running. The peer will ask again in that case.
         let is_pending = self.recoveries.try_lock().is_ok_and(|known| known.is_pending(present));
-        let kept = self.kept.try_lock().ok().and_then(|kept| *kept);
+        let kept = self.kept.try_lock().ok().and_then(|kept| kept.stamp);
         is_pending || kept.is_some_and(|kept| kept.recovery > present.recovery)
+    }
+
+    /// Keeps a state at hand, so that its delta need not be applied.
+    pub(super) fn remember(&self, state: &StampedState) {
+        let mut recent = self.recent.lock();
+        recent.push_front(state.clone());
+        recent.truncate(RECENT_STATES);
+    }
+
+    /// The result of a delta; `None` if this node lacks its base. The result need not be decided.
+    pub fn resolve(&self, delta: &StateDelta) -> Option<StampedState> {
+        let layout = self.layout.get()?;
+        let known = |stamp: StateStamp| match layout.stamp == stamp {
+            true => Some(layout.stamped()),
+            false => self.recent.lock().iter().find(|it| it.stamp == stamp).cloned(),
+        };
+        known(delta.result)
+            .or_else(|| delta.apply(&known(delta.base)?).inspect(|it| self.remember(it)))
+    }
+
+    /// Sends the cluster state to a node that asks. `known` is that node's state, if it takes a delta.
+    pub fn answer_state(&self, known: Option<&StateStamp>) -> Reply {
+        let layout = self.layout.get().ok_or(Refusal::NotServing)?;
+        if self.is_between_recoveries(&layout.stamp) {
+            return Err(Refusal::NotServing);
+        }
+        Ok(state_answer(&layout, known))
     }
 
     fn offer(&self, state: ClusterState) {
@@ -133,16 +170,16 @@ impl Epochs {
 impl Epochs {
     /// Adopts a state if it is later than the current one. It must be the decided state of its epoch. Runs to
     /// completion even if the caller is cancelled, so that memory never refers to data dropped on disk.
-    pub(super) async fn adopt(self: &Arc<Self>, state: ClusterState) -> Result<(), AdoptError> {
+    pub(super) async fn adopt(self: &Arc<Self>, state: StampedState) -> Result<(), AdoptError> {
         let epochs = Arc::clone(self);
         let adopted = self.runtime.tasks.spawn(async move { epochs.go_on_to(state).await });
         adopted.await.unwrap_or(Err(AdoptError::CutOff))
     }
 
-    async fn go_on_to(self: &Arc<Self>, state: ClusterState) -> Result<(), AdoptError> {
+    async fn go_on_to(self: &Arc<Self>, state: StampedState) -> Result<(), AdoptError> {
         let mut kept = self.kept.lock().await;
         let present = self.layout.get().expect("the layout is set before a later state is adopted");
-        let stamp = state.stamp();
+        let stamp = state.stamp;
         match present.stamp.standing_of(&stamp) {
             Standing::Ahead => {}
             Standing::Same | Standing::Behind => return Ok(()),
@@ -171,6 +208,7 @@ impl Epochs {
         };
         if *self.runtime.phase.borrow() == Phase::Serving
             && self.replica.lacks_a_drop(&layout.state)
+            && !self.replica.skips_drop(&present, &layout.state).await?
         {
             self.past.end_for_drop();
             return Ok(());
@@ -182,10 +220,13 @@ impl Epochs {
         let gate = self.replica.locks.close_gate().await;
         self.transfer.work_out_roles(&layout, found, Some(&present)).await?;
         let replica = &self.replica;
-        replica.past_roots.keep(&layout, &replica.vnodes, &replica.trees);
+        let is_new_ring = !layout.has_ring_of(&present);
+        replica.past_roots.keep(&layout, is_new_ring, &replica.vnodes, &replica.trees);
         self.peers.starts.follow(&layout);
         self.layout.set(Arc::clone(&layout));
-        self.peers.refuse_revoked(&layout.state);
+        if !layout.state.features.has_revoked_like(&present.state.features) {
+            self.peers.refuse_revoked(&layout.state);
+        }
         drop(gate);
         tracing::info!(
             epoch = %stamp.epoch,
@@ -198,29 +239,15 @@ impl Epochs {
         Ok(())
     }
 
-    /// Puts a decided state on disk, unless it is the last one stored.
-    async fn persist(
-        &self,
-        kept: &mut Option<StateStamp>,
-        state: &ClusterState,
-    ) -> Result<(), CommitError> {
-        let stamp = Some(state.stamp());
-        if *kept == stamp {
-            return Ok(());
-        }
-        // If the write fails, either state may be on disk.
-        *kept = None;
-        let persisted = Directory::new(&*self.disk.store).adopt(state).await;
-        persisted.inspect_err(|_| self.disk.check())?;
-        *kept = stamp;
-        Ok(())
+    async fn persist(&self, kept: &mut KeptState, state: &StampedState) -> Result<(), CommitError> {
+        self.disk.directory().keep_state(kept, state).await.inspect_err(|_| self.disk.check())
     }
 
     /// Stores a decided state without adopting it. After a crash, this node starts with the stored state.
-    pub async fn answer_keep(self: &Arc<Self>, state: &ClusterState) -> Reply {
+    pub async fn answer_keep(self: &Arc<Self>, state: &StampedState) -> Reply {
         let mut kept = self.kept.lock().await;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        let stamp = state.stamp();
+        let stamp = state.stamp;
         if *self.runtime.phase.borrow() != Phase::Serving
             || layout.stamp.standing_of(&stamp) != Standing::Ahead
             || self.recoveries.lock().await.overrule(&stamp)
@@ -232,9 +259,9 @@ impl Epochs {
     }
 
     /// Adopts a state that a peer sends.
-    pub async fn answer_learn(self: &Arc<Self>, state: ClusterState) -> Reply {
+    pub async fn answer_learn(self: &Arc<Self>, state: StampedState) -> Reply {
         if self.layout.get().is_none() {
-            self.offer(state);
+            self.offer(Arc::unwrap_or_clone(state.state));
             return Err(Refusal::NotServing);
         }
         match self.adopt(state).await {
@@ -247,6 +274,15 @@ impl Epochs {
                 Err(Refusal::StoreFailed)
             }
         }
+    }
+
+    /// Adopts the result of a delta that a peer sends.
+    pub async fn answer_learn_delta(self: &Arc<Self>, delta: &StateDelta) -> Reply {
+        let standing = self.layout.get().map(|layout| layout.stamp.standing_of(&delta.result));
+        if matches!(standing, Some(Standing::Same | Standing::Behind)) {
+            return Ok(Answer::Learnt);
+        }
+        self.answer_learn(self.resolve(delta).ok_or(Refusal::Unlearnt)?).await
     }
 
     /// Handles a later state from an unknown node, which may be a new member. The sender is not trusted, so this
@@ -275,14 +311,44 @@ impl Epochs {
             _ => return,
         }
         let Ok(address) = PeerAddress::new(address) else { return };
+        // Many peers announce a new state at about the same time.
+        let Ok(fetching) = Arc::clone(&self.fetching).try_lock_owned() else { return };
         let epochs = Arc::clone(self);
         let at = layout.stamp;
         self.runtime.tasks.spawn_untracked(async move {
+            let _fetching = fetching;
             let deadline = Instant::now() + crate::greeting::GREET_TIMEOUT;
             if !epochs.layout.is_past(&at) && *epochs.runtime.phase.borrow() == Phase::Serving {
                 epochs.learn_from(address, deadline).await;
             }
         });
+    }
+}
+
+impl Epochs {
+    /// Fetches a peer's state; `None` if the peer has this node's, or does not respond.
+    async fn fetch(&self, address: &PeerAddress, deadline: Instant) -> Option<StampedState> {
+        let ask = |request| self.peers.call_address(address, Outgoing::control(request, deadline));
+        let known = self.layout.get().filter(|it| it.state.features.level() >= DELTAS_SINCE);
+        let request = known.map_or(Request::State, |it| Request::StateAfter(Box::new(it.stamp)));
+        let answer = match ask(request).await.ok()? {
+            Answer::Delta(delta) => match self.resolve(&*delta?) {
+                Some(state) => return Some(state),
+                None => ask(Request::State).await.ok()?,
+            },
+            answer => answer,
+        };
+        let Answer::State(state) = answer else { return None };
+        Some(StampedState::new(*state))
+    }
+}
+
+/// The shortest response that gives a layout's state to a node that has the state `known`.
+pub(super) fn state_answer(layout: &Layout, known: Option<&StateStamp>) -> Answer {
+    match layout.stamped().delta.filter(|delta| Some(&delta.base) == known) {
+        _ if Some(&layout.stamp) == known => Answer::Delta(None),
+        Some(delta) => Answer::Delta(Some(Box::new(StateDelta::clone(&delta)))),
+        None => Answer::State(Box::new(ClusterState::clone(&layout.state))),
     }
 }
 
@@ -293,9 +359,8 @@ impl Learn for Epochs {
         deadline: Instant,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let ask = Outgoing::control(Request::State, deadline);
-            if let Ok(Answer::State(state)) = self.peers.call_address(&address, ask).await
-                && let Err(error) = self.adopt(*state).await
+            if let Some(state) = self.fetch(&address, deadline).await
+                && let Err(error) = self.adopt(state).await
             {
                 tracing::error!(%address, %error, "a peer's cluster state could not be adopted");
             }

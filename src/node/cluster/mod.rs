@@ -1,11 +1,14 @@
 //! The cluster state: how the nodes decide it, and how it changes.
 //!
 //! - `register` decides the next state, `epochs` adopts it, and `confirm` waits until all live nodes have.
-//! - `transitions` completes transitions of the ring, and `upgrades` raises the feature level.
+//! - `beginning` begins transitions of the ring, `transitions` completes them, and `candidates` knows who wants to join.
+//! - `upgrades` raises the feature level.
 //! - `recovery` recovers from the loss of a majority.
 //! - `topology`, `cluster_view` and `sites` serve operators.
 //! - `startup` builds on all of these. Nothing else here uses it.
 
+mod beginning;
+mod candidates;
 mod cluster_view;
 mod confirm;
 mod epochs;
@@ -29,11 +32,12 @@ use crate::runtime::Runtime;
 use crate::transfer::Transfer;
 use starling_protocol::cluster::register::Acceptor;
 
+pub use self::candidates::Candidates;
 pub use self::confirm::Unconfirmed;
 pub use self::epochs::Epochs;
 pub use self::recovery::RECOVERING;
 pub use self::register::ProposeError;
-pub use self::transitions::{Transitions, is_first_voter};
+pub use self::transitions::Transitions;
 pub use self::upgrades::Upgrades;
 
 /// Decides the next state with the other voters.
@@ -46,6 +50,8 @@ pub struct Register {
     greetings: Arc<Greetings>,
     /// This node's part in deciding the next state; read from disk when it is first needed.
     acceptor: tokio::sync::Mutex<Option<Acceptor>>,
+    /// Lines up this node's proposals.
+    proposing: tokio::sync::Mutex<()>,
 }
 
 /// Lets the survivors go on after a majority was lost.
@@ -66,6 +72,7 @@ pub struct Topology {
     register: Arc<Register>,
     recovery: Arc<ForcedRecovery>,
     transitions: Arc<Transitions>,
+    candidates: Arc<Candidates>,
     upgrades: Arc<Upgrades>,
 }
 
@@ -74,6 +81,7 @@ pub struct Cluster {
     pub register: Arc<Register>,
     pub recovery: Arc<ForcedRecovery>,
     pub transitions: Arc<Transitions>,
+    pub candidates: Arc<Candidates>,
     pub upgrades: Arc<Upgrades>,
     pub topology: Arc<Topology>,
 }
@@ -97,6 +105,7 @@ impl Cluster {
             epochs: Arc::clone(&epochs),
             greetings: Arc::clone(greetings),
             acceptor: tokio::sync::Mutex::default(),
+            proposing: tokio::sync::Mutex::default(),
         });
         let recovery = Arc::new(ForcedRecovery {
             runtime: Arc::clone(runtime),
@@ -106,6 +115,7 @@ impl Cluster {
             epochs: Arc::clone(&epochs),
         });
         let transitions = Arc::new(Transitions::new(parts, &register, exact));
+        let candidates = Arc::new(Candidates::new(&transitions));
         let upgrades = Arc::new(Upgrades::new(parts, &register));
         let topology = Arc::new(Topology {
             runtime: Arc::clone(runtime),
@@ -115,8 +125,9 @@ impl Cluster {
             register: Arc::clone(&register),
             recovery: Arc::clone(&recovery),
             transitions: Arc::clone(&transitions),
+            candidates: Arc::clone(&candidates),
             upgrades: Arc::clone(&upgrades),
         });
-        Self { epochs, register, recovery, transitions, upgrades, topology }
+        Self { epochs, register, recovery, transitions, candidates, upgrades, topology }
     }
 }

@@ -29,7 +29,9 @@ use crate::peers::calls::{Outgoing, PeerFailure};
 use crate::runtime::Phase;
 use crate::runtime::opened::Opened;
 use starling_peer::messages::{Answer, Recovery, Refusal, Reply, Request};
-use starling_protocol::cluster::{ClusterNode, ClusterState, Role, Standing, StateStamp};
+use starling_protocol::cluster::{
+    ClusterNode, ClusterState, Role, StampedState, Standing, StateStamp,
+};
 use starling_types::NodeId;
 
 /// The reason for not serving during a recovery.
@@ -124,7 +126,7 @@ impl ForcedRecovery {
     ) -> Result<ClusterState, RecoverError> {
         let layout = self.layout.get().ok_or(RecoverError::NotHere)?;
         let pending = self.epochs.recoveries.lock().await.pending.clone();
-        let state = pending.as_ref().map_or(&layout.state, |pending| &pending.state);
+        let state = pending.as_ref().map_or(&*layout.state, |pending| &pending.state);
         self.check_names(state, survivors, lost)?;
         if self.is_refuted(state, pending.is_some()).await {
             return Err(RecoverError::HasMajority);
@@ -305,10 +307,8 @@ impl ForcedRecovery {
         if !is_waiting && matches!(*self.runtime.phase.borrow(), Phase::Starting(_)) {
             return Err("it is starting; retry once it has started".into());
         }
-        *on_disk = None;
-        let kept = Directory::new(&*self.disk.store).keep_recovery(&recovery).await;
+        let kept = self.disk.directory().keep_recovery(&mut on_disk, &recovery).await;
         kept.map_err(|error| error.to_string())?;
-        *on_disk = Some(stamp);
         known.pending = Some(recovery);
         drop((known, on_disk));
         tracing::warn!(recovery = %stamp.recovery, "a forced recovery was begun: waiting for all survivors");
@@ -330,7 +330,7 @@ impl ForcedRecovery {
     pub async fn complete_recovery(self: &Arc<Self>) -> bool {
         let Some(state) = self.confirm_recovery().await else { return false };
         while !self.runtime.phase.borrow().is_over() {
-            match self.epochs.adopt(state.clone()).await {
+            match self.epochs.adopt(StampedState::new(state.clone())).await {
                 Ok(()) => return true,
                 Err(error) => tracing::error!(%error, "a recovered state could not be adopted yet"),
             }
@@ -397,7 +397,7 @@ impl ForcedRecovery {
             }
             if state.recovery > kept.recovery
                 && !state.lists(&own.node, own.incarnation)
-                && let Err(error) = self.epochs.adopt(*state).await
+                && let Err(error) = self.epochs.adopt(StampedState::new(*state)).await
             {
                 tracing::error!(%error, "the other survivors have gone on without this node");
                 return None;

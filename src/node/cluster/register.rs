@@ -8,17 +8,18 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::Register;
-use crate::disk::directory::Directory;
 use crate::layout::{Layout, Peer};
-use crate::peers::calls::{Outgoing, PeerFailure};
+use crate::peers::calls::{PeerFailure, StateOrder};
 use crate::runtime::opened::Behind;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::register::{Acceptor, Ask, Ballot, Proposal, Proposed, Vote};
-use starling_protocol::cluster::{ChangeError, ClusterState, Standing, StateStamp};
+use starling_protocol::cluster::{
+    ChangeError, ClusterState, StampedState, Standing, StateDelta, StateStamp,
+};
 use starling_types::NodeId;
 
 /// The timeout of one request to the voters.
@@ -30,6 +31,9 @@ const KEEP_TIMEOUT: Duration = Duration::from_millis(500);
 /// A proposal is abandoned after this many attempts in a row without a decision. The count restarts when a competing
 /// proposal is decided.
 const ATTEMPTS: u32 = 6;
+
+/// How long a proposal waits for the earlier proposals of this node, which it would otherwise outbid.
+const TURN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an outbid proposer waits before it bids again, at least and at most.
 const BACK_OFF_MS: std::ops::Range<u64> = 50..400;
@@ -51,6 +55,28 @@ pub enum ProposeError {
 impl Register {
     /// Votes. The vote is on disk before it is sent.
     pub async fn answer_vote(self: &Arc<Self>, base: &StateStamp, ask: Ask) -> Reply {
+        self.vote(base, ask, None).await
+    }
+
+    /// Votes on the result of a delta.
+    pub async fn answer_accept_delta(
+        self: &Arc<Self>,
+        base: &StateStamp,
+        ballot: Ballot,
+        delta: &StateDelta,
+    ) -> Reply {
+        self.layout.refuse_stale(base)?;
+        let next = self.epochs.resolve(delta).filter(|_| delta.base == *base);
+        let next = Box::new(ClusterState::clone(&next.ok_or(Refusal::Malformed)?.state));
+        self.vote(base, Ask::Accept(ballot.clone(), next), Some((&ballot, delta))).await
+    }
+
+    async fn vote(
+        &self,
+        base: &StateStamp,
+        ask: Ask,
+        as_delta: Option<(&Ballot, &StateDelta)>,
+    ) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let identity = &self.runtime.opened.identity;
         let is_voter = layout
@@ -66,13 +92,17 @@ impl Register {
             return Err(Refusal::NotServing);
         }
         let mut slot = self.acceptor.lock().await;
-        self.layout.refuse_stale(base)?;
+        let layout = self.layout.get().filter(|it| it.stamp == *base).ok_or(Refusal::StaleEpoch)?;
         let mut acceptor = match slot.take().filter(|acceptor| acceptor.base == *base) {
             Some(acceptor) => acceptor,
-            None => self.kept_acceptor(base).await?,
+            None => self.kept_acceptor(&layout).await?,
         };
-        let vote = acceptor.vote(ask);
-        let kept = Directory::new(&*self.disk.store).keep_register(&acceptor).await;
+        let (vote, directory) = (acceptor.vote(ask), self.disk.directory());
+        let kept = match (&vote, as_delta) {
+            (Vote::Outbid(_), _) => Ok(()),
+            (Vote::Accepted, Some(delta)) => directory.keep_accepted_delta(&acceptor, delta).await,
+            _ => directory.keep_register(&acceptor).await,
+        };
         // After a failed write, the disk is authoritative, so the acceptor is loaded again.
         kept.map_err(|_| {
             self.disk.check();
@@ -82,18 +112,16 @@ impl Register {
         Ok(Answer::Vote(Box::new(vote)))
     }
 
-    async fn kept_acceptor(&self, base: &StateStamp) -> Result<Acceptor, Refusal> {
-        let kept = Directory::new(&*self.disk.store).register().await;
-        let kept = kept.map_err(|_| Refusal::StoreFailed)?;
-        Ok(kept.filter(|acceptor| acceptor.base == *base).unwrap_or_else(|| Acceptor::new(*base)))
+    async fn kept_acceptor(&self, layout: &Layout) -> Result<Acceptor, Refusal> {
+        self.disk.directory().register(&layout.stamped()).await.map_err(|_| Refusal::StoreFailed)
     }
 
     /// The state that this node has accepted for the next epoch.
     pub(super) async fn accepted(&self) -> Option<ClusterState> {
-        let layout = self.layout.get()?;
         let mut slot = self.acceptor.lock().await;
+        let layout = self.layout.get()?;
         if slot.as_ref().is_none_or(|acceptor| acceptor.base != layout.stamp) {
-            *slot = Some(self.kept_acceptor(&layout.stamp).await.ok()?);
+            *slot = Some(self.kept_acceptor(&layout).await.ok()?);
         }
         slot.as_ref().and_then(Acceptor::accepted).cloned()
     }
@@ -103,36 +131,39 @@ impl Register {
     pub async fn propose(
         self: &Arc<Self>,
         derive: impl Fn(&ClusterState) -> Result<ClusterState, ChangeError>,
-    ) -> Result<ClusterState, ProposeError> {
-        let mut round = 1;
+    ) -> Result<Arc<ClusterState>, ProposeError> {
+        let _turn = timeout(TURN_TIMEOUT, self.proposing.lock()).await;
+        let (mut round, mut in_vain) = (1, 0);
         let mut tried = None;
-        let mut in_vain = 0;
         while in_vain < ATTEMPTS {
             in_vain += 1;
             let layout = self.layout.get().expect("only a node in a layout proposes");
             // Another proposer may have completed this node's accepted proposal.
-            if tried.as_ref() == Some(&layout.state) {
-                return Ok(layout.state.clone());
+            if tried == Some(layout.stamp) {
+                return Ok(Arc::clone(&layout.state));
             }
-            let value = derive(&layout.state)?;
-            tried = Some(value.clone());
-            match self.propose_once(&layout, round, value.clone()).await {
+            let value = derive(&layout.state)?.with_lost_names(&layout.state);
+            let value = layout.stamped().followed_by(value);
+            tried = Some(value.stamp);
+            match self.propose_once(&layout, round, &value).await {
                 Ok(decided) => {
-                    let is_mine = *decided == value;
+                    let is_mine = decided.stamp == value.stamp;
                     let register = Arc::clone(self);
-                    let spreading = async move { register.spread(&layout, *decided).await };
+                    let spreading = async move { register.spread(&layout, decided).await };
                     // Spawned, so that it finishes even if the caller is cancelled.
                     if let Err(error) = self.runtime.tasks.spawn(spreading).await {
                         tracing::error!(%error, "a decided state was not sent to all nodes");
                     }
                     if is_mine {
-                        return Ok(value);
+                        return Ok(value.state);
                     }
-                    (round, in_vain) = (1, 0);
+                    in_vain = 0;
                 }
-                Err(_) if self.layout.is_past(&layout.stamp) => (round, in_vain) = (1, 0),
-                Err(highest) => round = highest + 1,
+                Err(_) if self.layout.is_past(&layout.stamp) => in_vain = 0,
+                Err(highest) => round = highest,
             }
+            // The round rises across epochs too, so that a stream of new proposals can't starve an older one.
+            round += 1;
             let spread = BACK_OFF_MS.end - BACK_OFF_MS.start;
             let wait = BACK_OFF_MS.start + self.runtime.random.u64() % spread;
             tokio::time::sleep(Duration::from_millis(wait)).await;
@@ -145,18 +176,19 @@ impl Register {
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         round: u64,
-        value: ClusterState,
-    ) -> Result<Box<ClusterState>, u64> {
+        own: &StampedState,
+    ) -> Result<StampedState, u64> {
         let voters: BTreeSet<NodeId> = layout.state.voters().map(|node| node.id.clone()).collect();
         let (proposer, attempt) = (self.runtime.settings.id.clone(), self.runtime.random.u64());
         let ballot = Ballot { round, proposer, attempt };
-        let mut proposal = Proposal::new(ballot, voters.clone(), value);
-        let mut ask = proposal.prepare();
+        let state = ClusterState::clone(&own.state);
+        let mut proposal = Proposal::new(ballot.clone(), voters.clone(), state);
+        let mut to_accept: Option<StampedState> = None;
         loop {
-            let mut answers: FuturesUnordered<_> = voters
-                .iter()
-                .map(|voter| async { (voter.clone(), self.ask_voter(layout, voter, &ask).await) })
-                .collect();
+            let ask = async |voter: &NodeId| {
+                (voter.clone(), self.ask_voter(layout, voter, &ballot, to_accept.as_ref()).await)
+            };
+            let mut answers: FuturesUnordered<_> = voters.iter().map(ask).collect();
             let mut outcome = Proposed::Waiting;
             while let Some((voter, vote)) = answers.next().await {
                 outcome = match vote {
@@ -168,29 +200,48 @@ impl Register {
                 }
             }
             drop(answers);
-            match outcome {
-                Proposed::Accept(_) => ask = proposal.accept(),
-                Proposed::Decided(state) => return Ok(state),
+            let next = match outcome {
+                Proposed::Accept(state) if *state == *own.state => own.clone(),
+                Proposed::Accept(state) => layout.stamped().followed_by(*state),
+                Proposed::Decided(_) => return to_accept.ok_or(round),
                 Proposed::Lost(highest) => return Err(highest),
                 Proposed::Waiting => return Err(round),
-            }
+            };
+            self.epochs.remember(&next);
+            to_accept = Some(next);
         }
     }
 
+    /// Asks a voter to accept a state. Without one, asks for its promise.
     async fn ask_voter(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         voter: &NodeId,
-        ask: &Ask,
+        ballot: &Ballot,
+        to_accept: Option<&StampedState>,
     ) -> Result<Vote, PeerFailure> {
         let node = layout.state.node(voter).expect("voters are nodes of the state");
         let deadline = Instant::now() + ASK_TIMEOUT;
         let peer = Self::voting_peer(layout, node)?;
-        let request = Request::Vote(Box::new(ask.clone()));
-        match self.peers.call(&layout.stamp, &peer, request, deadline, None).await? {
+        let ask = async |request| match self
+            .peers
+            .call(&layout.stamp, &peer, request, deadline, None)
+            .await?
+        {
             Answer::Vote(vote) => Ok(*vote),
             _ => Err(PeerFailure::WrongAnswer),
+        };
+        let Some(next) = to_accept else {
+            return ask(Request::Vote(Box::new(Ask::Prepare(ballot.clone())))).await;
+        };
+        if let Some(delta) = next.delta.as_deref() {
+            let vote = ask(Request::AcceptDelta(Box::new((ballot.clone(), delta.clone())))).await;
+            if vote != Err(PeerFailure::Refused(Refusal::Malformed)) {
+                return vote;
+            }
         }
+        let whole = Box::new(ClusterState::clone(&next.state));
+        ask(Request::Vote(Box::new(Ask::Accept(ballot.clone(), whole)))).await
     }
 
     /// The peer that votes, if it has the data directory that the state lists.
@@ -202,40 +253,29 @@ impl Register {
         peer.cloned().ok_or(PeerFailure::Refused(Refusal::OtherIncarnation))
     }
 
-    /// Has all nodes adopt a decided state.
-    async fn spread(self: &Arc<Self>, before: &Layout, decided: ClusterState) {
-        self.have_all_keep(before, &decided).await;
-        self.send_to_all(before, &decided);
-        if let Err(error) = self.epochs.adopt(decided).await {
-            tracing::error!(%error, "a decided state could not be adopted");
-        }
-    }
-
-    /// Has all nodes store a decided state, so that they can adopt it at almost the same time. Client requests wait
-    /// while the nodes that they need are in different epochs.
-    async fn have_all_keep(self: &Arc<Self>, before: &Layout, decided: &ClusterState) {
+    /// Has all nodes adopt a decided state. All store it first, so that they can adopt it at almost the same time:
+    /// client requests wait while the nodes that they need are in different epochs.
+    async fn spread(self: &Arc<Self>, before: &Layout, decided: StampedState) {
+        let others = self.others(before, &decided.state);
         let deadline = Instant::now() + KEEP_TIMEOUT;
-        let kept = self.others(before, decided).into_iter().map(|address| async move {
-            let keep = Outgoing::control(Request::Keep(Box::new(decided.clone())), deadline);
-            // A node that misses this saves the state when it adopts it.
-            drop(self.peers.call_address(&address, keep).await);
-        });
-        let (_, kept) = tokio::join!(join_all(kept), self.epochs.answer_keep(decided));
-        if let Err(refusal) = kept {
+        // A node that misses this saves the state when it adopts it. So nobody waits for a node that is down.
+        let down: BTreeSet<_> =
+            before.others().filter(|it| !it.is_up()).map(|it| it.address()).collect();
+        let keep = |address| self.peers.tell(address, &decided, StateOrder::Keep, deadline);
+        let kept = join_all(others.difference(&down).map(keep));
+        if let (_, Err(refusal)) = tokio::join!(kept, self.epochs.answer_keep(&decided)) {
             tracing::debug!(%refusal, "a decided state is not on disk yet");
         }
-    }
-
-    /// Sends a decided state to all nodes of the previous state and of this one.
-    fn send_to_all(self: &Arc<Self>, before: &Layout, decided: &ClusterState) {
-        for address in self.others(before, decided) {
-            let (register, state) = (Arc::clone(self), decided.clone());
+        for address in others {
+            let (peers, decided) = (Arc::clone(&self.peers), decided.clone());
+            // A node that misses this learns the state with the next message.
             self.runtime.tasks.spawn_untracked(async move {
                 let deadline = Instant::now() + ASK_TIMEOUT;
-                let learn = Outgoing::control(Request::Learn(Box::new(state)), deadline);
-                // A node that misses this learns the state with the next message.
-                drop(register.peers.call_address(&address, learn).await);
+                peers.tell(&address, &decided, StateOrder::Learn, deadline).await;
             });
+        }
+        if let Err(error) = self.epochs.adopt(decided).await {
+            tracing::error!(%error, "a decided state could not be adopted");
         }
     }
 

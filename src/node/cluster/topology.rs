@@ -4,23 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::Topology;
+use crate::cluster::beginning::Unfit;
 use crate::cluster::recovery::RecoverError;
 use crate::cluster::register::ProposeError;
-use crate::cluster::transitions::Unfit;
 use crate::layout::Layout;
 use crate::operation::{
     ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
 };
 use crate::view::PlanView;
-use starling_peer::messages::Candidate;
 use starling_protocol::cluster::{Change, ChangeError, Joiner};
-use starling_types::{DROPS_SINCE, NodeId};
+use starling_types::{DROPS_SINCE, NodeId, UNASKED_SINCE};
 
 /// The timeout for a candidate to describe itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a request for `declared_only` waits until all nodes have listed the names that they hold.
+const USED_NAMES_WITHIN: Duration = Duration::from_secs(5);
 
 impl Topology {
     /// Reports the data that a transition would move, without changing anything.
@@ -74,7 +76,8 @@ impl Topology {
     /// Changes the properties of the cluster.
     pub async fn patch_cluster(&self, patch: ClusterPatch) -> Result<(), TopologyError> {
         let Some(is_on) = patch.declared_only else { return Ok(()) };
-        let state = &self.layout.serving()?.state;
+        let layout = self.layout.serving()?;
+        let state = &layout.state;
         if is_on && state.features.level() < DROPS_SINCE {
             return Err(TopologyError::LevelTooLow("a cluster can be declared_only".into()));
         }
@@ -86,7 +89,28 @@ impl Topology {
                 })
                 .await?;
         }
+        if is_on && state.features.level() >= UNASKED_SINCE && layout.others().all(|it| it.is_up())
+        {
+            // From then on, buckets can be set up while nodes are down.
+            let is_listed = |_: &_| {
+                let layout = self.layout.get();
+                layout.is_some_and(|it| {
+                    it.state.features.used_names().is_some_and(|it| it.is_complete)
+                })
+            };
+            drop(timeout(USED_NAMES_WITHIN, self.layout.present.wait_for(is_listed)).await);
+        }
         Ok(())
+    }
+
+    /// Fetches the parts of [`Topology::cluster_view`] that only the first voters know all the time.
+    pub async fn refresh(&self, layout: &Arc<Layout>, within: Duration) {
+        tokio::join!(
+            biased;
+            self.transitions.refresh(layout, within),
+            self.candidates.refresh(layout, within),
+            self.upgrades.refresh(layout, within),
+        );
     }
 
     /// Notes that a complete backup has just ended.
@@ -117,15 +141,11 @@ impl Topology {
     /// Turns a request into a `Change`, by looking up the data directory and address of each joining node.
     pub async fn resolve(
         self: &Arc<Self>,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         request: ChangeRequest,
     ) -> Result<Change, TopologyError> {
-        let candidates: BTreeMap<NodeId, Candidate> = self
-            .transitions
-            .candidates()
-            .into_iter()
-            .map(|candidate| (candidate.joiner.id.clone(), candidate))
-            .collect();
+        self.candidates.refresh(layout, ASK_TIMEOUT).await;
+        let candidates = self.candidates.all();
         let taking_places: BTreeSet<&NodeId> = request.replace.values().collect();
         let (mut join, mut named) = (Vec::new(), BTreeMap::new());
         // Report an existing member as such. The usual error would tell the operator to empty its directory.

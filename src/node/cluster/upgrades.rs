@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Register;
 use super::register::ProposeError;
-use super::transitions::is_first_voter;
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::parts::CoreParts;
@@ -34,7 +33,7 @@ use starling_protocol::bearer::AdminToken;
 use starling_protocol::cluster::{ChangeError, raised, with_admins};
 use starling_types::{FeatureLevel, NodeId};
 
-/// How often nodes are asked what they support while the level could be higher.
+/// How often the first voters ask all nodes what they support, while the level could be higher.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// How long a node has to answer.
@@ -43,8 +42,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new cluster tries to raise its level before it reports ready anyway.
 const SET_UP_WITHIN: Duration = Duration::from_secs(10);
 
-/// The delay between a new cluster's attempts to raise its level.
+/// The delay between a new cluster's attempts to raise its level, for each [`SET_UP_NODES`] of its nodes.
 const SET_UP_EVERY: Duration = Duration::from_millis(50);
+const SET_UP_NODES: u32 = 8;
 
 /// The maximum number of attempts in `finish` while the epoch keeps changing.
 const FINISH_ATTEMPTS: usize = 8;
@@ -172,12 +172,13 @@ impl Upgrades {
     /// Raises the level of a cluster that has just formed. Gives up if a node may need to downgrade, or stays silent
     /// for too long.
     pub async fn set_up(self: &Arc<Self>) {
+        let nodes = self.layout.get().map_or(1, |layout| layout.peers.len()) as u32;
         let attempts = async {
             while let Err(obstacle) = self.go_on().await
                 && !matches!(obstacle, Obstacle::Old(..) | Obstacle::Hold(_))
                 && !self.runtime.phase.borrow().is_over()
             {
-                sleep(SET_UP_EVERY).await;
+                sleep(SET_UP_EVERY * nodes.div_ceil(SET_UP_NODES)).await;
             }
             // On a busy machine, a slow start can look like a pause of the process. The node then refuses forwarded
             // writes for a moment. Two conditional writes could then be checked on different replicas, and both
@@ -186,8 +187,15 @@ impl Upgrades {
                 sleep(SET_UP_EVERY).await;
             }
         };
-        drop(timeout(SET_UP_WITHIN, attempts).await);
+        drop(timeout(SET_UP_WITHIN + SET_UP_EVERY * nodes, attempts).await);
         self.is_setting_up.store(false, Ordering::Relaxed);
+    }
+
+    /// Updates [`Self::view`] for an operator, on a node that does not ask regularly.
+    pub(super) async fn refresh(self: &Arc<Self>, layout: &Arc<Layout>, within: Duration) {
+        if !self.is_done(layout) && !layout.is_among_first_voters() {
+            drop(timeout(within, self.ask_all(layout)).await);
+        }
     }
 
     /// The pending upgrade, as far as this node knows.
@@ -253,11 +261,14 @@ impl Upgrades {
         if self.is_done(&layout) {
             return Ok(());
         }
+        if !layout.is_among_first_voters() {
+            return Err(Obstacle::Decision);
+        }
         let reported = self.ask_all(&layout).await;
         let level = self.next_level(&reported);
         match self.obstacle(&layout, level, &reported) {
             Some(obstacle) => Err(obstacle),
-            None if is_first_voter(&layout) => self.raise(&layout, level).await,
+            None if layout.is_first_voter() => self.raise(&layout, level).await,
             None => Err(Obstacle::Decision),
         }
     }

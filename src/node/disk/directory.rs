@@ -5,94 +5,20 @@
 //! later or a lost write shows in the store's sequence number. At startup, before anything else, one fsynced batch
 //! removes the marker and stores the new boot number.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::opened::{Behind, Boot, Identity, Opened};
 use crate::runtime::seams::Randomness;
-use starling_peer::messages::{PastBoot, Recovery};
-use starling_protocol::cluster::register::{Acceptor, Ballot};
-use starling_protocol::cluster::{ClusterNode, ClusterState, Features, StateStamp};
-use starling_protocol::ring::Table;
+use starling_peer::messages::PastBoot;
+use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{FORMAT, MetaKey};
 use starling_storage::{
     Batch, CommitError, Durability, ReadError, ScanLimit, Space, Store, Syncing, frame,
 };
-use starling_types::{
-    BootNumber, ClusterId, DataIncarnation, Epoch, FeatureLevel, LayoutVersion, NodeId,
-    PartitionCount, RecoveryNumber, Release, ReplicationFactor,
-};
+use starling_types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId, Release};
 
 /// The format of every value here.
-const META_FORMAT: u8 = 1;
-
-/// The format of a [`ClusterState`]. Format 1 was [`FormedState`].
-const STATE_FORMAT: u8 = 2;
-
-/// The format of an [`Acceptor`]. Format 1 was [`EarlierAcceptor`].
-const REGISTER_FORMAT: u8 = 2;
-
-/// The legacy format of an [`Acceptor`], from releases whose ballots had no `attempt` field.
-#[derive(Deserialize)]
-struct EarlierAcceptor {
-    base: StateStamp,
-    promised: Option<EarlierBallot>,
-    accepted: Option<(EarlierBallot, Box<ClusterState>)>,
-}
-
-#[derive(Deserialize)]
-struct EarlierBallot {
-    round: u64,
-    proposer: NodeId,
-}
-
-impl From<EarlierBallot> for Ballot {
-    fn from(EarlierBallot { round, proposer }: EarlierBallot) -> Self {
-        Self { round, proposer, attempt: 0 }
-    }
-}
-
-impl From<EarlierAcceptor> for Acceptor {
-    fn from(EarlierAcceptor { base, promised, accepted }: EarlierAcceptor) -> Self {
-        let accepted = accepted.map(|(ballot, state)| (ballot.into(), state));
-        Self::restored(base, promised.map(Ballot::from), accepted)
-    }
-}
-
-/// The legacy format of the cluster state, from releases that could not change the ring.
-#[derive(Deserialize)]
-struct FormedState {
-    cluster: ClusterId,
-    recovery: RecoveryNumber,
-    epoch: Epoch,
-    layout_version: LayoutVersion,
-    partitions: PartitionCount,
-    replication_factor: ReplicationFactor,
-    nodes: Vec<ClusterNode>,
-    tables: Vec<Table>,
-}
-
-impl From<FormedState> for ClusterState {
-    fn from(formed: FormedState) -> Self {
-        let FormedState { cluster, recovery, epoch, layout_version, .. } = formed;
-        let FormedState { partitions, replication_factor, nodes, tables, .. } = formed;
-        Self {
-            cluster,
-            recovery,
-            epoch,
-            layout_version,
-            partitions,
-            replication_factor,
-            nodes,
-            tables,
-            buckets: BTreeMap::new(),
-            transition: None,
-            former: Vec::new(),
-            features: Features::default(),
-        }
-    }
-}
+pub(super) const META_FORMAT: u8 = 1;
 
 /// How many starts a directory remembers. Peers use this history to recognize the directory.
 pub(super) const HISTORY: usize = 64;
@@ -317,56 +243,6 @@ impl<'a> Directory<'a> {
         self.write(MetaKey::Formation, &cluster).await
     }
 
-    /// Stores the cluster state; fsynced.
-    pub(crate) async fn adopt(self, state: &ClusterState) -> Result<(), CommitError> {
-        self.promise_level(state.features.level()).await?;
-        let mut batch = Batch::default();
-        batch.put(Space::Meta, MetaKey::ClusterState, frame::encode(STATE_FORMAT, state));
-        self.store.commit(batch, Syncing::Always).await
-    }
-
-    pub(super) async fn state(self) -> Result<Option<ClusterState>, DirectoryError> {
-        let Some(stored) = self.store.get(Space::Meta, MetaKey::ClusterState.to_bytes()).await?
-        else {
-            return Ok(None);
-        };
-        if stored.first() == Some(&1) {
-            return Ok(Some(frame::decode::<FormedState>(&stored, 1)?.into()));
-        }
-        Ok(Some(frame::decode(&stored, STATE_FORMAT)?))
-    }
-
-    /// Stores this node's acceptor state for the next epoch; fsynced.
-    pub(crate) async fn keep_register(self, acceptor: &Acceptor) -> Result<(), CommitError> {
-        if let Some(state) = acceptor.accepted() {
-            self.promise_level(state.features.level()).await?;
-        }
-        let mut batch = Batch::default();
-        batch.put(Space::Meta, MetaKey::Register, frame::encode(REGISTER_FORMAT, acceptor));
-        self.store.commit(batch, Syncing::Always).await
-    }
-
-    /// Loads this node's acceptor state.
-    pub(crate) async fn register(self) -> Result<Option<Acceptor>, DirectoryError> {
-        let Some(stored) = self.store.get(Space::Meta, MetaKey::Register.to_bytes()).await? else {
-            return Ok(None);
-        };
-        if stored.first() == Some(&1) {
-            return Ok(Some(frame::decode::<EarlierAcceptor>(&stored, 1)?.into()));
-        }
-        Ok(Some(frame::decode(&stored, REGISTER_FORMAT)?))
-    }
-
-    /// Stores a forced recovery, and its state as the cluster state; fsynced.
-    pub(crate) async fn keep_recovery(self, recovery: &Recovery) -> Result<(), CommitError> {
-        self.promise_level(recovery.state.features.level()).await?;
-        let mut batch = Batch::default();
-        let state = frame::encode(STATE_FORMAT, &recovery.state);
-        batch.put(Space::Meta, MetaKey::ClusterState, state);
-        put(&mut batch, MetaKey::Recovery, recovery);
-        self.store.commit(batch, Syncing::Always).await
-    }
-
     /// Records that all survivors have confirmed the recovery with this state; fsynced.
     pub(crate) async fn confirm_recovery(self, stamp: &StateStamp) -> Result<(), CommitError> {
         let mut batch = Batch::default();
@@ -439,7 +315,7 @@ pub(super) fn put<T: Serialize>(batch: &mut Batch, key: MetaKey, value: &T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use starling_protocol::cluster::register::{Ask, Vote};
+
     use starling_storage::MemoryStore;
 
     #[tokio::test]
@@ -451,30 +327,5 @@ mod tests {
         let error = Directory::new(&store).owner().await.expect_err("it is not known");
         assert!(matches!(error, DirectoryError::NewerPart(u8::MAX)), "{error}");
         assert!(!error.is_damage() && !error.to_string().contains("--rebuild"), "{error}");
-    }
-
-    #[tokio::test]
-    async fn promises_in_the_previous_format_stay_binding() {
-        let base = StateStamp {
-            cluster: ClusterId::new(7),
-            recovery: RecoveryNumber::default(),
-            epoch: Epoch::default(),
-            hash: 9,
-        };
-        let promised = Some((5_u64, NodeId::new("b").expect("valid")));
-        let earlier = (base, promised, None::<((u64, NodeId), ClusterState)>);
-        let store = MemoryStore::new(Durability::Sync);
-        let mut batch = Batch::default();
-        batch.put(Space::Meta, MetaKey::Register, frame::encode(1, &earlier));
-        store.commit(batch, Syncing::Always).await.expect("it is stored");
-        let directory = Directory::new(&store);
-        let mut acceptor = directory.register().await.expect("it is read").expect("it is there");
-        let ballot =
-            |round| Ballot { round, proposer: NodeId::new("b").expect("valid"), attempt: 1 };
-        assert!(matches!(acceptor.vote(Ask::Prepare(ballot(4))), Vote::Outbid(_)));
-        assert!(matches!(acceptor.vote(Ask::Prepare(ballot(5))), Vote::Promised(None)));
-        directory.keep_register(&acceptor).await.expect("it is kept");
-        let kept = directory.register().await.expect("it is read");
-        assert_eq!(kept, Some(acceptor), "and comes back in the present one");
     }
 }

@@ -8,6 +8,7 @@ pub mod releases;
 mod renewal;
 pub mod skipping;
 mod starts;
+pub mod states;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,23 +1,24 @@
 //! Makes a leader append its bucket's index declarations to the log, and build the indexes (correctness, section 16).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Exact;
 use super::running::{MemberEvent, MemberView, RunningMember};
 use super::stored::PAGE_BYTES;
+use super::upkeep::due_buckets;
+use super::{Exact, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{BuildReport, ExactAnswer};
-use starling_protocol::cluster::StateStamp;
 use starling_protocol::exact::{BuildStep, GroupBuild, GroupIndexes, Work};
 use starling_protocol::index::{BuildState, IndexId};
 use starling_storage::{KeyRange, ScanLimit};
-use starling_types::{Key, Order};
+use starling_types::{Bucket, Key, Order};
 
 /// How often the groups are checked. Also the time limit of a round.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -29,10 +30,20 @@ const LOOK_SOON: Duration = Duration::from_millis(50);
 const STEP: ScanLimit = ScanLimit { entries: 256, bytes: PAGE_BYTES };
 
 pub(super) struct IndexRounds {
-    pub exact: Arc<Exact>,
-    /// The cluster state of the last round.
-    pub seen: Option<StateStamp>,
-    pub has_work: bool,
+    exact: Arc<Exact>,
+    /// The layout of the last round.
+    seen: Option<Arc<Layout>>,
+    /// When all groups are checked again.
+    all_at: Instant,
+    /// The buckets that had work left in the last round.
+    unfinished: BTreeSet<Bucket>,
+}
+
+impl IndexRounds {
+    pub fn new(exact: &Arc<Exact>) -> Self {
+        let exact = Arc::clone(exact);
+        Self { exact, seen: None, all_at: Instant::now(), unfinished: BTreeSet::new() }
+    }
 }
 
 impl Recurring for IndexRounds {
@@ -40,28 +51,46 @@ impl Recurring for IndexRounds {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let changed = self.exact.layout.present.wait_for(|present| *present != self.seen);
-        drop(timeout(if self.has_work { LOOK_SOON } else { LOOK_EVERY }, changed).await);
+        let seen = self.seen.as_ref().map(|layout| layout.stamp);
+        let changed = self.exact.layout.present.wait_for(|present| *present != seen);
+        let soon = Instant::now() + if self.unfinished.is_empty() { LOOK_EVERY } else { LOOK_SOON };
+        drop(timeout_at(soon.min(self.all_at), changed).await);
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let (exact, layout) =
             (&self.exact, self.exact.layout.get().expect("a serving node has a layout"));
-        self.seen = Some(layout.stamp);
+        let before =
+            self.seen.replace(Arc::clone(&layout)).filter(|_| Instant::now() < self.all_at);
         let features = &layout.state.features;
-        let rounds =
-            features.exact_buckets().map(async |(bucket, _)| match exact.member(&layout, bucket) {
+        let mut buckets = std::mem::take(&mut self.unfinished);
+        buckets.extend(due_buckets(&layout, before.as_deref()));
+        let has_work = async |bucket: Bucket| {
+            let is_done = match exact.member(&layout, &bucket) {
                 Some(member) => matches!(
                     timeout(LOOK_EVERY, exact.keep_indexes(&layout, &member)).await,
                     Ok(Some(()))
                 ),
                 // The member of a new bucket starts in a moment.
-                None => features.indexes(bucket).is_empty(),
-            });
-        self.has_work = join_all(rounds).await.contains(&false);
-        let states = exact.build_reports(&layout).into_iter().flat_map(|report| report.indexes);
-        let building = states.filter(|(_, state)| matches!(state, BuildState::Building(_)));
-        exact.runtime.metrics.indexes_building(true, building.count());
+                None => {
+                    features.exact(&bucket).is_none()
+                        || features.indexes(&bucket).is_empty()
+                        || !wanted_members(&layout, &bucket).contains(exact.own_disk())
+                }
+            };
+            (!is_done).then_some(bucket)
+        };
+        let has_looked = !buckets.is_empty();
+        self.unfinished =
+            join_all(buckets.into_iter().map(has_work)).await.into_iter().flatten().collect();
+        if before.is_none() {
+            self.all_at = Instant::now() + LOOK_EVERY;
+        }
+        if has_looked || before.is_none() {
+            let states = exact.build_reports(&layout).into_iter().flat_map(|report| report.indexes);
+            let building = states.filter(|(_, state)| matches!(state, BuildState::Building(_)));
+            exact.runtime.metrics.indexes_building(true, building.count());
+        }
         RoundOutcome::Done
     }
 }

@@ -135,7 +135,10 @@ fn wanted_members(layout: &Layout, bucket: &Bucket) -> WantedMembers {
     let voter = |peer: &Arc<Peer>| WantedVoter { disk: disk_of(peer), is_gone: peer.is_gone() };
     let voters: Vec<WantedVoter> = present.iter().map(voter).collect();
     let is_new = |disk: &DiskTag| voters.iter().all(|voter| voter.disk != *disk);
-    WantedMembers { learners: next.iter().map(disk_of).filter(is_new).collect(), voters }
+    WantedMembers {
+        learners: next.iter().filter(|it| !it.is_gone()).map(disk_of).filter(is_new).collect(),
+        voters,
+    }
 }
 
 fn disk_of(peer: &Arc<Peer>) -> DiskTag {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::indexing::IndexRounds;
 use super::running::{MemberEvent, RunningMember};
@@ -15,7 +16,7 @@ use crate::layout::{Layout, Peer};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{ExactAsk, ExactTrouble, MemberReport, Progress};
-use starling_protocol::cluster::{StateStamp, TransitionId};
+use starling_protocol::cluster::TransitionId;
 use starling_protocol::exact::{GroupHealth, GroupSurvey, MemberId};
 use starling_types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
 
@@ -27,7 +28,9 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Starts members as soon as a cluster state names their groups.
 struct SeatRounds {
     exact: Arc<Exact>,
-    seen: Option<StateStamp>,
+    seen: Option<Arc<Layout>>,
+    /// When all groups are looked at again. In between, a new epoch concerns only the buckets that it has changed.
+    all_at: Instant,
     /// Identifies the ring of the last round.
     ring: Option<(RecoveryNumber, LayoutVersion, Option<TransitionId>)>,
 }
@@ -37,19 +40,28 @@ impl Recurring for SeatRounds {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let changed = self.exact.layout.present.wait_for(|present| *present != self.seen);
-        drop(timeout(LOOK_EVERY, changed).await);
+        let seen = self.seen.as_ref().map(|layout| layout.stamp);
+        let changed = self.exact.layout.present.wait_for(|present| *present != seen);
+        drop(timeout_at(self.all_at, changed).await);
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let exact = &self.exact;
         let layout = exact.layout.get().expect("a serving node has a layout");
         let (state, mut outcome) = (&layout.state, RoundOutcome::Done);
-        self.seen = Some(layout.stamp);
-        for (bucket, _) in state.features.exact_buckets() {
+        let before = self.seen.replace(Arc::clone(&layout));
+        let before = before.filter(|it| it.has_ring_of(&layout) && Instant::now() < self.all_at);
+        let buckets = due_buckets(&layout, before.as_deref());
+        for bucket in &buckets {
             if let Err(error) = exact.take_seat(&layout, bucket).await {
                 outcome = RoundOutcome::Failed(format!("bucket {bucket}: {error}"));
             }
+            consume_budget().await;
+        }
+        if before.as_ref().is_some_and(|it| it.state.features.has_groups_of(&state.features))
+            && buckets.is_empty()
+        {
+            return outcome;
         }
         let groups: BTreeSet<GroupId> =
             state.features.exact_buckets().map(|(_, it)| it.id).collect();
@@ -62,11 +74,25 @@ impl Recurring for SeatRounds {
         }
         let ring = (state.recovery, state.layout_version, state.transition_id());
         let is_new_ring = self.ring.replace(ring) != Some(ring);
-        for member in exact.members.lock().values() {
+        if before.is_none() {
+            self.all_at = Instant::now() + LOOK_EVERY;
+        }
+        for member in buckets.iter().filter_map(|bucket| exact.member(&layout, bucket)) {
             member.sources.lock().forget_idle();
             member.notify(if is_new_ring { MemberEvent::Wake } else { MemberEvent::Look });
         }
         outcome
+    }
+}
+
+/// The exact buckets that have changed since an earlier layout; without one, all of them.
+pub(super) fn due_buckets(layout: &Layout, before: Option<&Layout>) -> Vec<Bucket> {
+    let features = &layout.state.features;
+    match before.map(|before| layout.changed_buckets(Some(&before.stamped()))) {
+        Some(changed) => {
+            changed.iter().filter(|it| features.exact(it).is_some()).cloned().collect()
+        }
+        None => features.exact_buckets().map(|(bucket, _)| bucket.clone()).collect(),
     }
 }
 
@@ -103,9 +129,14 @@ impl Recurring for ExactRounds {
 impl Exact {
     /// Runs this node's members until it stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(SeatRounds { exact: Arc::clone(self), seen: None, ring: None });
+        self.runtime.run(SeatRounds {
+            exact: Arc::clone(self),
+            seen: None,
+            all_at: Instant::now(),
+            ring: None,
+        });
         self.runtime.run(ExactRounds(Arc::clone(self)));
-        self.runtime.run(IndexRounds { exact: Arc::clone(self), seen: None, has_work: false });
+        self.runtime.run(IndexRounds::new(self));
     }
 
     /// Asks all nodes for their seats in a bucket's group; `None` if the bucket is not exact.

@@ -270,7 +270,7 @@ impl Greetings {
     fn places_of(&self, node: &NodeId, directory: DataIncarnation) -> BTreeSet<PeerAddress> {
         let layout = self.layout.get();
         let state =
-            layout.as_ref().map(|layout| &layout.state).or(self.runtime.opened.state.as_ref());
+            layout.as_ref().map(|layout| &*layout.state).or(self.runtime.opened.state.as_ref());
         let listed = state.into_iter().flat_map(|state| state.all_nodes());
         let listed = listed.filter(|listed| listed.id == *node && listed.incarnation == directory);
         let listed: Vec<PeerAddress> =

@@ -29,7 +29,7 @@ pub(super) fn check_caller(
         Request::Apply(change) => only_joins(change, id),
         // Membership is checked later for these requests: against the cluster state, or by asking the other nodes.
         request if request.asker() == Asker::Member => true,
-        Request::Learn(_) => true,
+        Request::Learn(_) | Request::LearnDelta(_) => true,
         request => request.asker() == Asker::AnyNode || !is_stranger(layout, caller),
     };
     if *id == envelope.from && may_ask {

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use self::callers::{check_caller, is_stranger};
 use crate::Node;
+use crate::cluster::Cluster;
 use crate::greeting::Greetings;
 use crate::peers::ThisNode;
 use crate::peers::calls::{CallTerms, deadline_of, narrowed};
@@ -25,7 +26,7 @@ use starling_peer::messages::{
     decode_with, encode, encode_with,
 };
 use starling_peer::{Caller, Handler, Lane};
-use starling_protocol::cluster::{Standing, StateStamp};
+use starling_protocol::cluster::{StampedState, Standing, StateStamp};
 use starling_storage::BoxFuture;
 use starling_telemetry::{Scope, Span};
 use starling_types::{NodeId, TraceParent};
@@ -212,9 +213,6 @@ impl Node {
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
                 .await
                 .map(|it| Answer::Exact(Box::new(it))),
-            Request::Sizes(buckets, vnodes) => {
-                self.buckets.quotas.answer(&terms.at, &buckets, &vnodes)
-            }
             rarer => {
                 Box::pin(self.reply_to_rarer(terms.at, rarer, from.clone(), terms.deadline)).await
             }
@@ -244,8 +242,12 @@ impl Node {
         if !self.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
             self.greetings.wait_for_claim(deadline_of(&envelope)).await?;
         }
+        let Cluster { epochs, candidates, .. } = &self.cluster;
         match &envelope.request {
-            Request::Found(offer) => self.first_state.answer_offer(offer).await,
+            Request::Found(offer) => {
+                self.first_state.answer_offer(offer).map(|it| Answer::Offer(Box::new(it)))
+            }
+            Request::FoundWithAll(offer) => self.first_state.answer_offer_with_all(offer),
             Request::Hello(hello) if Greetings::is_question(&envelope) => {
                 self.greetings.answer_question(&envelope, hello).await
             }
@@ -263,17 +265,28 @@ impl Node {
             }
             Request::PurgeNumbers => self.restoration.answer_purge_numbers(),
             Request::Survey(caller) => self.first_state.answer_survey(caller),
-            Request::State => self.first_state.answer_state(),
+            Request::State => epochs.answer_state(None),
+            Request::StateAfter(known) => epochs.answer_state(Some(known)),
             Request::Describe => self.first_state.answer_describe().await,
             Request::Learn(state) if is_stranger(&self.layout, caller) => {
-                self.cluster.epochs.ask_members(&state.stamp(), deadline_of(&envelope)).await
+                epochs.ask_members(&state.stamp(), deadline_of(&envelope)).await
             }
-            Request::Learn(state) => self.cluster.epochs.answer_learn((**state).clone()).await,
-            Request::Keep(state) => self.cluster.epochs.answer_keep(state).await,
-            Request::Join(candidate) => self.cluster.transitions.answer_join((**candidate).clone()),
-            Request::Apply(change) => {
-                self.cluster.transitions.answer_apply((**change).clone()).await
+            Request::LearnDelta(delta) if is_stranger(&self.layout, caller) => {
+                epochs.ask_members(&delta.result, deadline_of(&envelope)).await
             }
+            Request::Learn(state) => {
+                epochs.answer_learn(StampedState::new((**state).clone())).await
+            }
+            Request::LearnDelta(delta) => epochs.answer_learn_delta(delta).await,
+            Request::Keep(state) => epochs.answer_keep(&StampedState::new((**state).clone())).await,
+            Request::KeepDelta(delta) => {
+                epochs.answer_keep(&epochs.resolve(delta).ok_or(Refusal::Unlearnt)?).await
+            }
+            Request::Join(candidate) => candidates.answer_join(candidate, None),
+            Request::Announce(announced) => {
+                candidates.answer_join(&announced.0, Some(&announced.1))
+            }
+            Request::Apply(change) => candidates.answer_apply((**change).clone()).await,
             Request::Recover(recovery) => {
                 self.cluster.recovery.answer_recover((**recovery).clone()).await
             }
@@ -302,6 +315,13 @@ impl Node {
             Request::Witness(seen) => Ok(Answer::Witness(self.changes.answer_witness(seen))),
             Request::AcceptLoss => Ok(Answer::Released(self.accept_loss().await?)),
             Request::Vote(ask) => self.cluster.register.answer_vote(&at, *ask).await,
+            Request::AcceptDelta(asked) => {
+                self.cluster.register.answer_accept_delta(&at, asked.0, &asked.1).await
+            }
+            Request::Candidates => Ok(Answer::Candidates(self.cluster.candidates.announced())),
+            Request::Sizes(buckets, vnodes) => {
+                self.buckets.quotas.answer(&at, &buckets, &vnodes).await
+            }
             Request::Upgrade(ask) => self.cluster.upgrades.answer(ask).await,
             Request::List(ask) => Ok(Answer::Listed(self.replica.list(&at, &ask).await?)),
             Request::Changes(ask) => Ok(Answer::Changes(Box::new(
@@ -350,6 +370,7 @@ impl Node {
             | Request::Lacks { .. }
             | Request::Adopt { .. }
             | Request::SameRoots(_)) => self.transfer.source.answer_receiver(receiver).await,
+            Request::UsedNames(from) => self.replica.answer_used_names(at, from).await,
             Request::Census(vnodes) => self.replica.answer_census(at, vnodes, deadline).await,
             exchange => self.repair.answer_exchange(at, exchange, from, deadline).await,
         }

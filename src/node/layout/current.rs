@@ -1,10 +1,9 @@
 //! This node's current layout, and the checks and settings that requests derive from it.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 
 use crate::layout::{Layout, Place};
 use crate::runtime::instruments::PlantedBug;
@@ -13,7 +12,7 @@ use crate::runtime::{Phase, Runtime};
 use starling_config::{BucketSettings, Secret};
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::{REMEMBERED_MS, Resolve, SessionSeal, TokenKey};
-use starling_protocol::cluster::{BucketProperties, ChangeError, StateStamp};
+use starling_protocol::cluster::{BucketProperties, ChangeError, ClusterState, StateStamp};
 use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
@@ -28,8 +27,6 @@ const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct CurrentLayout {
     runtime: Arc<Runtime>,
     layout: ArcSwapOption<Layout>,
-    /// The `ttl` of each bucket that has one.
-    ttls: ArcSwap<BTreeMap<Bucket, Ttl>>,
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
     token_key: OnceLock<TokenKey>,
@@ -97,7 +94,6 @@ impl CurrentLayout {
         Self {
             runtime: Arc::clone(runtime),
             layout: ArcSwapOption::empty(),
-            ttls: ArcSwap::default(),
             present: Watched::new(None),
             token_key: OnceLock::new(),
             session_seal: OnceLock::new(),
@@ -176,7 +172,7 @@ impl CurrentLayout {
 
     /// The bucket's default `ttl`; `None` if values don't expire by default.
     pub fn ttl_of(&self, bucket: &Bucket) -> Option<Ttl> {
-        self.ttls.load().get(bucket).copied()
+        self.layout.load().as_ref()?.state.features.ttl(bucket)
     }
 
     /// The minimum time for which a bucket's deletions are kept, in ms.
@@ -293,11 +289,40 @@ impl CurrentLayout {
         self.refuse_stale(at) == Err(Refusal::StaleEpoch)
     }
 
+    /// The current layout, if it has the ring of `begun`.
+    ///
+    /// # Errors
+    /// [`Refusal::StaleEpoch`].
+    pub fn with_ring_of(&self, begun: &Layout) -> Result<Arc<Layout>, Refusal> {
+        self.get().filter(|layout| layout.has_ring_of(begun)).ok_or(Refusal::StaleEpoch)
+    }
+
+    /// Whether `state` is the current layout's, and that has the ring of `begun`.
+    pub fn has_ring_in(&self, state: &ClusterState, begun: &Layout) -> bool {
+        self.with_ring_of(begun).is_ok_and(|now| std::ptr::eq(&*now.state, state))
+    }
+
+    /// Runs one step of longer work in the current layout. Repeats the step if it fails and a new epoch has begun, as
+    /// long as the ring is that of `begun`. So new buckets and tokens don't make the work start over.
+    pub async fn in_ring_of<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        begun: &Arc<Layout>,
+        step: impl Fn(Arc<Layout>) -> F,
+    ) -> Result<T, E> {
+        let mut layout = self.with_ring_of(begun).unwrap_or_else(|_| Arc::clone(begun));
+        loop {
+            let outcome = step(Arc::clone(&layout)).await;
+            match self.with_ring_of(begun) {
+                Ok(next) if outcome.is_err() && next.stamp != layout.stamp => layout = next,
+                _ => return outcome,
+            }
+        }
+    }
+
     /// Installs a new layout.
     pub fn set(&self, layout: Arc<Layout>) {
         let stamp = Some(layout.stamp);
         self.runtime.instruments.adopted(&layout.stamp);
-        self.ttls.store(Arc::new(layout.state.features.ttls()));
         self.layout.store(Some(layout));
         self.present.change(|present| std::mem::replace(present, stamp) != stamp);
     }

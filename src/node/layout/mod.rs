@@ -9,26 +9,35 @@
 mod current;
 pub mod latency;
 mod place;
+mod ring;
 
 pub(crate) use self::current::of_documents;
 pub use current::CurrentLayout;
 pub use place::Place;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use smallvec::{SmallVec, smallvec};
 
+use self::ring::OwnRing;
 use crate::layout::latency::Latency;
 use crate::view::NodeState;
 use starling_peer::PeerAddress;
 use starling_protocol::causality::Record;
-use starling_protocol::cluster::{ClusterNode, ClusterState, Role, StateStamp, TransitionPhase};
+use starling_protocol::cluster::{
+    ClusterNode, ClusterState, Features, Role, StampedState, StateDelta, StateStamp,
+    TransitionPhase,
+};
 use starling_protocol::document::memory_for_record;
 use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_protocol::ring::Table;
 use starling_types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
+
+/// The number of [`Layout::first_voters`].
+pub const FIRST_VOTERS: usize = 5;
 
 /// One node of the cluster, as this one sees it.
 #[derive(Debug)]
@@ -52,8 +61,12 @@ pub struct Peer {
 /// The cluster state of one epoch, ready for use.
 #[derive(Debug)]
 pub struct Layout {
-    pub state: ClusterState,
+    pub state: Arc<ClusterState>,
     pub stamp: StateStamp,
+    delta: Option<Arc<StateDelta>>,
+    /// The stamp of this node's previous layout, and the buckets whose features differ from that layout's.
+    changed: Option<(StateStamp, Arc<BTreeSet<Bucket>>)>,
+    ring: Arc<OwnRing>,
     /// All nodes that requests are sent to, in the order of their ids.
     pub peers: Vec<Arc<Peer>>,
     /// This node's index in `peers`.
@@ -171,7 +184,7 @@ impl Layout {
     /// Builds the layout for the node `id` with the data directory `incarnation`. The peers' runtime state carries over
     /// from the previous layout.
     pub fn new(
-        state: ClusterState,
+        StampedState { state, stamp, delta }: StampedState,
         id: &NodeId,
         incarnation: DataIncarnation,
         before: Option<&Self>,
@@ -194,16 +207,58 @@ impl Layout {
         };
         let mut peers: Vec<Arc<Peer>> = state.all_nodes().map(known).collect::<Result<_, _>>()?;
         peers.sort_by(|a, b| a.id.cmp(&b.id));
-        let of = |node: &ClusterNode| {
-            let alive = peers.iter().find(|p| p.id == node.id && p.incarnation == node.incarnation);
-            alive.map_or_else(|| Peer::new(node, true), |peer| Ok(Arc::clone(peer)))
+        let of = |node: &ClusterNode, gone: &[Arc<Peer>]| {
+            let mut found = [&peers[..], gone].into_iter().filter_map(|it| find(it, &node.id));
+            let found = found.find(|peer| peer.incarnation == node.incarnation);
+            found.map_or_else(|| Peer::new(node, true), |peer| Ok(Arc::clone(peer)))
         };
-        let present = state.nodes.iter().map(of).collect::<Result<_, _>>()?;
+        let present = state.nodes.iter().map(|node| of(node, &[]));
+        let present: Vec<Arc<Peer>> = present.collect::<Result<_, _>>()?;
         let after = state.transition.iter().flat_map(|transition| &transition.nodes);
-        let next = after.map(of).collect::<Result<_, _>>()?;
+        let next = after.map(|node| of(node, &present)).collect::<Result<_, _>>()?;
         let me = peers.iter().position(|peer| peer.id == *id);
         let me = me.expect("the state lists this node");
-        Ok(Self { stamp: state.stamp(), peers, me, present, next, state })
+        let changed = before.map(|before| {
+            (before.stamp, Arc::new(state.features.changed_buckets(&before.state.features)))
+        });
+        let ring = OwnRing::of(&state, peers[me].as_ref(), before);
+        Ok(Self { state, stamp, delta, changed, ring, peers, me, present, next })
+    }
+
+    pub fn stamped(&self) -> StampedState {
+        let (state, delta) = (Arc::clone(&self.state), self.delta.clone());
+        StampedState { state, stamp: self.stamp, delta }
+    }
+
+    /// The buckets whose features differ from those in an earlier state. Without one, all buckets that have features.
+    pub fn changed_buckets(&self, before: Option<&StampedState>) -> Arc<BTreeSet<Bucket>> {
+        let features = &self.state.features;
+        Arc::new(match (before, &self.changed) {
+            (Some(before), Some((stamp, changed))) if before.stamp == *stamp => {
+                return Arc::clone(changed);
+            }
+            (Some(before), _) => features.changed_buckets(&before.state.features),
+            (None, _) => features.changed_buckets(&Features::default()),
+        })
+    }
+
+    /// The first voters that are up, in the order of their names. They do the work that involves all nodes, so that
+    /// not every node asks every other.
+    pub fn first_voters(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        // A node that reuses a voter's name with a new data directory is not that voter.
+        let peer_of = |voter: &ClusterNode| {
+            self.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
+        };
+        self.state.voters().filter_map(peer_of).filter(|peer| self.is_up(peer)).take(FIRST_VOTERS)
+    }
+
+    /// Whether this node is the very first of the [`Self::first_voters`], and so should propose.
+    pub fn is_first_voter(&self) -> bool {
+        self.first_voters().next().is_some_and(|first| Arc::ptr_eq(first, self.this()))
+    }
+
+    pub fn is_among_first_voters(&self) -> bool {
+        self.first_voters().any(|voter| Arc::ptr_eq(voter, self.this()))
     }
 
     /// Whether this node may soon be removed: it is leaving and holds nothing, or is joining in a transition that may
@@ -371,47 +426,6 @@ impl Layout {
         sloppy.spares = fallbacks.filter(|peer| !Arc::ptr_eq(peer, mine)).collect();
         sloppy
     }
-
-    /// The vnodes that this node and another one both hold at present, in the order of tables and
-    /// partitions. Both nodes get the same list.
-    pub fn shared_vnodes(&self, other: &NodeId) -> Vec<VnodeId> {
-        let is_present = |id: &NodeId| {
-            self.state.node(id).is_some_and(|node| {
-                self.peer(id).is_some_and(|peer| peer.incarnation == node.incarnation)
-            })
-        };
-        let mine = &self.this().id;
-        if !is_present(mine) || !is_present(other) {
-            return Vec::new();
-        }
-        let of = |table: &Table| {
-            let factor = table.factor();
-            let shared =
-                table.vnodes_of(mine).filter(|partition| table.contains(*partition, other));
-            shared.map(move |partition| VnodeId { table: factor, partition }).collect::<Vec<_>>()
-        };
-        self.state.tables.iter().flat_map(of).collect()
-    }
-
-    /// The present vnodes of this node, over all tables.
-    pub fn own_vnodes(&self) -> Vec<VnodeId> {
-        let mine = self.this();
-        let is_listed =
-            self.state.node(&mine.id).is_some_and(|n| n.incarnation == mine.incarnation);
-        if !is_listed {
-            return Vec::new();
-        }
-        vnodes_in(&self.state.tables, &mine.id)
-    }
-
-    /// The vnodes of this node after the running transition.
-    pub fn next_vnodes(&self) -> Vec<VnodeId> {
-        let Some(transition) = &self.state.transition else { return Vec::new() };
-        let mine = self.this();
-        let is_listed =
-            transition.node(&mine.id).is_some_and(|n| n.incarnation == mine.incarnation);
-        if is_listed { vnodes_in(&transition.tables, &mine.id) } else { Vec::new() }
-    }
 }
 
 fn find<'a>(peers: &'a [Arc<Peer>], id: &NodeId) -> Option<&'a Arc<Peer>> {
@@ -425,15 +439,6 @@ fn row<'a>(
 ) -> impl Iterator<Item = &'a Arc<Peer>> {
     let replicas = table.replicas(vnode.partition);
     replicas.map(|id| find(peers, id).expect("tables name nodes of their own state"))
-}
-
-fn vnodes_in(tables: &[Table], node: &NodeId) -> Vec<VnodeId> {
-    let of = |table: &Table| {
-        let factor = table.factor();
-        let vnode = move |partition| VnodeId { table: factor, partition };
-        table.vnodes_of(node).map(vnode).collect::<Vec<_>>()
-    };
-    tables.iter().flat_map(of).collect()
 }
 
 impl Peer {

@@ -11,10 +11,10 @@ use super::{Overview, ReportedStatus, clocks};
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
-use starling_peer::messages::{Refusal, StartStage, Status};
+use starling_peer::messages::{BuildReport, Refusal, StartStage, Status};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
-use starling_types::{NodeId, Weight};
+use starling_types::{Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
 
 /// Replicas are reported if they were not compared for this long, or for three repair intervals if that is longer.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
@@ -101,10 +101,13 @@ impl Look<'_> {
 
     fn unready_indexes(&self) -> Vec<UnreadyIndex> {
         let (features, mut unready) = (&self.layout.state.features, Vec::new());
-        for (bucket, indexes) in features.indexed() {
-            for index in indexes {
-                let reports = self.statuses().flat_map(|(_, status)| &status.builds);
-                let states = reports.filter_map(|report| report.state_of(index.id));
+        let mut by_bucket: BTreeMap<&Bucket, Vec<&BuildReport>> = BTreeMap::new();
+        for report in self.statuses().flat_map(|(_, status)| &status.builds) {
+            by_bucket.entry(&report.bucket).or_default().push(report);
+        }
+        for (bucket, reports) in by_bucket {
+            for index in features.indexes(bucket) {
+                let states = reports.iter().filter_map(|report| report.state_of(index.id));
                 let state = BuildState::of_nodes(states, features.exact(bucket).is_some());
                 let state = state.filter(|state| *state != BuildState::Built);
                 unready.extend(state.map(|state| UnreadyIndex {
@@ -154,6 +157,7 @@ impl Look<'_> {
             leaving: state.nodes.iter().filter(leaves).map(|node| node.id.clone()).collect(),
             waits_for: waited.filter(|id| self.is_down(id)).collect(),
             is_ending: running.phase == PhaseView::Finish,
+            can_give_up_nodes: state.features.level() >= LOST_SOURCES_SINCE,
             is_comparing: running.phase == PhaseView::Switch,
             partitions_done: running.partitions_done,
             partitions_total: running.partitions_total,
@@ -242,14 +246,16 @@ impl Look<'_> {
 
     fn expiring_tokens(&self, now_ms: u64) -> Vec<ExpiringToken> {
         let tokens = self.layout.state.features.tokens();
+        let mut by_holder: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        tokens
+            .iter()
+            .for_each(|(_, entry)| by_holder.entry(&entry.holder).or_default().push(entry));
         let soon = tokens.iter().filter(|(_, entry)| entry.expires_soon(now_ms));
         soon.map(|(id, entry)| ExpiringToken {
             id,
             name: entry.name(),
             seconds: entry.expires_ms.unwrap_or(now_ms).saturating_sub(now_ms) / 1_000,
-            is_renewed: tokens
-                .iter()
-                .any(|(_, other)| other.holder == entry.holder && other.outlives(entry)),
+            is_renewed: by_holder[&entry.holder].iter().any(|other| other.outlives(entry)),
         })
         .collect()
     }
@@ -298,6 +304,7 @@ impl Overview {
             moved: moved.collect(),
             namesakes,
             given_up: lost.map(|node| node.id.clone()).collect(),
+            lacks_consent: !state.features.is_loss_accepted(),
             copies,
             damaged_keys: look.statuses().map(|(_, it)| it.damaged_keys).max().unwrap_or_default(),
             lost_keys: look.lost_keys(),

@@ -26,24 +26,38 @@ pub(super) fn reported<'a>(
     layout: &'a Layout,
     reported: &'a BTreeMap<NodeId, ReportedStatus>,
 ) -> Vec<ReportedGroup<'a>> {
-    let group = |(bucket, group)| ReportedGroup::new(layout, reported, bucket, group);
+    let mut members: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    let mut troubles: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for (id, ReportedStatus { status, .. }) in reported {
+        for report in &status.members {
+            members.entry((&report.bucket, report.generation)).or_default().insert(id, report);
+        }
+        for (bucket, trouble) in &status.exact {
+            troubles.entry(bucket).or_default().entry(id).or_insert(*trouble);
+        }
+    }
+    let group = |(bucket, group): (&'a Bucket, &ExactGroup)| {
+        let reports = members.remove(&(bucket, group.generation)).unwrap_or_default();
+        ReportedGroup::new(
+            layout,
+            bucket,
+            group,
+            reports,
+            troubles.remove(bucket).unwrap_or_default(),
+        )
+    };
     layout.state.features.exact_buckets().map(group).collect()
 }
 
 impl<'a> ReportedGroup<'a> {
     fn new(
         layout: &'a Layout,
-        reported: &'a BTreeMap<NodeId, ReportedStatus>,
         bucket: &'a Bucket,
         group: &ExactGroup,
+        mut reports: BTreeMap<&'a NodeId, &'a MemberReport>,
+        mut troubles: BTreeMap<&'a NodeId, ExactTrouble>,
     ) -> Self {
         let is_up = |id: &NodeId| layout.peer(id).is_some_and(|peer| layout.is_up(peer));
-        let report_of = |reported: &'a ReportedStatus| {
-            let mut all = reported.status.members.iter();
-            all.find(|it| it.bucket == *bucket && it.generation == group.generation)
-        };
-        let mut reports: BTreeMap<_, _> =
-            reported.iter().filter_map(|(id, reported)| Some((id, report_of(reported)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
         // If no member with data has reported, assume that the ring's replicas are the voters. If the group was
         // recovered from one node's copy and that node is now down, add it too: it may have failed before any other
@@ -61,11 +75,7 @@ impl<'a> ReportedGroup<'a> {
             GroupMembers { voters, ..GroupMembers::default() }
         });
         reports.retain(|id, _| is_up(id));
-        let trouble_of = |reported: &ReportedStatus| {
-            reported.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1)
-        };
-        let up = reported.iter().filter(|(id, _)| is_up(id));
-        let troubles = up.filter_map(|(id, reported)| Some((id, trouble_of(reported)?))).collect();
+        troubles.retain(|id, _| is_up(id));
         Self { layout, bucket, members, reports, troubles }
     }
 

@@ -151,12 +151,12 @@ impl Overview {
 
     async fn ask(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         peer: &Peer,
         deadline: Instant,
     ) -> Option<(NodeId, ReportedStatus)> {
         let asked_ms = self.runtime.clock.wall_ms();
-        let answer = self.peers.call(&layout.stamp, peer, Request::Status, deadline, None).await;
+        let answer = self.peers.call_in_ring(layout, peer, &Request::Status, deadline).await;
         let Ok(Answer::Status(status)) = answer else { return None };
         let (incarnation, at) = (peer.incarnation, Instant::now());
         let call_ms = asked_ms..=self.runtime.clock.wall_ms();

@@ -4,7 +4,7 @@ use super::copies::Lacking;
 use super::facts::Look;
 use super::groups::{self, ReportedGroup};
 use super::verdict::verdict;
-use super::{Overview, ReportedStatus};
+use super::{ASK_TIMEOUT, Overview, ReportedStatus};
 use crate::layout::Layout;
 use crate::view::{
     ClusterView, HintsView, LatencyView, NodeRepairView, NodeRole, NodeView, PairView, RepairView,
@@ -24,7 +24,8 @@ impl Overview {
         &self,
         unready: Option<String>,
     ) -> Result<ClusterView, OperationError> {
-        self.ask_all(&self.layout.serving()?).await;
+        let layout = self.layout.serving()?;
+        tokio::join!(biased; self.ask_all(&layout), self.topology.refresh(&layout, ASK_TIMEOUT));
         let mut view = self.topology.cluster_view()?;
         let layout = self.layout.serving()?;
         let reported = self.all_reported(&layout);

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::layout::Peer;
+use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
 use starling_peer::messages::{
     Answer, Aside, Envelope, EnvelopeRef, Refusal, Reply, Request, Unsayable, decode_with,
     encode_with,
 };
 use starling_peer::{CallError, LONGEST_LOOK_UP, Lane, NotSentReason, PeerAddress, Written};
-use starling_protocol::cluster::{ClusterState, StateStamp};
+use starling_protocol::cluster::{ClusterState, StampedState, StateStamp};
 use starling_protocol::operation::ReplicaOutcome;
 use starling_telemetry::{Scope, Span};
 use starling_types::{DataIncarnation, RequestId, TraceParent};
@@ -37,6 +37,15 @@ pub struct CallTerms {
     pub deadline: Instant,
     /// The client's request, if there is one.
     pub request_id: Option<RequestId>,
+}
+
+/// The action that a node takes with a decided state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateOrder {
+    /// Store it.
+    Keep,
+    /// Store and adopt it.
+    Learn,
 }
 
 /// A request on its way to an address.
@@ -242,14 +251,58 @@ impl Peers {
             return true;
         }
         let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
-        let learn = Request::Learn(Box::new(layout.state.clone()));
-        let answer = self.call_address(&peer.address(), Outgoing::control(learn, deadline)).await;
-        let has_adopted = matches!(answer, Ok(Answer::Learnt));
+        let has_adopted =
+            self.tell(&peer.address(), &layout.stamped(), StateOrder::Learn, deadline).await;
         if has_adopted {
             *sent_state = Some(layout.stamp);
             peer.state_sends.fetch_add(1, Ordering::Relaxed);
         }
         has_adopted
+    }
+
+    /// Sends a decided state to an address: its delta, and the whole state only if the receiver needs it. Returns
+    /// whether the receiver has carried out the order.
+    pub async fn tell(
+        &self,
+        address: &PeerAddress,
+        decided: &StampedState,
+        order: StateOrder,
+        deadline: Instant,
+    ) -> bool {
+        let send = |request| self.call_address(address, Outgoing::control(request, deadline));
+        if let Some(delta) = decided.delta.as_deref().cloned().map(Box::new) {
+            let request = match order {
+                StateOrder::Keep => Request::KeepDelta(delta),
+                StateOrder::Learn => Request::LearnDelta(delta),
+            };
+            match send(request).await {
+                // A node that lags behind gains nothing from storing a state early.
+                Err(PeerFailure::Refused(Refusal::Unlearnt)) if order == StateOrder::Learn => {}
+                answer => return matches!(answer, Ok(Answer::Learnt)),
+            }
+        }
+        let whole = Box::new(ClusterState::clone(&decided.state));
+        let request = match order {
+            StateOrder::Keep => Request::Keep(whole),
+            StateOrder::Learn => Request::Learn(whole),
+        };
+        matches!(send(request).await, Ok(Answer::Learnt))
+    }
+
+    /// Like [`Self::call`], for work that goes on across epochs. See [`CurrentLayout::in_ring_of`].
+    ///
+    /// [`CurrentLayout::in_ring_of`]: crate::layout::CurrentLayout::in_ring_of
+    pub async fn call_in_ring(
+        self: &Arc<Self>,
+        begun: &Arc<Layout>,
+        peer: &Peer,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Answer, PeerFailure> {
+        let call = |layout: Arc<Layout>| async move {
+            self.call_until_stop(&layout.stamp, peer, request.clone(), deadline).await
+        };
+        self.layout.in_ring_of(begun, call).await
     }
 
     /// Adopts the state of a peer that is ahead.

@@ -137,7 +137,8 @@ impl Peers {
         let opened = &self.runtime.opened;
         let renewal = opened.renewal.as_ref().filter(|renewal| renewal.is_copy)?;
         let layout = self.layout.get();
-        if let Some(state) = layout.as_ref().map(|layout| &layout.state).or(opened.state.as_ref()) {
+        if let Some(state) = layout.as_ref().map(|layout| &*layout.state).or(opened.state.as_ref())
+        {
             return Some(state.all_nodes().map(|node| node.id.clone()).collect());
         }
         let old = renewal.folder.as_ref()?.state.all_nodes().map(|node| node.id.clone());

@@ -250,9 +250,11 @@ impl Starts {
 
     /// The data to persist about each peer. Forgets peers that are no longer in the layout.
     pub fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
-        let listed = || layout.state.nodes.iter().chain(layout.state.joining());
+        let listed = layout.state.nodes.iter().chain(layout.state.joining());
+        let mut listed: Vec<DataIncarnation> = listed.map(|node| node.incarnation).collect();
+        listed.sort_unstable();
         let mut known = self.known.lock();
-        known.retain(|incarnation, _| listed().any(|node| node.incarnation == *incarnation));
+        known.retain(|incarnation, _| listed.binary_search(incarnation).is_ok());
         known.values().map(|known| known.note.clone()).collect()
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::layout::{Layout, Peer, Place};
+use crate::layout::{CurrentLayout, Layout, Peer, Place};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::PeerFailure;
@@ -18,7 +18,8 @@ use crate::replica::merge::Records;
 use crate::replica::{HintStore, Replica};
 use starling_peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
 use starling_protocol::cluster::StateStamp;
-use starling_types::{PurgeNumber, VnodeId};
+use starling_storage::Syncing;
+use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// The maximum number of attempts to send records that are refused for an outdated purge number.
 const TRIES: u32 = 3;
@@ -40,13 +41,15 @@ pub enum RecordSource {
 /// Sends records to replicas, and fetches records from them.
 #[derive(Clone)]
 pub struct Reach {
+    layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
     peers: Arc<Peers>,
 }
 
 impl Reach {
     pub fn new(parts: &CoreParts) -> Self {
-        Self { replica: Arc::clone(&parts.replica), peers: Arc::clone(&parts.peers) }
+        let CoreParts { layout, replica, peers, .. } = parts.clone();
+        Self { layout, replica, peers }
     }
 
     /// Has a node merge records into a vnode. Returns the records that the node took. Those that were purged meanwhile
@@ -126,15 +129,38 @@ impl Reach {
         Ok(again)
     }
 
-    /// Asks a node that holds a vnode for some of its data.
-    pub async fn ask_holder(&self, layout: &Layout, peer: &Peer, request: Request) -> Answered {
-        self.peers.call_until_stop(&layout.stamp, peer, request, self.holder_deadline()).await
+    /// Merges records that a holder has sent, in any epoch with the ring of `layout`. Returns each record's outcome.
+    pub async fn take_from_holder(
+        &self,
+        layout: &Arc<Layout>,
+        vnode: VnodeId,
+        records: Records,
+        from: (&NodeId, Syncing),
+    ) -> Vec<Result<(), Refusal>> {
+        let (records, deadline) = (&records, self.holder_deadline());
+        let merge = |layout: Arc<Layout>| async move {
+            let merged =
+                self.replica.merge_all(&layout.stamp, vnode, records.clone(), from, deadline).await;
+            let outcomes: Vec<_> = merged.into_iter().map(|(_, merged)| merged.map(drop)).collect();
+            if outcomes.contains(&Err(Refusal::StaleEpoch)) { Err(outcomes) } else { Ok(outcomes) }
+        };
+        self.layout.in_ring_of(layout, merge).await.unwrap_or_else(|outcomes| outcomes)
+    }
+
+    /// Asks a node that holds a vnode for some of its data, in any epoch with the ring of `layout`.
+    pub async fn ask_holder(
+        &self,
+        layout: &Arc<Layout>,
+        peer: &Peer,
+        request: Request,
+    ) -> Answered {
+        self.peers.call_in_ring(layout, peer, &request, self.holder_deadline()).await
     }
 
     /// Asks a holder whether each of these vnodes has the same root hash there.
     pub async fn same_roots(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         peer: &Peer,
         roots: Vec<(VnodeId, u64)>,
     ) -> Result<Vec<Option<SameRoot>>, PeerFailure> {
@@ -155,7 +181,7 @@ impl Reach {
     /// otherwise, because the purge may have failed before reaching the holder.
     pub async fn must_fetch_again(
         &self,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         peer: &Peer,
         vnode: VnodeId,
         read_under: PurgeNumber,

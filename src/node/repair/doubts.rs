@@ -117,7 +117,7 @@ impl Doubts {
                     tracing::error!("some hints are lost; anti-entropy will repair the replicas");
                 }
                 Space::Meta | Space::Trees | Space::Deletes | Space::Values => {}
-                Space::Changes => self.replica.empty_feeds(&layout).await?,
+                Space::Changes => self.replica.empty_feeds().await?,
                 Space::Index => self.replica.empty_indexes().await?,
                 // The Raft members of exact buckets handle this damage themselves.
                 Space::Exact | Space::Log => {}

@@ -107,7 +107,7 @@ impl Proofs {
         let Some(after) = self.current.get() else { return };
         let mut seen = self.seen.lock();
         let Some(before) = seen.replace(Arc::clone(&after)) else { return };
-        if before.stamp == after.stamp {
+        if before.has_ring_of(&after) && before.peers.len() == after.peers.len() {
             return;
         }
         let now = Instant::now();

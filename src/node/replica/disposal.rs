@@ -73,7 +73,8 @@ impl Disposal {
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
         let keys = places.iter().map(|place| place.key().clone()).collect();
         self.replica.disk.store.warm(Space::Records, keys).await;
-        self.drop_by(ChangeTerms::at(layout.stamp), places).await
+        let drop_all = |layout: Arc<Layout>| self.drop_by(ChangeTerms::at(layout.stamp), places);
+        self.replica.layout.in_ring_of(layout, drop_all).await
     }
 
     async fn drop_by(&self, terms: ChangeTerms, places: &[Place]) -> anyhow::Result<()> {

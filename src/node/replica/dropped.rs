@@ -32,6 +32,24 @@ impl Replica {
             && !self.runtime.instruments.has(PlantedBug::OldCopyKeepsBucket)
     }
 
+    /// Stores the number of the drop that `next` has added, if this node has nothing to remove. That is so if a bucket
+    /// was set up without some other nodes, while it was closed and empty here (correctness, section 10, rule 8).
+    pub async fn skips_drop(
+        self: &Arc<Self>,
+        present: &Layout,
+        next: &ClusterState,
+    ) -> Result<bool, CommitError> {
+        let drops = next.features.drops();
+        let Some(&[bucket]) = drops.since(self.last_drop()).as_deref() else { return Ok(false) };
+        let is_empty = present.state.features.closed().any(|closed| closed == bucket)
+            && !self.sending.has_key_of(bucket)
+            && self.holdings(&present.stamp, bucket).await == Ok(None);
+        if is_empty {
+            self.note_drop(drops.finished()).await?;
+        }
+        Ok(is_empty)
+    }
+
     /// Stores the number of a drop. The fsync also makes the removals before it durable.
     pub async fn note_drop(&self, number: u64) -> Result<(), CommitError> {
         self.disk.directory().note_drop(number).await?;

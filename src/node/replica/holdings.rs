@@ -1,12 +1,13 @@
 //! Finds out whether this node still has data of a bucket, including deleted keys and hints.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::replica::Replica;
 use crate::replica::tree_entry::{Deleted, TreeEntry};
-use starling_peer::messages::{Holdings, Refusal};
+use starling_peer::messages::{Answer, Holdings, Refusal, Reply};
 use starling_protocol::causality::{Liveness, Summary};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{
@@ -21,6 +22,9 @@ pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 /// The search for a live value stops after this many deleted keys. The bucket is not empty either way.
 const MAX_LOOKED_AT: usize = 50_000;
 
+/// One request for used names seeks this often: once for each bucket in each vnode.
+const BUCKETS_AT_ONCE: usize = 1_024;
+
 impl Replica {
     /// Summarizes this node's data of a bucket in the cluster state `at`; `None` if there is none. Checks the whole
     /// disk, including leftovers from an earlier layout.
@@ -29,7 +33,7 @@ impl Replica {
         at: &StateStamp,
         bucket: &Bucket,
     ) -> Result<Option<Holdings>, Refusal> {
-        self.layout.refuse_stale(at)?;
+        let layout = self.layout.get().filter(|it| it.stamp == *at).ok_or(Refusal::StaleEpoch)?;
         let mut held = Holdings::default();
         for range in self.hint_ranges_of(bucket).await? {
             let first = page(&*self.disk.store, Space::Hints, range, ScanLimit::ONE).await?;
@@ -37,9 +41,37 @@ impl Replica {
         }
         held.has_values = self.quarantine.places().iter().any(|it| it.path.bucket == *bucket);
         let has_records = !held.has_values && self.scan_for_values(bucket, &mut held).await?;
-        // The result is invalid if the cluster state changed during the scan.
-        self.layout.refuse_stale(at)?;
+        // The result is invalid if the cluster state changed during the scan. A bucket that is being dropped stays
+        // closed, so only another ring counts then.
+        match layout.state.features.is_dropping(bucket) {
+            true => drop(self.layout.with_ring_of(&layout)?),
+            false => self.layout.refuse_stale(at)?,
+        }
         Ok((has_records || held.has_values || held.has_hints).then_some(held))
+    }
+
+    /// Finds the buckets without properties that have records here, from the key `from` on. The last response also has
+    /// those with damaged keys.
+    pub async fn answer_used_names(&self, at: &StateStamp, from: Bytes) -> Reply {
+        let layout = self.layout.serving_at(at)?;
+        let mut cursor = self.disk.store.cursor(Space::Records, KeyRange::all().resume_at(from));
+        let mut names = BTreeSet::new();
+        let mut next = None;
+        for _ in 0..BUCKETS_AT_ONCE {
+            let first = cursor.next_entry().await.map_err(|_| Refusal::StoreFailed)?;
+            let Some((key, _)) = first else {
+                names.extend(self.quarantine.places().into_iter().map(|it| it.path.bucket));
+                next = None;
+                break;
+            };
+            let (vnode, path) = parse_record_key(&key).map_err(|_| Refusal::StoreFailed)?;
+            let end = bucket_range(vnode, &path.bucket).end.ok_or(Refusal::StoreFailed)?;
+            cursor.skip_to(end.clone());
+            names.insert(path.bucket);
+            next = Some(end);
+        }
+        names.retain(|bucket| !layout.state.has_properties(bucket));
+        Ok(Answer::UsedNames(names.into_iter().collect(), next))
     }
 
     /// The ranges that may contain hints of a bucket: one for each target and vnode with any hints on disk.

@@ -27,6 +27,7 @@ pub mod tree_entry;
 pub mod trees;
 pub mod turns;
 pub mod uncompared;
+mod vnode_walk;
 pub mod vnodes;
 
 pub use disposal::{Disposal, former_of_this};
@@ -38,9 +39,11 @@ pub use quarantine::LostRecord;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
-use crate::layout::{CurrentLayout, Place};
+use crate::layout::{CurrentLayout, Layout, Place};
 use crate::replica::feed::Feeds;
 use crate::replica::feed::waiters::KeyWaiters;
 use crate::replica::hints::Hints;
@@ -59,7 +62,7 @@ use crate::runtime::due::RefillDue;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::{Context, Record};
-use starling_protocol::cluster::StateStamp;
+use starling_protocol::cluster::{StampedState, StateStamp};
 use starling_storage::ReadError;
 use starling_types::VnodeId;
 
@@ -91,6 +94,8 @@ pub struct Replica {
     /// An actor was retired in memory only, so this run must not be recorded as a clean shutdown.
     pub is_tainted: AtomicBool,
     last_drop: AtomicU64,
+    /// The state of the last [`Self::register_buckets`].
+    registered: Mutex<Option<StampedState>>,
 }
 
 impl Replica {
@@ -118,10 +123,22 @@ impl Replica {
             uncompared: Arc::default(),
             is_tainted: AtomicBool::new(false),
             last_drop: AtomicU64::new(directory.last_drop().await?),
+            registered: Mutex::default(),
             runtime: Arc::clone(runtime),
             layout: Arc::clone(layout),
             disk: Arc::clone(disk),
         })
+    }
+
+    /// Registers the feeds and indexes of a layout, before any of them gets a row. The caller must block all record
+    /// changes.
+    pub fn register_buckets(&self, layout: &Layout) {
+        let before = self.registered.lock().replace(layout.stamped());
+        let (now, old) = (&layout.state.features, before.as_ref().map(|it| &it.state.features));
+        for bucket in layout.changed_buckets(before.as_ref()).iter() {
+            self.feeds.register(bucket, now, old);
+            self.indexes.register(bucket, now, old);
+        }
     }
 
     /// Retires a vnode's actor in memory. Also rules out a clean shutdown, so that the next start retires the actor

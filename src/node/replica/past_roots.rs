@@ -17,7 +17,7 @@ use crate::replica::trees::Trees;
 use crate::replica::vnodes::Vnodes;
 use starling_types::VnodeId;
 
-/// The number of epochs for which roots are kept. A former holder that was down for more epochs has to compare its keys
+/// The number of rings for which roots are kept. A former holder that was down for more of them has to compare its keys
 /// instead of its root.
 const MAX_REMEMBERED: usize = 4;
 
@@ -33,9 +33,9 @@ struct EpochRoots {
 }
 
 impl PastRoots {
-    /// Records the roots of the vnodes that have former holders, and forgets the others. The caller must block all
-    /// record changes with `close_gate`.
-    pub fn keep(&self, layout: &Layout, vnodes: &Vnodes, trees: &Trees) {
+    /// In a new ring, records the roots of the vnodes that have former holders. Forgets the other vnodes. The caller
+    /// must block all record changes with `close_gate`.
+    pub fn keep(&self, layout: &Layout, is_new_ring: bool, vnodes: &Vnodes, trees: &Trees) {
         let shared: BTreeSet<VnodeId> = match layout.state.former.is_empty() {
             true => BTreeSet::new(),
             false => {
@@ -49,7 +49,7 @@ impl PastRoots {
             *kept = EpochRoots { findings, roots: BTreeMap::new() };
         }
         kept.roots.retain(|vnode, _| shared.contains(vnode));
-        for vnode in shared {
+        for vnode in shared.into_iter().filter(|_| is_new_ring) {
             if let Some(root) = trees.known_root(vnode) {
                 let roots = kept.roots.entry(vnode).or_default();
                 roots.truncate(MAX_REMEMBERED - 1);

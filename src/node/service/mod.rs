@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 pub use self::backup::ExactMembership;
 use crate::Node;
+use crate::buckets::EditTerms;
 use crate::memory::Memory;
 use crate::operation::{
     Atomic, AtomicAnswer, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
@@ -315,6 +316,10 @@ impl Service for Arc<Node> {
         self.buckets.named()
     }
 
+    fn has_more_buckets_than(&self, count: usize) -> bool {
+        self.buckets.names_more_than(count)
+    }
+
     fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
         Box::pin(self.buckets.census())
     }
@@ -344,7 +349,11 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         change: Option<BucketChange>,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.buckets.edit(bucket, change.map(BucketPatch::from), true))
+        Box::pin(self.buckets.edit(
+            bucket,
+            change.map(BucketPatch::from),
+            EditTerms { is_whole: true, accepts_loss: false },
+        ))
     }
 
     fn patch_bucket(
@@ -352,7 +361,16 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.buckets.edit(bucket, Some(patch), false))
+        Box::pin(self.buckets.edit(bucket, Some(patch), EditTerms::default()))
+    }
+
+    fn set_up_bucket(
+        &self,
+        bucket: Bucket,
+        patch: BucketPatch,
+        is_whole: bool,
+    ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
+        Box::pin(self.buckets.edit(bucket, Some(patch), EditTerms { is_whole, accepts_loss: true }))
     }
 
     fn drop_bucket(&self, bucket: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {

@@ -14,7 +14,6 @@ use super::puller::Puller;
 use crate::layout::Layout;
 use crate::links::NoticedRollback;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use starling_protocol::cluster::StateStamp;
 use starling_protocol::pull::PullId;
 use starling_types::{NodeId, SITE_HISTORY_SINCE};
 
@@ -25,7 +24,7 @@ const HEAL_EVERY: usize = 3;
 
 pub(super) struct SiteUpkeep {
     sharing: Arc<Sharing>,
-    seen: Option<StateStamp>,
+    seen: Option<Arc<Layout>>,
     has_pulls: bool,
     /// How often this task has run while the cluster had pulls.
     rounds: usize,
@@ -38,9 +37,15 @@ impl Recurring for SiteUpkeep {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
+        let current = &self.sharing.parts.layout;
+        let is_changed = |_: &_| {
+            let both =
+                self.seen.as_ref().and_then(|seen| Some((seen, current.with_ring_of(seen).ok()?)));
+            both.is_none_or(|(seen, now)| !now.state.features.has_sites_of(&seen.state.features))
+        };
         tokio::select! {
             biased;
-            () = self.sharing.parts.layout.present.wait_for(|present| *present != self.seen) => {}
+            () = current.present.wait_for(is_changed) => {}
             () = sleep(ROUND_EVERY), if self.has_pulls => {}
         }
     }
@@ -50,7 +55,7 @@ impl Recurring for SiteUpkeep {
         let Some(layout) = sharing.parts.layout.get() else { return RoundOutcome::Done };
         let pulls: BTreeSet<PullId> =
             sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
-        (self.seen, self.has_pulls) = (Some(layout.stamp), !pulls.is_empty());
+        (self.seen, self.has_pulls) = (Some(Arc::clone(&layout)), !pulls.is_empty());
         let notes = &sharing.links.notes;
         notes.retain(&pulls);
         if !self.has_pulls {

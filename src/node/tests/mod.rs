@@ -2,6 +2,7 @@
 //! network faults and paused time. Single parts have their own tests.
 
 mod aborts;
+mod absent_nodes;
 mod access;
 mod any;
 mod batches;
@@ -18,12 +19,14 @@ mod exact;
 mod expiry;
 mod faults;
 mod founders;
+mod growing;
 mod handoff;
 mod holds;
 mod indexes;
 mod key_groups;
 mod late_handler;
 mod lists;
+mod many_buckets;
 mod meeting;
 mod memory;
 mod moves;
@@ -45,3 +48,8 @@ mod strangers;
 mod topology;
 mod upgrades;
 mod world;
+
+/// The first state of a new cluster of one node.
+pub(crate) async fn formed_state() -> starling_protocol::cluster::StampedState {
+    starling_protocol::cluster::StampedState::new(world::World::new(1).started().await.state(1))
+}

@@ -474,12 +474,15 @@ async fn a_repair_waits_for_a_replica_without_fetching_from_the_others_again() {
         let mut batch = Batch::default();
         batch.delete(Space::Records, Place::new(vnode, key.clone()).key().clone());
         world.member(1).store.commit(batch, Syncing::Always).await.expect("it takes writes");
-        tokio::time::sleep(Duration::from_secs(20)).await;
-        assert!(world.stored(1, &key).is_none());
-        // A new cluster state causes another fetch, because the replicas may have changed.
         let bucket = Bucket::new(if away == 2 { "one" } else { "two" }).expect("valid");
         let change = BucketChange { r: Some(Level::One), ..BucketChange::default() };
         node.change_bucket(bucket, Some(change)).await.expect("a majority is up");
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(world.stored(1, &key).is_none());
+        // A transition causes another fetch, because the replicas may have changed.
+        let weight = [(id(1), starling_types::Weight::new(away as f64).expect("valid"))].into();
+        let change = crate::operation::ChangeRequest { weight, ..Default::default() };
+        world.change(1, change).await.expect("a majority is up");
         world.within(10, "it is fetched again", |world| world.stored(1, &key).is_some()).await;
         world.start(&[away]).await;
         let is_whole = |world: &World| !world.member(1).node.replica.vnodes.is_incomplete(vnode);

@@ -12,7 +12,7 @@ use crate::operation::{BucketChange, ChangeRequest, JoinRequest, Service, Topolo
 use crate::replica::tree_entry::encode_digest;
 use crate::replica::trees::Trees;
 use starling_peer::messages::{Answer, Carried, Recovery, Refusal};
-use starling_protocol::cluster::{Change, ClusterState, TransitionPhase};
+use starling_protocol::cluster::{Change, ClusterState, StampedState, TransitionPhase};
 use starling_storage::schema::{parse_tree_key, record_key};
 use starling_storage::{Cached, Space, Store, Syncing};
 use starling_types::{Bucket, KeyPath, Level, PurgeNumber, ReplicationFactor, Weight};
@@ -121,10 +121,11 @@ async fn a_decided_state_is_stored_before_it_is_adopted() {
     let mut world = World::new(3).started().await;
     let present = world.state(1);
     let decided = next_after(&present);
-    let kept = world.member(1).node.cluster.epochs.answer_keep(&decided).await;
+    let kept =
+        world.member(1).node.cluster.epochs.answer_keep(&StampedState::new(decided.clone())).await;
     assert!(matches!(kept, Ok(Answer::Learnt)));
     assert_eq!(world.state(1).epoch, present.epoch);
-    let again = world.member(1).node.cluster.epochs.answer_keep(&present).await;
+    let again = world.member(1).node.cluster.epochs.answer_keep(&StampedState::new(present)).await;
     assert!(again.is_err(), "only a later one");
     world.crash(1);
     world.start(&[1]).await;
@@ -137,7 +138,7 @@ async fn a_decided_state_is_stored_before_it_is_adopted() {
 async fn a_stored_recovery_is_not_undone_by_an_earlier_state() {
     let mut world = World::new(3).started().await;
     let present = world.state(1);
-    let late = next_after(&present);
+    let late = StampedState::new(next_after(&present));
     world.crash(2);
     world.crash(3);
     let recovery =

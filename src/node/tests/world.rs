@@ -193,7 +193,7 @@ impl World {
 
     /// The cluster state that a node works with.
     pub(super) fn state(&self, i: usize) -> ClusterState {
-        self.members[&i].node.layout.get().expect("it has one").state.clone()
+        self.members[&i].node.cluster_state().expect("it has one")
     }
 
     /// Begins a transition through a node.

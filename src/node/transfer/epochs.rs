@@ -1,17 +1,15 @@
-//! Runs work once in each epoch, and retries it until it is finished.
+//! Runs work once in each ring, and retries it until it is finished.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::layout::CurrentLayout;
+use crate::layout::{CurrentLayout, Layout};
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use crate::runtime::watched::Watched;
-use starling_protocol::cluster::StateStamp;
 
 /// How soon work that could not be finished is tried again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// Work that runs in each epoch.
+/// Work that runs in each ring.
 pub(super) trait EpochWork: Send + Sync + 'static {
     /// The name that operators see.
     const NAME: &'static str;
@@ -23,16 +21,20 @@ pub(super) trait EpochWork: Send + Sync + 'static {
 /// Runs an `EpochWork` as a recurring background task.
 pub(super) struct EpochRounds<W> {
     work: Arc<W>,
-    present: Watched<Option<StateStamp>>,
-    /// The epoch of the last round; `None` before the first.
-    seen: Option<Option<StateStamp>>,
+    layout: Arc<CurrentLayout>,
+    /// The layout of the last round; `None` before the first.
+    seen: Option<Arc<Layout>>,
     is_unfinished: bool,
 }
 
 impl<W> EpochRounds<W> {
-    pub(super) fn new(work: &Arc<W>, layout: &CurrentLayout) -> Self {
-        let present = layout.present.clone();
-        Self { work: Arc::clone(work), present, seen: None, is_unfinished: false }
+    pub(super) fn new(work: &Arc<W>, layout: &Arc<CurrentLayout>) -> Self {
+        Self {
+            work: Arc::clone(work),
+            layout: Arc::clone(layout),
+            seen: None,
+            is_unfinished: false,
+        }
     }
 }
 
@@ -41,14 +43,14 @@ impl<W: EpochWork> Recurring for EpochRounds<W> {
     const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
-        if let Some(seen) = self.seen {
-            let changed = self.present.wait_for(|present| *present != seen);
+        if let Some(seen) = &self.seen {
+            let changed = self.layout.present.wait_for(|_| self.layout.with_ring_of(seen).is_err());
             match self.is_unfinished {
                 true => drop(tokio::time::timeout(AGAIN_AFTER, changed).await),
                 false => changed.await,
             }
         }
-        self.seen = Some(*self.present.borrow());
+        self.seen = self.layout.get();
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {

@@ -4,7 +4,7 @@
 //! the vnode's actor and data in one batch. The partition is not purged until the former holder has reported that drop.
 //!
 //! Nothing has to be sent if the vnode's hash tree root on this node equals its root on every current replica, either
-//! now or when this epoch began (`past_roots`). Other vnodes are compared key by key: a write during the change of
+//! now or when this ring began (`past_roots`). Other vnodes are compared key by key: a write during the change of
 //! epochs may have reached one node and not another.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,12 +24,11 @@ use crate::transfer::Handover;
 use crate::transfer::epochs::{EpochRounds, EpochWork};
 use crate::transfer::source::RECORD_BYTES;
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
-use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
 
-/// How many vnodes are dropped in one batch. If the epoch changes before the drop, all vnodes of the batch have to be
+/// How many vnodes are dropped in one batch. If the ring changes before the drop, all vnodes of the batch have to be
 /// compared again.
 const DROPPED_TOGETHER: usize = 64;
 
@@ -80,7 +79,9 @@ impl Handover {
             report.at(format!("{} of {} vnodes", number * DROPPED_TOGETHER, former.len()));
             let mut brought = Vec::new();
             for (vnode, bucket) in chunk {
-                if self.runtime.phase.borrow().is_over() || self.layout.is_past(&layout.stamp) {
+                if self.runtime.phase.borrow().is_over()
+                    || self.layout.with_ring_of(&layout).is_err()
+                {
                     return Some(next());
                 }
                 let release = match bucket {
@@ -99,17 +100,21 @@ impl Handover {
             }
         }
         if open.is_none() {
-            self.note_released(layout.stamp);
+            *self.released.lock() = Some(layout);
         }
         open
     }
 
     /// Drops vnodes permanently. Returns whether it succeeded.
-    async fn drop_in_foreground(self: &Arc<Self>, layout: &Layout, vnodes: Vec<VnodeId>) -> bool {
-        let (release, at) = (Arc::clone(self), layout.stamp);
+    async fn drop_in_foreground(
+        self: &Arc<Self>,
+        layout: &Arc<Layout>,
+        vnodes: Vec<VnodeId>,
+    ) -> bool {
+        let (release, at) = (Arc::clone(self), Arc::clone(layout));
         let dropping = async move { release.drop_for_good(&at, &vnodes).await };
         let dropped = self.runtime.tasks.in_foreground(dropping).await;
-        // The drop fails if the epoch has changed, a backup pauses removals, or the disk fails. Disk failures are
+        // The drop fails if the ring has changed, a backup pauses removals, or the disk fails. Disk failures are
         // reported elsewhere.
         dropped
             .inspect_err(|error| {
@@ -120,11 +125,11 @@ impl Handover {
 
     /// Drops vnodes whose records all current replicas have. Fsyncs, because data that is reported as dropped must not
     /// reappear after a crash.
-    async fn drop_for_good(&self, at: &StateStamp, vnodes: &[VnodeId]) -> anyhow::Result<()> {
+    async fn drop_for_good(&self, at: &Layout, vnodes: &[VnodeId]) -> anyhow::Result<()> {
         if !vnodes.is_empty() {
             let _removal = self.replica.holds.removal().context(HELD)?;
             let _gate = self.replica.locks.close_gate().await;
-            self.layout.refuse_stale(at)?;
+            self.layout.with_ring_of(at)?;
             self.disposal.drop_vnodes(vnodes).await?;
             tracing::info!(vnodes = vnodes.len(), "dropped handed-over vnodes");
         }
@@ -324,13 +329,18 @@ impl Handover {
         }
         // The partition is not purged until this node has dropped the vnode, so these records can't predate a purge.
         let (source, deadline) = (RecordSource::Unpurged, self.reach.holder_deadline());
-        self.reach.give(&layout.stamp, (peer, vnode), source, records, deadline).await?;
+        let records = &records;
+        let give = |layout: Arc<Layout>| async move {
+            self.reach.give(&layout.stamp, (peer, vnode), source, records.clone(), deadline).await
+        };
+        self.layout.in_ring_of(layout, give).await?;
         Ok(())
     }
 
     /// Whether this node has dropped all data of earlier layouts.
     pub(super) fn has_released(&self, layout: &Layout) -> bool {
-        former_of_this(layout).is_empty() || self.is_noted(&layout.stamp)
+        former_of_this(layout).is_empty()
+            || self.released.lock().as_ref().is_some_and(|it| it.has_ring_of(layout))
     }
 
     async fn holds_nothing(

@@ -19,12 +19,11 @@ use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
-use crate::layout::{CurrentLayout, Place};
+use crate::layout::{CurrentLayout, Layout, Place};
 use crate::parts::CoreParts;
 use crate::reach::Reach;
 use crate::replica::{Disposal, Replica};
 use crate::runtime::Runtime;
-use starling_protocol::cluster::StateStamp;
 
 use self::incoming::Incoming;
 
@@ -63,8 +62,8 @@ pub struct Handover {
     disposal: Disposal,
     source: Arc<Source>,
     reach: Reach,
-    /// The cluster state in which this node has durably dropped all its former data.
-    released: Mutex<Option<StateStamp>>,
+    /// The layout in whose ring this node has durably dropped all its former data.
+    released: Mutex<Option<Arc<Layout>>>,
 }
 
 /// Receives the vnodes that a transition brings to this node.
@@ -122,16 +121,5 @@ impl Transfer {
             release,
             incoming,
         })
-    }
-}
-
-impl Handover {
-    /// Records that this node has dropped all data of which it is a former holder in the state `at`.
-    fn note_released(&self, at: StateStamp) {
-        *self.released.lock() = Some(at);
-    }
-
-    fn is_noted(&self, at: &StateStamp) -> bool {
-        *self.released.lock() == Some(*at)
     }
 }

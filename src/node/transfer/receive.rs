@@ -14,9 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::layout::{Layout, Peer};
 use crate::peers::calls::PeerFailure;
@@ -31,9 +28,6 @@ use starling_protocol::cluster::Moves;
 use starling_protocol::cluster::{TransitionId, TransitionPhase};
 use starling_storage::{Batch, Syncing};
 use starling_types::{KeyPath, ReplicationFactor, VnodeId};
-
-/// How long one request may take.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many vnodes are received at once. While clients are being served, only one is received at a time.
 const VNODES_TOGETHER: usize = 4;
@@ -76,7 +70,7 @@ impl Transfer {
         self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
-    /// Receives as much as possible. If work is left in this epoch, returns what it waits for.
+    /// Receives as much as possible. If work is left in this ring, returns what it waits for.
     async fn receive_all(self: &Arc<Self>, report: &Report) -> Option<String> {
         let layout = self.layout.get().expect("only a serving node receives vnodes");
         let jobs = self.jobs(&layout);
@@ -88,7 +82,7 @@ impl Transfer {
         self.incoming.beside_clients.store(true, Ordering::Relaxed);
         self.reconcile_equal(&layout, &jobs).await;
         while !left.is_empty() {
-            if self.runtime.phase.borrow().is_over() || self.layout.is_past(&layout.stamp) {
+            if self.runtime.phase.borrow().is_over() || self.layout.with_ring_of(&layout).is_err() {
                 return Some("the next cluster state".into());
             }
             let beside_clients = self.incoming.beside_clients.load(Ordering::Relaxed);
@@ -106,9 +100,9 @@ impl Transfer {
                 }
                 let why = taken.err().map(|why| format!("{why:#}"));
                 failure = failure.or_else(|| why.clone());
-                // A failure in a past epoch says nothing about the next transition.
+                // A failure in a past ring says nothing about the next transition.
                 self.incoming
-                    .failed(job.vnode, why.filter(|_| !self.layout.is_past(&layout.stamp)));
+                    .failed(job.vnode, why.filter(|_| self.layout.with_ring_of(&layout).is_ok()));
             }
             self.incoming.beside_clients.store(pace.are_clients_served(), Ordering::Relaxed);
             // Pause after a failure too, because a failed attempt may not have paused at all.
@@ -202,12 +196,12 @@ impl Transfer {
         let first = job.vnode.partition.index() % holders.len();
         holders.rotate_left(first);
         holders.sort_by_key(|peer| !Arc::ptr_eq(peer, layout.this()));
-        let mut failure = None;
+        let (mut failure, mut after) = (None, None);
         for peer in holders.iter().filter(|peer| peer.is_up()) {
             // On the first try, copy everything without comparing digests. The vnode holds only recent client writes at
-            // this point, so a comparison would save little.
-            let taken = match is_first_try && failure.is_none() {
-                true => self.take_pages(layout, job.vnode, table, peer).await,
+            // this point, so a comparison would save little. The next replica goes on where one has failed.
+            let taken = match is_first_try {
+                true => self.take_pages(layout, job.vnode, (table, peer), &mut after).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,
             };
             match taken {
@@ -232,7 +226,7 @@ impl Transfer {
         if incoming.is_empty() {
             return Ok(());
         }
-        self.layout.refuse_stale(&layout.stamp)?;
+        self.layout.with_ring_of(layout)?;
         let mut batch = Batch::default();
         incoming.iter().for_each(|(vnode, taken)| incoming::put(&mut batch, *vnode, taken));
         // This fsync covers all earlier commits, including the received records.
@@ -251,17 +245,16 @@ impl Transfer {
             .at_least(streaming.min_bytes_per_second / u64::from(receivers))
     }
 
-    /// Copies all records of an old replica.
+    /// Copies an old replica's records after a key, and moves that key along.
     async fn take_pages(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
-        table: ReplicationFactor,
-        peer: &Arc<Peer>,
+        (table, peer): (ReplicationFactor, &Arc<Peer>),
+        after: &mut Option<KeyPath>,
     ) -> anyhow::Result<()> {
         let source = VnodeId { table, ..vnode };
         let mut pace = self.receiving_pace();
-        let mut after: Option<KeyPath> = None;
         loop {
             let to = Some(vnode.table);
             let max_bytes = match self.is_beside_clients(&pace) {
@@ -281,7 +274,7 @@ impl Transfer {
             let (records, next) = page.carried();
             self.take_records(layout, vnode, records, peer, &mut pace).await?;
             match next {
-                Some(next) => after = Some(next),
+                Some(next) => *after = Some(next),
                 None => return Ok(()),
             }
         }
@@ -327,7 +320,6 @@ impl Transfer {
     ) -> anyhow::Result<u64> {
         let bytes = records.iter().map(|(_, carried)| carried.record.len() as u64).sum();
         self.incoming.moved(bytes);
-        let deadline = Instant::now() + CALL_TIMEOUT;
         let transition = layout.state.transition.as_ref();
         // The bulk copy needs no fsync here, because no read relies on it yet. It is fsynced before it is recorded as
         // finished.
@@ -335,13 +327,12 @@ impl Transfer {
             Some(TransitionPhase::Prepare) => Syncing::Later,
             _ => Syncing::AsConfigured,
         };
-        let from = (&peer.id, syncing);
-        let merged = self.replica.merge_all(&layout.stamp, vnode, records, from, deadline).await;
-        for (_, merged) in merged {
+        for merged in self.reach.take_from_holder(layout, vnode, records, (&peer.id, syncing)).await
+        {
             match merged {
                 // A record that can't be decoded holds nothing to merge: skip it.
                 Err(Refusal::Malformed) => self.runtime.metrics.alarm("malformed-record"),
-                merged => drop(merged?),
+                merged => merged?,
             }
         }
         Ok(bytes)

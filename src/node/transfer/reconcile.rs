@@ -42,7 +42,7 @@ impl Transfer {
         for comparison in 0..COMPARISONS {
             let mut open = self.passes_by_peer(layout, jobs, by);
             open.retain(|id, _| !failed.contains(id));
-            if open.is_empty() || self.layout.is_past(&layout.stamp) {
+            if open.is_empty() || self.layout.with_ring_of(layout).is_err() {
                 return;
             }
             if comparison > 0 {

@@ -16,7 +16,7 @@ use crate::runtime::Phase;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::transfer::{Refill, Unrepaired};
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
-use starling_protocol::cluster::{Role, StateStamp};
+use starling_protocol::cluster::Role;
 use starling_storage::Syncing;
 use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 
@@ -36,17 +36,17 @@ const PAGE_BYTES: u32 = 1 << 20;
 /// replica that is down.
 #[derive(Debug, Default)]
 struct ReadFrom {
-    /// The number of data losses detected so far and the cluster state, both as of when `vnodes` was filled. If either
-    /// changes, all replicas are read again: they may have received more data since.
-    since: Option<(u64, StateStamp)>,
+    /// The number of data losses detected so far and the layout, both as of when `vnodes` was filled. After another loss
+    /// or in another ring, all replicas are read again: they may have received more data since.
+    since: Option<(u64, Arc<Layout>)>,
     vnodes: BTreeMap<VnodeId, Vec<(NodeId, DataIncarnation)>>,
 }
 
 impl ReadFrom {
-    /// Whether a vnode was read from a peer in this cluster state, and since data was last found missing.
-    fn has(&mut self, since: (u64, StateStamp), vnode: VnodeId, peer: &Peer) -> bool {
-        if self.since != Some(since) {
-            *self = Self { since: Some(since), vnodes: BTreeMap::new() };
+    /// Whether a vnode was read from a peer in this ring, and since data was last found missing.
+    fn has(&mut self, findings: u64, layout: &Arc<Layout>, vnode: VnodeId, peer: &Peer) -> bool {
+        if !self.since.as_ref().is_some_and(|it| it.0 == findings && it.1.has_ring_of(layout)) {
+            *self = Self { since: Some((findings, Arc::clone(layout))), vnodes: BTreeMap::new() };
         }
         let read = self.vnodes.get(&vnode);
         read.is_some_and(|read| read.contains(&(peer.id.clone(), peer.incarnation)))
@@ -179,7 +179,7 @@ impl Refill {
         );
         let mut failure = None;
         for peer in others {
-            if read.has((findings, layout.stamp), vnode, peer) {
+            if read.has(findings, &layout, vnode, peer) {
                 continue;
             }
             match self.receive_whole(&layout, vnode, peer).await {
@@ -201,7 +201,7 @@ impl Refill {
     /// Fetches and merges one peer's whole vnode; returns the number of records.
     async fn receive_whole(
         self: &Arc<Self>,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         vnode: VnodeId,
         peer: &Arc<Peer>,
     ) -> anyhow::Result<usize> {
@@ -219,17 +219,14 @@ impl Refill {
             taken += page.records.len();
             let (records, next) = page.carried();
             after = next;
-            let (from, deadline) =
-                ((&peer.id, Syncing::AsConfigured), Instant::now() + MERGE_TIMEOUT);
-            for (_, merged) in
-                self.replica.merge_all(&layout.stamp, vnode, records, from, deadline).await
-            {
+            let from = (&peer.id, Syncing::AsConfigured);
+            for merged in self.reach.take_from_holder(layout, vnode, records, from).await {
                 match merged {
                     // A record that can't be decoded holds nothing to merge: skip it.
                     Err(Refusal::Malformed) => self.runtime.metrics.alarm("malformed-record"),
                     // The record is a leftover from a transition of its bucket. The key is in another vnode now.
                     Err(Refusal::NoReplica) if layout.has_role(vnode) => {}
-                    merged => drop(merged?),
+                    merged => merged?,
                 }
             }
             if after.is_none() {
@@ -306,7 +303,7 @@ impl Refill {
 
     pub async fn take(
         self: &Arc<Self>,
-        layout: &Layout,
+        layout: &Arc<Layout>,
         peer: &Arc<Peer>,
         place: &Place,
     ) -> anyhow::Result<Option<Carried>> {

@@ -36,7 +36,7 @@ impl Transfer {
         found: BTreeSet<VnodeId>,
         before: Option<&Layout>,
     ) -> Result<(), RolesError> {
-        self.replica.indexes.adopt(layout);
+        self.replica.register_buckets(layout);
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         let transition = layout.state.transition_id();
         let kept = self.kept_vnodes(layout);
@@ -72,7 +72,7 @@ impl Transfer {
             }
         }
         let begun: Vec<VnodeId> = fresh.iter().map(|(vnode, _)| *vnode).collect();
-        self.replica.feeds.adopt(&mut batch, layout, &begun);
+        self.replica.feeds.adopt(&mut batch, layout, before, &begun);
         // Skip the fsync if the batch only records transfer progress. The fsync of a vnode's first record covers its
         // progress too. If a crash comes earlier, the progress is simply written again.
         let syncing = match dropped.is_empty() && emptied.is_empty() {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_protocol::causality::{BodyLengths, Dot};
-use starling_protocol::cluster::ClusterState;
-use starling_protocol::cluster::formation::Offer;
+use starling_protocol::cluster::formation::{HeardOffer, Offer};
 use starling_protocol::cluster::register::Vote;
+use starling_protocol::cluster::{ClusterState, StateDelta};
 use starling_protocol::listing::ListedPage;
 use starling_protocol::merkle::LeafIndex;
 use starling_protocol::operation::{OperationError, WriteAnswer};
@@ -138,6 +138,15 @@ pub enum Answer {
     AllNotes(Box<AllNotes>),
     /// To [`Request::Bundle`](super::Request::Bundle), for each request in turn. Since version 15.
     Bundle(Vec<super::KeyReply>),
+    /// To [`Request::StateAfter`](super::Request::StateAfter) and [`Request::Announce`](super::Request::Announce), in
+    /// place of [`Answer::State`]. `None` if the receiver has the sender's state. Since version 15.
+    Delta(Option<Box<StateDelta>>),
+    /// To [`Request::Candidates`](super::Request::Candidates). Since version 15.
+    Candidates(Vec<Candidate>),
+    /// To [`Request::FoundWithAll`](super::Request::FoundWithAll). Since version 15.
+    Offers(Box<Offer>, Vec<HeardOffer>),
+    /// To [`Request::UsedNames`](super::Request::UsedNames), with the key to go on from. Since version 15.
+    UsedNames(Vec<starling_types::Bucket>, Option<Bytes>),
 }
 
 /// A node's keys in some leaves of a vnode.

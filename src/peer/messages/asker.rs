@@ -24,6 +24,9 @@ impl Request {
         match self {
             Self::State
             | Self::Join(_)
+            | Self::StateAfter(_)
+            | Self::Announce(_)
+            | Self::FoundWithAll(_)
             | Self::Describe
             | Self::Apply(_)
             | Self::Found(_)
@@ -31,7 +34,9 @@ impl Request {
             | Self::Greet(_)
             | Self::Survey(_) => Asker::AnyNode,
             Self::Learn(_)
+            | Self::LearnDelta(_)
             | Self::Keep(_)
+            | Self::KeepDelta(_)
             | Self::Recover(_)
             | Self::PurgeNumbers
             | Self::Upgrade(UpgradeAsk::Introduce) => Asker::MemberInAnyState,
@@ -64,6 +69,9 @@ impl Request {
             | Self::Purge { .. }
             | Self::AcceptLoss
             | Self::Vote(_)
+            | Self::AcceptDelta(_)
+            | Self::Candidates
+            | Self::UsedNames(_)
             | Self::Progress
             | Self::Upgrade(_)
             | Self::Mint(_)

@@ -141,7 +141,16 @@ impl Versioned for Request {
             | Self::Sizes(..)
             | Self::PullNotes
             | Self::Purge { order: super::PurgeOrder::Holds(_), .. } => 14,
-            Self::AllNotes | Self::Bundle(_) => 15,
+            Self::AllNotes
+            | Self::Bundle(_)
+            | Self::AcceptDelta(_)
+            | Self::KeepDelta(_)
+            | Self::LearnDelta(_)
+            | Self::StateAfter(_)
+            | Self::Announce(_)
+            | Self::Candidates
+            | Self::FoundWithAll(_)
+            | Self::UsedNames(_) => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -210,7 +219,14 @@ impl Versioned for Reply {
                 | Answer::Sizes(_)
                 | Answer::PullNotes(_),
             ) => 14,
-            Ok(Answer::AllNotes(_) | Answer::Bundle(_)) => 15,
+            Ok(
+                Answer::AllNotes(_)
+                | Answer::Bundle(_)
+                | Answer::Delta(_)
+                | Answer::Candidates(_)
+                | Answer::Offers(..)
+                | Answer::UsedNames(..),
+            ) => 15,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

@@ -19,6 +19,7 @@ use super::bucket::BucketProperties;
 use super::invitations::InvitationError;
 use super::leftovers::{merged, resumed};
 use super::losses::refuse_loss;
+use super::per_bucket;
 use super::state::{
     ClusterNode, ClusterState, Role, Transition, TransitionId, TransitionPhase, find,
 };
@@ -71,6 +72,12 @@ pub enum ChangeError {
          `starling cluster abort` (POST /v1/cluster/abort)"
     )]
     TransitionRunning,
+    /// Without the dead nodes, some partition would have no quorum after the running transition.
+    #[error(
+        "without these nodes, some partitions would have no quorum in the new layout, so the transition can't go on; \
+         abort it with `starling cluster abort`, and then replace the nodes"
+    )]
+    NoQuorumAfter,
     /// There is no transition to abort or advance.
     #[error("no transition is running")]
     NoTransition,
@@ -125,10 +132,15 @@ pub enum ChangeError {
     /// The update violates a rule about sites.
     #[error(transparent)]
     Site(#[from] super::sites::SiteError),
-    /// The list of revoked certificates is full. It is limited because every update of the cluster state sends the
-    /// whole list.
+    /// The list of revoked certificates is full.
     #[error("too many certificates are revoked; give the cluster a new certificate authority")]
     TooManyRevoked,
+    /// The absent nodes could no longer tell which buckets they have to remove.
+    #[error(
+        "{0} buckets were set up with accept_loss while nodes were down, which is the limit; bring those nodes back, or \
+         replace them"
+    )]
+    TooManyUnasked(usize),
     /// The request was based on a different cluster state.
     #[error(
         "the cluster state has changed meanwhile; review it, and retry if the request still applies"
@@ -276,6 +288,8 @@ impl ClusterState {
         }
         next.former.retain(|former| !lost.contains(&former.node));
         next.features.give_up_nodes(true);
+        // The lost nodes may have decided later epochs, in which other names took writes.
+        next.features.set_used_names(None);
         next.without_strangers()
     }
 
@@ -380,10 +394,7 @@ impl ClusterState {
             if self.former.iter().any(|former| former.bucket.as_ref() == Some(bucket)) {
                 return Err(ChangeError::StillDropping(bucket.clone()));
             }
-            match properties {
-                Some(properties) => drop(buckets.insert(bucket.clone(), properties.clone())),
-                None => drop(buckets.remove(bucket)),
-            }
+            per_bucket::apply(&mut buckets, [(bucket.clone(), properties.clone())]);
         }
         Ok(buckets)
     }
@@ -399,21 +410,23 @@ impl ClusterState {
     fn with_buckets(&self, change: &Change) -> Result<Self, ChangeError> {
         let mut next = self.next();
         for (bucket, properties) in &change.buckets {
-            put_bucket(&mut next.buckets, bucket, properties.clone());
+            per_bucket::apply(&mut next.buckets, [(bucket.clone(), properties.clone())]);
             if let Some(transition) = &mut next.transition {
                 let n = transition.buckets.get(bucket).and_then(|own| own.n);
                 let properties = properties.clone().map(|own| BucketProperties { n, ..own });
                 let kept = n.map(|_| BucketProperties { n, ..BucketProperties::default() });
-                put_bucket(&mut transition.buckets, bucket, properties.or(kept));
+                per_bucket::apply(&mut transition.buckets, [(bucket.clone(), properties.or(kept))]);
             }
         }
-        if next.buckets == self.buckets { Err(ChangeError::Nothing) } else { Ok(next) }
+        let is_same = change.buckets.keys().all(|it| next.buckets.get(it) == self.buckets.get(it));
+        if is_same { Err(ChangeError::Nothing) } else { Ok(next) }
     }
 }
 
 impl Change {
     /// Returns the next state, which begins the transition for this request. A request that only edits bucket
-    /// properties and moves no data takes effect at once, without a transition.
+    /// properties and moves no data takes effect at once, without a transition. A request that only declares nodes
+    /// dead lets a running transition go on without them.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -422,7 +435,7 @@ impl Change {
             return state.with_buckets(self);
         }
         if state.transition.is_some() {
-            return Err(ChangeError::TransitionRunning);
+            return self.give_up_in_transition(state);
         }
         let dead = self.dead(state)?;
         let nodes = state.nodes_after(self, &dead)?;
@@ -474,16 +487,5 @@ impl Change {
     }
 }
 
-fn put_bucket(
-    buckets: &mut BTreeMap<Bucket, BucketProperties>,
-    bucket: &Bucket,
-    properties: Option<BucketProperties>,
-) {
-    match properties {
-        Some(properties) => drop(buckets.insert(bucket.clone(), properties)),
-        None => drop(buckets.remove(bucket)),
-    }
-}
-
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -10,6 +10,7 @@
 //! has carried out, so a restored directory can tell which buckets it must empty.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,9 @@ use starling_types::{Bucket, DROPS_SINCE};
 
 /// Field number: the drops.
 pub(super) const DROPS: u32 = 23;
+
+/// Field number: how many drops have finished since the last one that all nodes are known to have carried out.
+const UNASKED: u32 = 47;
 
 /// How many dropped buckets the cluster state remembers.
 const MAX_NAMES: usize = 1_000;
@@ -92,7 +96,7 @@ impl Drops {
 
 impl Features {
     /// The running drop, and the finished ones.
-    pub const fn drops(&self) -> &Drops {
+    pub fn drops(&self) -> &Drops {
         &self.drops
     }
 
@@ -102,10 +106,33 @@ impl Features {
     }
 
     fn change_drops(&mut self, change: impl FnOnce(&mut Drops)) {
-        let mut drops = std::mem::take(&mut self.drops);
-        change(&mut drops);
-        self.set(DROPS, &drops);
-        self.drops = drops;
+        change(Arc::make_mut(&mut self.drops));
+        self.set(DROPS, &Arc::clone(&self.drops));
+    }
+
+    /// Makes the nodes that were not asked remove a bucket before they serve again, as if they had missed its drop.
+    ///
+    /// # Errors
+    /// [`ChangeError::Dropping`] while a drop runs, because that drop has the next number.
+    /// [`ChangeError::TooManyUnasked`] if those nodes could no longer tell which buckets to remove.
+    pub(super) fn drop_unasked(&mut self, bucket: &Bucket) -> Result<(), ChangeError> {
+        if let Some(running) = self.drops.running() {
+            return Err(ChangeError::Dropping(running.clone()));
+        }
+        let count = self.get::<usize>(UNASKED).unwrap_or_default();
+        if count >= MAX_NAMES {
+            return Err(ChangeError::TooManyUnasked(MAX_NAMES));
+        }
+        self.set(UNASKED, &(count + 1));
+        self.change_drops(|drops| drops.finish(bucket));
+        Ok(())
+    }
+
+    /// Notes that all nodes have just responded while serving, so all have carried out all drops.
+    pub(super) fn note_all_asked(&mut self) {
+        if self.get::<usize>(UNASKED).is_some_and(|count| count > 0) {
+            self.set(UNASKED, &0_usize);
+        }
     }
 }
 
@@ -164,6 +191,8 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
         .extend(own_n.map(|n| (bucket.clone(), BucketProperties { n: Some(n), ..<_>::default() })));
     let ordered = state.features.orders(bucket).map_or(0, |orders| orders.least_revision);
     next.features.reset(bucket);
+    next.features.note_use(bucket, false);
+    next.features.note_all_asked();
     next.features.change_drops(|drops| {
         let name = drops.names.entry(bucket.clone()).or_default();
         name.revision = name.revision.max(revision).max(ordered).min(MOST_FIRST_REVISION);

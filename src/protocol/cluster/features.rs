@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::declared::{DECLARED, DECLARED_ONLY};
+use super::declared::{DECLARED, DECLARED_ONLY, USED_NAMES, UsedNames};
 use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::indexes::INDEXES;
 use super::limits::LIMITS;
+use super::per_bucket::{BucketField, PerBucket};
 use super::site_history::{SITE_HISTORY, SiteHistory};
 use super::sites::{SITES, Sites};
-use super::tokens::Tokens;
+use super::tokens::{TENANCIES, TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
 use crate::changes::FeedId;
 use crate::exact::{ExactGroup, GroupOrders};
@@ -49,47 +51,61 @@ const LAST_BACKUP: u32 = 26;
 const DOCUMENTS: u32 = 27;
 
 /// Tagged fields of the cluster state. At feature level 0 there are none, so the state has the format of release 0.1.0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Tagged", into = "Tagged")]
 pub struct Features {
     fields: Tagged,
     /// This field and the following ones are decoded copies of values in `fields`. They are cached because every
-    /// request needs them.
-    pub(super) feeds: BTreeMap<Bucket, FeedId>,
-    separators: BTreeMap<Bucket, Separator>,
-    closed: BTreeSet<Bucket>,
-    exact: BTreeMap<Bucket, ExactGroup>,
-    orders: BTreeMap<Bucket, GroupOrders>,
-    pub(super) documents: BTreeSet<Bucket>,
-    pub(super) indexes: BTreeMap<Bucket, Arc<[DeclaredIndex]>>,
-    pub(super) limits: BTreeMap<Bucket, Limits>,
+    /// request needs them. Clones share them.
+    pub(super) feeds: PerBucket<FeedId>,
+    separators: PerBucket<Separator>,
+    ttls: PerBucket<Ttl>,
+    closed: PerBucket<()>,
+    exact: PerBucket<ExactGroup>,
+    orders: PerBucket<GroupOrders>,
+    pub(super) documents: PerBucket<()>,
+    pub(super) indexes: PerBucket<Arc<[DeclaredIndex]>>,
+    pub(super) limits: PerBucket<Limits>,
+    pub(super) declared: PerBucket<()>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) sites: Arc<Sites>,
     pub(super) site_history: Arc<SiteHistory>,
-    pub(super) drops: Drops,
-    pub(super) declared: BTreeSet<Bucket>,
+    pub(super) drops: Arc<Drops>,
     pub(super) is_declared_only: bool,
+    pub(super) used_names: Option<Arc<UsedNames>>,
 }
+
+/// Lists the fields of [`Features`] that have a value for each bucket, with their numbers.
+macro_rules! bucket_fields {
+    ($($features:tt)+) => {
+        [
+            (FEEDS, $($features)+.feeds),
+            (SEPARATORS, $($features)+.separators),
+            (TTLS, $($features)+.ttls),
+            (CLOSED, $($features)+.closed),
+            (EXACT, $($features)+.exact),
+            (GROUP_ORDERS, $($features)+.orders),
+            (DOCUMENTS, $($features)+.documents),
+            (INDEXES, $($features)+.indexes),
+            (LIMITS, $($features)+.limits),
+            (DECLARED, $($features)+.declared),
+        ]
+    };
+}
+
+impl PartialEq for Features {
+    fn eq(&self, other: &Self) -> bool {
+        self.fields == other.fields
+    }
+}
+
+impl Eq for Features {}
 
 impl From<Tagged> for Features {
     fn from(fields: Tagged) -> Self {
-        Self {
-            feeds: fields.get(FEEDS).unwrap_or_default(),
-            separators: fields.get(SEPARATORS).unwrap_or_default(),
-            closed: fields.get(CLOSED).unwrap_or_default(),
-            exact: fields.get(EXACT).unwrap_or_default(),
-            orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
-            documents: fields.get(DOCUMENTS).unwrap_or_default(),
-            indexes: fields.get(INDEXES).unwrap_or_default(),
-            limits: fields.get(LIMITS).unwrap_or_default(),
-            tokens: Arc::new(Tokens::in_fields(&fields)),
-            sites: Arc::new(fields.get(SITES).unwrap_or_default()),
-            site_history: Arc::new(fields.get(SITE_HISTORY).unwrap_or_default()),
-            drops: fields.get(DROPS).unwrap_or_default(),
-            declared: fields.get(DECLARED).unwrap_or_default(),
-            is_declared_only: fields.get(DECLARED_ONLY).unwrap_or_default(),
-            fields,
-        }
+        let mut features = Self::default();
+        fields.iter().for_each(|(number, encoded)| features.replace(number, encoded.clone()));
+        features
     }
 }
 
@@ -110,9 +126,72 @@ impl Features {
         self.fields.set(number, value);
     }
 
+    /// Sets or removes a bucket's value in a field. The field is written only on a change, because it must not exist
+    /// below its feature level. Returns whether there was a change.
+    pub(super) fn put<V: Clone + PartialEq + Serialize>(
+        &mut self,
+        (number, field): (u32, fn(&mut Self) -> &mut PerBucket<V>),
+        bucket: &Bucket,
+        value: Option<V>,
+    ) -> bool {
+        let is_changed = field(self).put(bucket, value);
+        if is_changed {
+            let values = field(self).clone();
+            self.fields.set(number, &values);
+        }
+        is_changed
+    }
+
     /// A field, if it is there and can be read.
     pub(super) fn get<T: DeserializeOwned>(&self, number: u32) -> Option<T> {
         self.fields.get(number)
+    }
+
+    pub(super) const fn fields(&self) -> &Tagged {
+        &self.fields
+    }
+
+    /// Sets a field, and its decoded copy.
+    pub(super) fn replace(&mut self, number: u32, encoded: Bytes) {
+        if let Some(field) = self.bucket_field_mut(number) {
+            field.decode(&encoded);
+        }
+        self.fields.set_encoded(number, encoded);
+        match number {
+            TOKENS | TENANCIES => self.tokens = Arc::new(Tokens::in_fields(&self.fields)),
+            SITES => self.sites = self.get(number).unwrap_or_default(),
+            SITE_HISTORY => self.site_history = self.get(number).unwrap_or_default(),
+            DROPS => self.drops = self.get(number).unwrap_or_default(),
+            DECLARED_ONLY => self.is_declared_only = self.get(number).unwrap_or_default(),
+            USED_NAMES => self.used_names = self.get(number).flatten(),
+            _ => {}
+        }
+    }
+
+    /// Applies the result of [`BucketField::encode_changes`] to a field. `None` if the changes are invalid.
+    pub(super) fn change_buckets(&mut self, number: u32, changes: &[u8]) -> Option<()> {
+        let encoded = self.bucket_field_mut(number)?.apply_changes(changes)?;
+        self.fields.set_encoded(number, encoded);
+        Some(())
+    }
+
+    fn bucket_fields(&self) -> [(u32, &dyn BucketField); 10] {
+        bucket_fields!(&self)
+    }
+
+    pub(super) fn bucket_field(&self, number: u32) -> Option<&dyn BucketField> {
+        self.bucket_fields().into_iter().find(|it| it.0 == number).map(|(_, field)| field)
+    }
+
+    fn bucket_field_mut(&mut self, number: u32) -> Option<&mut dyn BucketField> {
+        let all: [(u32, &mut dyn BucketField); 10] = bucket_fields!(&mut self);
+        all.into_iter().find(|it| it.0 == number).map(|(_, field)| field)
+    }
+
+    /// The buckets whose properties here differ from those in `before`. Their sites don't count.
+    pub fn changed_buckets(&self, before: &Self) -> BTreeSet<Bucket> {
+        let both = self.bucket_fields().into_iter().zip(before.bucket_fields());
+        both.flat_map(|((_, now), (_, before))| now.changed_buckets(before)).collect()
     }
 
     /// The feature level that all nodes support. Nothing that needs a higher level is stored or sent.
@@ -140,30 +219,25 @@ impl Features {
         self.exact.iter()
     }
 
+    /// Whether both states have the same exact buckets, with the same groups.
+    pub fn has_groups_of(&self, other: &Self) -> bool {
+        self.exact.changed_buckets(&other.exact).is_empty()
+    }
+
     pub(super) fn set_exact(&mut self, bucket: &Bucket, group: Option<ExactGroup>) {
-        match group {
-            Some(group) => drop(self.exact.insert(bucket.clone(), group)),
-            None => drop(self.exact.remove(bucket)),
+        if group.is_none() {
+            self.put((GROUP_ORDERS, |it| &mut it.orders), bucket, None);
         }
-        self.fields.set(EXACT, &self.exact);
-        if self.exact(bucket).is_none() && self.orders.remove(bucket).is_some() {
-            self.fields.set(GROUP_ORDERS, &self.orders);
-        }
+        self.put((EXACT, |it| &mut it.exact), bucket, group);
     }
 
     /// Whether a bucket holds documents.
     pub fn has_documents(&self, bucket: &Bucket) -> bool {
-        self.documents.contains(bucket)
+        self.documents.contains_key(bucket)
     }
 
-    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_documents(&mut self, bucket: &Bucket, is_on: bool) {
-        let documents = &mut self.documents;
-        let is_changed =
-            if is_on { documents.insert(bucket.clone()) } else { documents.remove(bucket) };
-        if is_changed {
-            self.fields.set(DOCUMENTS, &self.documents);
-        }
+        self.put((DOCUMENTS, |it| &mut it.documents), bucket, is_on.then_some(()));
     }
 
     /// The operators' decisions about an exact bucket; `None` below feature level 3.
@@ -185,8 +259,7 @@ impl Features {
             return Err(ChangeError::Properties(format!("bucket {bucket} is not exact")));
         }
         change(&mut orders);
-        self.orders.insert(bucket.clone(), orders);
-        self.fields.set(GROUP_ORDERS, &self.orders);
+        self.put((GROUP_ORDERS, |it| &mut it.orders), bucket, Some(orders));
         Ok(())
     }
 
@@ -220,48 +293,40 @@ impl Features {
 
     /// The buckets that are closed for a change of `group_by`, `exact` or `documents`.
     pub fn closed(&self) -> impl Iterator<Item = &Bucket> {
-        self.closed.iter()
+        self.closed.keys()
     }
 
     /// Whether a bucket takes no writes now.
     pub fn is_closed(&self, bucket: &Bucket) -> bool {
-        self.closed.contains(bucket) || self.is_dropping(bucket)
+        self.closed.contains_key(bucket) || self.is_dropping(bucket)
     }
 
     pub(super) fn group(&mut self, bucket: &Bucket, separator: Option<Separator>) {
-        match separator {
-            Some(separator) => drop(self.separators.insert(bucket.clone(), separator)),
-            None => drop(self.separators.remove(bucket)),
-        }
-        self.fields.set(SEPARATORS, &self.separators);
+        self.put((SEPARATORS, |it| &mut it.separators), bucket, separator);
     }
 
     /// Closes a bucket to writes. Returns whether it was open.
     pub(super) fn close(&mut self, bucket: &Bucket) -> bool {
-        let was_open = self.closed.insert(bucket.clone());
-        self.fields.set(CLOSED, &self.closed);
-        was_open
+        self.put((CLOSED, |it| &mut it.closed), bucket, Some(()))
     }
 
     /// Reopens a bucket. Returns whether it was closed.
     pub(super) fn open(&mut self, bucket: &Bucket) -> bool {
-        let was_closed = self.closed.remove(bucket);
-        self.fields.set(CLOSED, &self.closed);
-        was_closed
+        self.put((CLOSED, |it| &mut it.closed), bucket, None)
     }
 
-    /// Each bucket's default `ttl`. In buckets without one, values do not expire by default.
+    /// A bucket's default `ttl`. Without one, its values do not expire by default.
+    pub fn ttl(&self, bucket: &Bucket) -> Option<Ttl> {
+        self.ttls.get(bucket).copied()
+    }
+
+    /// A copy of all buckets' [`Self::ttl`].
     pub fn ttls(&self) -> BTreeMap<Bucket, Ttl> {
-        self.fields.get(TTLS).unwrap_or_default()
+        BTreeMap::clone(&self.ttls)
     }
 
     fn set_ttl(&mut self, bucket: &Bucket, ttl: Option<Ttl>) {
-        let mut ttls = self.ttls();
-        match ttl {
-            Some(ttl) => drop(ttls.insert(bucket.clone(), ttl)),
-            None => drop(ttls.remove(bucket)),
-        }
-        self.fields.set(TTLS, &ttls);
+        self.put((TTLS, |it| &mut it.ttls), bucket, ttl);
     }
 
     /// Removes all properties of a bucket that are kept here.
@@ -288,7 +353,7 @@ pub fn with_ttl(
     ttl: Option<Ttl>,
 ) -> Result<ClusterState, ChangeError> {
     let begun = change.begin(state);
-    if state.features.ttls().get(bucket).copied() == ttl {
+    if state.features.ttl(bucket) == ttl {
         return begun;
     }
     let mut next = state.or_next(begun)?;

@@ -18,14 +18,13 @@ impl Features {
         self.feeds.iter().map(|(bucket, id)| (bucket, *id))
     }
 
+    /// The first bucket from `bucket` on that has `changes` on.
+    pub fn feed_from(&self, bucket: &Bucket) -> Option<&Bucket> {
+        self.feeds.range(bucket..).next().map(|(bucket, _)| bucket)
+    }
+
     pub(super) fn set_feed(&mut self, bucket: &Bucket, feed: Option<FeedId>) {
-        let mut feeds = std::mem::take(&mut self.feeds);
-        match feed {
-            Some(feed) => drop(feeds.insert(bucket.clone(), feed)),
-            None => drop(feeds.remove(bucket)),
-        }
-        self.set(FEEDS, &feeds);
-        self.feeds = feeds;
+        self.put((FEEDS, |it| &mut it.feeds), bucket, feed);
     }
 }
 
@@ -44,6 +43,8 @@ pub fn with_changes(
     }
     let mut next = state.or_next(next)?;
     // Derive the id from the state's hash, not its epoch: epochs can repeat after a forced recovery or a restore.
-    next.features.set_feed(bucket, is_on.then(|| FeedId(state.stamp().hash.to_be_bytes())));
+    // Stores reserve the id 0.
+    let id = || FeedId(state.stamp().hash.max(1).to_be_bytes());
+    next.features.set_feed(bucket, is_on.then(id));
     Ok(next)
 }

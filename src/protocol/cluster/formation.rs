@@ -8,6 +8,8 @@
 //!
 //! A node that has finished forming the cluster keeps reporting its promised hash, so a late or crashed node can still
 //! finish. Two different hashes can't both be confirmed, because each node promises only one.
+//!
+//! In a large cluster, the first founder passes on the offers that it has heard, so that the others need to ask only it.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +53,14 @@ pub struct Offer {
     pub promised: Option<ClusterId>,
     /// The sender has formed the cluster, and may be serving.
     pub is_formed: bool,
+}
+
+/// The parts of a founder's [`Offer`] that the first founder passes on to the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeardOffer {
+    pub from: NodeId,
+    pub incarnation: DataIncarnation,
+    pub promised: Option<ClusterId>,
 }
 
 /// The nodes can't form a cluster, and retrying does not help. If the cluster already exists, a node can wait to be
@@ -163,7 +173,7 @@ pub enum Next {
 }
 
 /// One node's view of the formation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Formation {
     me: NodeId,
     terms: FoundingTerms,
@@ -244,6 +254,43 @@ impl Formation {
             Some(node) => FormationError::FormedSince(node.clone()),
             None => error,
         })
+    }
+
+    /// The offers that this node has taken.
+    pub fn heard(&self) -> Vec<HeardOffer> {
+        let heard = |(from, incarnation): (&NodeId, &DataIncarnation)| HeardOffer {
+            from: from.clone(),
+            incarnation: *incarnation,
+            promised: self.promises.get(from).copied(),
+        };
+        self.incarnations.iter().map(heard).collect()
+    }
+
+    /// Takes another founder's offer, and the offers that it has [heard](Self::heard). Changes nothing and returns
+    /// false if they don't fit this formation. Only the founders' own offers can then tell why.
+    pub fn take_heard(&mut self, offer: &Offer, heard: &[HeardOffer]) -> bool {
+        let mut next = self.clone();
+        let is_founder = |it: &&HeardOffer| {
+            let founders = &self.terms.founders;
+            it.from != self.me && founders.binary_search_by(|one| one.id.cmp(&it.from)).is_ok()
+        };
+        for HeardOffer { from, incarnation, promised } in heard.iter().filter(is_founder) {
+            if next.incarnations.insert(from.clone(), *incarnation) != Some(*incarnation) {
+                next.promises.remove(from);
+            }
+            next.promises.extend(promised.map(|promise| (from.clone(), promise)));
+        }
+        if next.incarnations != self.incarnations {
+            next.derived = next.terms.derive(&next.incarnations, &next.folders).map(Box::new);
+        }
+        let derived = next.derived.as_ref().map(|state| state.cluster);
+        let mut ids = next.promises.values().chain(&derived);
+        let fits = ids.next().is_none_or(|first| ids.all(|id| id == first));
+        let fits = fits && next.take(offer).is_ok();
+        if fits {
+            *self = next;
+        }
+        fits
     }
 
     /// Notes that the promise is on disk.

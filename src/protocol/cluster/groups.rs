@@ -89,8 +89,40 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
     if next.features.open(bucket) { Ok(next) } else { Err(ChangeError::Nothing) }
 }
 
-/// The next state, with a closed bucket rearranged and reopened. All nodes must have confirmed, while `state` was
-/// current, that they have no data of the bucket.
+/// The proof that a bucket is empty (correctness, section 10, rules 2 and 7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Emptiness {
+    /// All nodes have confirmed it.
+    Confirmed,
+    /// The other nodes have confirmed it, and the absent ones can't have taken a write. Or the bucket is exact, and its
+    /// group has confirmed it.
+    Known,
+    /// The other nodes have confirmed it, and an operator accepts losing the absent nodes' data of the bucket.
+    Assumed,
+}
+
+/// Like [`regrouped`], with any proof that the bucket is empty.
+///
+/// # Errors
+/// The errors of [`regrouped`]. With [`Emptiness::Assumed`], also [`ChangeError::Dropping`] and
+/// [`ChangeError::TooManyUnasked`].
+pub fn regrouped_by(
+    state: &ClusterState,
+    bucket: &Bucket,
+    wanted: Arrangement,
+    emptiness: Emptiness,
+) -> Result<ClusterState, ChangeError> {
+    let mut next = regrouped(state, bucket, wanted)?;
+    match emptiness {
+        Emptiness::Confirmed => next.features.note_all_asked(),
+        Emptiness::Known => {}
+        Emptiness::Assumed => next.features.drop_unasked(bucket)?,
+    }
+    Ok(next)
+}
+
+/// The next state, with a closed bucket rearranged and reopened. The bucket must have been proven empty while `state`
+/// was current.
 ///
 /// # Errors
 /// [`ChangeError::Nothing`] if the bucket is not closed, and [`ChangeError::Site`] if it is shared.

@@ -93,18 +93,9 @@ impl Features {
         self.indexes.iter().map(|(bucket, all)| (bucket, &**all))
     }
 
-    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
-        if self.indexes(bucket) == indexes {
-            return;
-        }
-        let mut all = std::mem::take(&mut self.indexes);
-        match indexes.is_empty() {
-            true => all.remove(bucket),
-            false => all.insert(bucket.clone(), Arc::from(indexes)),
-        };
-        self.set(INDEXES, &all);
-        self.indexes = all;
+        let indexes = (!indexes.is_empty()).then(|| Arc::from(indexes));
+        self.put((INDEXES, |it| &mut it.indexes), bucket, indexes);
     }
 }
 

@@ -17,6 +17,11 @@ impl Features {
         self.limits.get(bucket).copied().unwrap_or_default()
     }
 
+    /// A bucket's limit `stored_bytes`.
+    pub fn quota(&self, bucket: &Bucket) -> Option<u64> {
+        self.limits.get(bucket)?.get(Limit::StoredBytes)
+    }
+
     /// The buckets with the limit `stored_bytes`, each with its value.
     pub fn quotas(&self) -> impl Iterator<Item = (&Bucket, u64)> {
         self.limits
@@ -24,16 +29,8 @@ impl Features {
             .filter_map(|(bucket, limits)| Some((bucket, limits.get(Limit::StoredBytes)?)))
     }
 
-    /// Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub(super) fn set_limits(&mut self, bucket: &Bucket, limits: Limits) {
-        if self.limits(bucket) == limits {
-            return;
-        }
-        let mut all = std::mem::take(&mut self.limits);
-        all.insert(bucket.clone(), limits);
-        all.retain(|_, limits| !limits.is_empty());
-        self.set(LIMITS, &all);
-        self.limits = all;
+        self.put((LIMITS, |it| &mut it.limits), bucket, Some(limits).filter(|it| !it.is_empty()));
     }
 }
 

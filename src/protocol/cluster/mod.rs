@@ -8,6 +8,7 @@
 mod bucket;
 pub mod change;
 mod declared;
+mod delta;
 pub mod drops;
 mod features;
 mod feeds;
@@ -19,6 +20,7 @@ mod leftovers;
 mod limits;
 mod losses;
 mod moves;
+mod per_bucket;
 pub mod register;
 pub mod renewal;
 mod revoked;
@@ -30,7 +32,8 @@ mod written;
 
 pub use bucket::BucketProperties;
 pub use change::{Change, ChangeError, Joiner};
-pub use declared::with_declared;
+pub use declared::{MOST_USED_NAMES, UsedNames, with_declared};
+pub use delta::{StampedState, StateDelta};
 pub use features::{Features, edited, raised, with_ttl};
 pub use feeds::with_changes;
 pub use indexes::{IndexChange, IndexEdit, with_indexes};
@@ -39,7 +42,7 @@ pub use limits::with_limits;
 pub use losses::refuse_loss;
 pub use moves::Moves;
 pub use state::{
-    ClusterNode, ClusterState, Former, Role, Standing, StateStamp, Transition, TransitionId,
-    TransitionPhase,
+    ClusterNode, ClusterState, Former, RingVersion, Role, Standing, StateStamp, Transition,
+    TransitionId, TransitionPhase,
 };
 pub use tokens::{Grant, GrantError, Holder, Tenancy, TokenEntry, TokenError, Tokens, with_admins};

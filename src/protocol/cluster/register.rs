@@ -78,6 +78,11 @@ impl Acceptor {
         self.accepted.as_ref().map(|(_, state)| &**state)
     }
 
+    /// Creates an acceptor that has just accepted a state.
+    pub fn accepting(base: StateStamp, ballot: Ballot, state: ClusterState) -> Self {
+        Self::restored(base, Some(ballot.clone()), Some((ballot, Box::new(state))))
+    }
+
     /// The round of the highest promised ballot, or 0.
     pub fn round(&self) -> u64 {
         self.promised.as_ref().map_or(0, |ballot| ballot.round)

@@ -170,6 +170,8 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.features.give_up_nodes(true);
     // Forget the other sites: they share their buckets with the old cluster, which may still be running.
     state.features.change_sites(std::mem::take);
+    // An older copy may hold names that were empty when the list was made.
+    state.features.set_used_names(None);
     let former =
         state.nodes.iter().filter_map(|node| Some(to_push(state, node, folders.get(&node.id)?)));
     let mut former: Vec<Former> = former.flatten().collect();

@@ -8,13 +8,18 @@ use starling_types::Serial;
 /// Field number: the revoked certificates.
 const REVOKED: u32 = 6;
 
-/// Limited, because every update of the cluster state sends the whole list.
+/// Limited, because every node keeps the whole list in memory.
 const MAX_REVOKED: usize = 10_000;
 
 impl Features {
     /// The revoked certificates with their expiries, in ms since 1970. Expired ones are eventually removed.
     pub fn revoked(&self) -> BTreeMap<Serial, u64> {
         self.get(REVOKED).unwrap_or_default()
+    }
+
+    /// Whether both states have revoked the same certificates.
+    pub fn has_revoked_like(&self, other: &Self) -> bool {
+        self.fields().encoded(REVOKED) == other.fields().encoded(REVOKED)
     }
 
     /// Adds a certificate.

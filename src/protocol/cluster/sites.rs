@@ -182,6 +182,11 @@ impl Features {
         &self.sites
     }
 
+    /// Whether both states have the same sites, shared buckets and history of sharing.
+    pub fn has_sites_of(&self, other: &Self) -> bool {
+        self.sites == other.sites && self.site_history == other.site_history
+    }
+
     /// Changes the sites. Writes the tagged field only on a change, because it must not exist below feature level 3.
     pub fn change_sites<T>(&mut self, change: impl FnOnce(&mut Sites) -> T) -> T {
         let mut sites = self.sites().clone();

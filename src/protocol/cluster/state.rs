@@ -21,7 +21,8 @@ pub enum Role {
     Member,
     /// Hands over its replicas. Votes until the transition that removes it has finished.
     Leaving,
-    /// Removed by a forced recovery. Does not vote, and gets no requests.
+    /// Removed by a forced recovery, or declared dead during a transition. Does not vote, and gets no requests. The
+    /// tables name it until the next transition.
     Lost,
 }
 
@@ -146,6 +147,17 @@ pub struct ClusterState {
     pub features: Features,
 }
 
+/// Changes whenever data has to move or to be removed, and not with the properties of buckets or with tokens. After an
+/// aborted transition it is as before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RingVersion {
+    layout: (RecoveryNumber, LayoutVersion),
+    /// The transition's first epoch, its phase, and how many nodes it has lost.
+    transition: Option<(Epoch, TransitionPhase, usize)>,
+    /// The number of finished drops, and whether one runs.
+    drops: (u64, bool),
+}
+
 /// Identifies a cluster state. Every peer message carries its sender's stamp (rule 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StateStamp {
@@ -210,6 +222,19 @@ impl ClusterState {
         }
     }
 
+    pub fn ring_version(&self) -> RingVersion {
+        let of = |transition: &Transition| {
+            let lost = transition.nodes.iter().filter(|node| node.role == Role::Lost);
+            (transition.begun, transition.phase, transition.dead.len() + lost.count())
+        };
+        let drops = self.features.drops();
+        RingVersion {
+            layout: (self.recovery, self.layout_version),
+            transition: self.transition.as_deref().map(of),
+            drops: (drops.finished(), drops.running().is_some()),
+        }
+    }
+
     /// The id of the running transition. A transition never outlasts a forced recovery.
     pub fn transition_id(&self) -> Option<TransitionId> {
         let id = |transition: &Transition| TransitionId {
@@ -232,7 +257,14 @@ impl ClusterState {
 
     /// Whether this data directory is a part of the cluster.
     pub fn lists(&self, id: &NodeId, incarnation: DataIncarnation) -> bool {
-        self.all_nodes().any(|node| node.id == *id && node.incarnation == incarnation)
+        let is_it = |node: &&ClusterNode| node.incarnation == incarnation;
+        match self.node(id).filter(is_it) {
+            Some(present) => self.may_live(present),
+            None => {
+                let next = self.transition.as_ref().and_then(|transition| transition.node(id));
+                next.filter(is_it).is_some_and(|joining| joining.role != Role::Lost)
+            }
+        }
     }
 
     /// Whether a node of the current layout is neither lost nor declared dead.
@@ -241,10 +273,10 @@ impl ClusterState {
         node.role != Role::Lost && !is_dead
     }
 
-    /// The nodes that the running transition adds.
+    /// The nodes that the running transition adds, except those that were declared dead since it began.
     pub fn joining(&self) -> impl Iterator<Item = &ClusterNode> {
         let after = self.transition.iter().flat_map(|transition| &transition.nodes);
-        after.filter(|node| {
+        after.filter(|node| node.role != Role::Lost).filter(|node| {
             self.node(&node.id).is_none_or(|present| present.incarnation != node.incarnation)
         })
     }

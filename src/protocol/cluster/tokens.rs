@@ -19,12 +19,12 @@ use starling_types::{
 };
 
 /// Field number: the tokens.
-const TOKENS: u32 = 5;
+pub(super) const TOKENS: u32 = 5;
 
 /// Field number: the tokens' tenancies.
-const TENANCIES: u32 = 43;
+pub(super) const TENANCIES: u32 = 43;
 
-/// Limited, because every node keeps all tokens in memory and every update of the cluster state sends them.
+/// Limited, because every node keeps all tokens in memory. The nodes' own tokens don't count.
 const MAX_TOKENS: usize = 1_000;
 
 /// How long expired tokens are normally kept: a week.
@@ -282,6 +282,10 @@ impl Tokens {
         tokens
     }
 
+    fn named(&self) -> usize {
+        self.entries.values().filter(|entry| matches!(entry.holder, Holder::Named(_))).count()
+    }
+
     fn tenancies(&self) -> Vec<(TokenId, &Tenancy)> {
         let all = self.iter().map(|(id, entry)| (id, &entry.grant.tenancy));
         all.filter(|(_, tenancy)| **tenancy != Tenancy::default()).collect()
@@ -354,7 +358,7 @@ impl Tokens {
             other.holder == entry.holder
                 || certificate.is_some_and(|taken| entry.certificate.as_ref() == Some(taken))
         };
-        let kept_ms = if self.entries.len() < MAX_TOKENS { EXPIRED_FOR_MS } else { 0 };
+        let kept_ms = if self.named() < MAX_TOKENS { EXPIRED_FOR_MS } else { 0 };
         let is_over = |other: &TokenEntry| {
             other.is_expired(now_ms)
                 && (is_in_the_way(other) || other.is_expired(now_ms.saturating_sub(kept_ms)))
@@ -375,7 +379,7 @@ impl Tokens {
         {
             return Err(TokenError::CertificateTaken(certificate.clone()));
         }
-        if self.entries.len() >= MAX_TOKENS {
+        if self.named() >= MAX_TOKENS {
             return Err(TokenError::TooMany);
         }
         self.change(|entries| drop(entries.insert(id, Arc::new(entry))));

@@ -92,7 +92,7 @@ impl<'de> Visitor<'de> for Fields {
 /// Checks the tables that assign partitions to nodes. There must be one for the cluster's replication factor.
 /// Each table must have the cluster's partition count, and refer only to known nodes. A transition's tables are
 /// checked against the transition's nodes.
-fn places_keys(state: &ClusterState) -> bool {
+pub(super) fn places_keys(state: &ClusterState) -> bool {
     let fits = |table: &Table, nodes: &[ClusterNode]| {
         let is_known = |id| find(nodes, id).is_some();
         table.partitions() == state.partitions && table.nodes().iter().all(is_known)

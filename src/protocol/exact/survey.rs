@@ -262,6 +262,18 @@ impl GroupSurvey {
         let founders = ids.collect::<Option<BTreeSet<MemberId>>>()?;
         (!founders.is_empty()).then_some(GroupFounding::Empty(founders))
     }
+
+    /// Chooses the founders of a new group among the replicas that are up, if those are a majority. No node can hold
+    /// data of a group that was never founded. The other replicas join when they are back.
+    pub fn founding_without(&self, is_down: impl Fn(DiskTag) -> bool) -> Option<GroupFounding> {
+        let ExactGroup { generation, founding, .. } = &self.group;
+        let is_new = *generation == 0 && founding.is_none() && self.held().next().is_none();
+        let present = self.wanted.live_voters().filter(|disk| !is_down(*disk));
+        let ids = present.map(|disk| self.report_of(disk).map(|it| it.id));
+        let founders = ids.collect::<Option<BTreeSet<MemberId>>>()?;
+        (is_new && 2 * founders.len() > self.wanted.voters.len())
+            .then_some(GroupFounding::Empty(founders))
+    }
 }
 
 #[cfg(test)]

@@ -20,11 +20,15 @@ const HEAD_BYTES: usize = 9;
 /// | `x` | date (8), n, partition, key | empty: a value of the key expires then |
 /// | `l` | n, partition, stamp | empty: the greatest stamp is the vnode's limit |
 /// | `m` | nothing | [`frame`](crate::frame): a date that no expiry mark exceeds |
-/// | `s` | n, partition | one byte: progress of adding the vnode's records to the feed |
+/// | `s` | n, partition | one byte: whether the vnode's records need new entries |
+/// | `b` | nothing | [`frame`](crate::frame): the stamp at which the feed began. Written once the feed knows all expiries |
 #[derive(Clone, Copy, Debug)]
 pub struct FeedRows(pub FeedId);
 
 impl FeedRows {
+    /// The `l` and `s` rows that hold for all feeds. No feed has this id.
+    pub const COMMON: Self = Self(FeedId([0; 8]));
+
     /// The change feed that a row belongs to.
     pub fn of_row(row: &[u8]) -> Option<Self> {
         row.first_chunk().map(|id| Self(FeedId(*id)))
@@ -64,6 +68,17 @@ impl FeedRows {
     /// The rows that map one vnode's keys to entries.
     pub fn keys_of(self, vnode: VnodeId) -> KeyRange {
         KeyRange::prefix(self.row(b'k', &[&vnode_key(vnode)]))
+    }
+
+    /// The rows that map keys to entries, except those of some vnodes. The vnodes have to be in ascending order.
+    pub fn keys_outside(self, vnodes: impl IntoIterator<Item = VnodeId>) -> Vec<KeyRange> {
+        let (mut ranges, mut rest) = (Vec::new(), self.keys());
+        for KeyRange { start, end } in vnodes.into_iter().map(|vnode| self.keys_of(vnode)) {
+            ranges.push(KeyRange::new(rest.start.clone(), start));
+            rest = rest.resume_at(end.unwrap_or_default());
+        }
+        ranges.push(rest);
+        ranges
     }
 
     /// The reverse of [`Self::key`].
@@ -108,6 +123,11 @@ impl FeedRows {
     /// The row with a date that no expiry mark exceeds.
     pub fn latest_mark(self) -> Bytes {
         self.row(b'm', &[])
+    }
+
+    /// The row with the stamp at which the feed began.
+    pub fn birth(self) -> Bytes {
+        self.row(b'b', &[])
     }
 
     /// The row that tracks the scan that adds a vnode's existing records to the feed.

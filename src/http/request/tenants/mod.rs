@@ -155,7 +155,7 @@ impl Limiter {
         }
         let bucket = bucket_of(call);
         self.admit(call, bucket.as_ref(), RequestCost { requests: 1, bytes: 0 }, 0)?;
-        let stores = matches!(call.head.method, Method::PUT | Method::POST);
+        let stores = call.is_write() && matches!(call.head.method, Method::PUT | Method::POST);
         bucket.filter(|_| stores).map_or(Ok(()), |bucket| self.check_quota(&bucket))
     }
 

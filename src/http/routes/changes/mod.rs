@@ -1,4 +1,5 @@
-//! `GET /v1/changes/{bucket}`: the changes of a bucket, as one page or as server-sent events.
+//! `GET /v1/changes/{bucket}`: the changes of a bucket, as one page or as server-sent events. A POST does the same, with
+//! the position as its body: in a large cluster, a position is too long for a URL.
 
 mod events;
 mod options;
@@ -6,8 +7,8 @@ mod render;
 
 use std::sync::Arc;
 
-use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method};
 use tokio::time::Instant;
 
 pub use self::events::LongPauses;
@@ -23,6 +24,9 @@ use starling_node::operation::{FollowError, Service};
 /// The supported media types.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("text", "event-stream")];
 
+/// A position takes about 30 bytes for each node.
+const MAX_POSITION_BYTES: usize = 256 << 10;
+
 /// Responds with the next changes.
 ///
 /// # Errors
@@ -34,7 +38,11 @@ pub async fn follow(
     body: &mut RequestBody<'_>,
 ) -> Result<Answer, Failure> {
     let is_stream = accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head();
-    let (mut follow, wait) = options::parse(app, call)?;
+    let posted = match call.head.method == Method::POST {
+        true => Some(body.read(MAX_POSITION_BYTES).await?),
+        false => None,
+    };
+    let (mut follow, wait) = options::parse(app, call, posted.as_deref())?;
     call.timeout = follow.timeout;
     follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
     app.authorize_keys(call, &follow.prefix)?;

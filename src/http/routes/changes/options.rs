@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::message::error::Failure;
+use crate::message::error::{Code, Failure};
 use crate::message::parameters::{self, Kind, RawParameters, give};
 use crate::message::{query, target};
 use crate::request::app::{App, Call};
@@ -13,11 +13,15 @@ use starling_node::operation::{Follow, Since};
 const TAKES: &str =
     "changes take since, prefix, limit, values, wait, timeout, and are always read at quorum";
 
-/// Parses which changes the client follows, and how long it waits.
+/// Parses which changes the client follows, and how long it waits. `posted` is the body of a POST.
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-parameter`.
-pub fn parse(app: &App, call: &Call<'_>) -> Result<(Follow, Duration), Failure> {
+pub fn parse(
+    app: &App,
+    call: &Call<'_>,
+    posted: Option<&[u8]>,
+) -> Result<(Follow, Duration), Failure> {
     let bucket = target::bucket(call.rest())?;
     let head = call.head;
     let (mut of_list, mut since, mut wait) = (Options::default(), None, None);
@@ -40,7 +44,8 @@ pub fn parse(app: &App, call: &Call<'_>) -> Result<(Follow, Duration), Failure> 
     // overrides `since`.
     let last_event = head.headers.get("last-event-id").filter(|id| !id.is_empty());
     let last_event = last_event.map(|id| parameters::text("Last-Event-ID", id)).transpose()?;
-    let since = match last_event.or(since.as_ref().map(|since| &*since.text)) {
+    let posted = posted.map(|body| position_in(body, since.is_some())).transpose()?;
+    let since = match last_event.or(posted).or(since.as_ref().map(|since| &*since.text)) {
         None | Some("now") => Since::Now,
         Some("beginning") => Since::Beginning,
         Some(position) => Since::Position(position.to_owned()),
@@ -49,4 +54,13 @@ pub fn parse(app: &App, call: &Call<'_>) -> Result<(Follow, Duration), Failure> 
         (selection.bucket, selection.prefix, call.request_id.clone());
     let follow = Follow { bucket, prefix, since, limit, with_values, timeout, request_id };
     Ok((follow, parameters::parse_wait(wait.as_ref())?))
+}
+
+fn position_in(body: &[u8], has_since: bool) -> Result<&str, Failure> {
+    let position =
+        std::str::from_utf8(body).map(str::trim).ok().filter(|it| !it.is_empty() && !has_since);
+    position.ok_or_else(|| {
+        let detail = "a POST has the position as its body, in plain text, and no parameter since";
+        Failure::new(Code::InvalidParameter, detail)
+    })
 }

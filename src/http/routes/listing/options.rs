@@ -91,7 +91,7 @@ impl<'a> KeyOptions<'a> {
     /// Stores an option. Returns false if its name is unknown.
     ///
     /// # Errors
-    /// Those of [`Options::take`].
+    /// The errors of [`Options::take`].
     pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
         match name {
             "unrepaired" => {

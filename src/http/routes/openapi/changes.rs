@@ -25,10 +25,22 @@ pub fn changes() -> Paths {
         "keys",
         "getChanges",
         "Follow the changes of a bucket",
-        parameters,
-        with_errors(found, &[400, 405, 409, 429, 500, 503, 504]),
+        parameters.clone(),
+        with_errors(found.clone(), &[400, 405, 409, 429, 500, 503, 504]),
     );
-    vec![("/v1/changes/{bucket}".into(), reading(get).into())]
+    parameters.as_array_mut().into_iter().for_each(|all| all.retain(|it| it["name"] != "since"));
+    let mut post = operation(
+        "keys",
+        "postChanges",
+        "Follow the changes of a bucket, from a position that is too long for a URL",
+        parameters,
+        with_errors(found, &[400, 405, 408, 409, 413, 429, 500, 503, 504]),
+    );
+    let since = json!({"type": "string", "minLength": 1, "description": "The value of `since`"});
+    post["requestBody"] = json!({"required": true, "content": {"text/plain": {"schema": since}}});
+    let mut all = reading(get);
+    all.insert("post".into(), post);
+    vec![("/v1/changes/{bucket}".into(), all.into())]
 }
 
 /// The parameter `wait`.

@@ -165,7 +165,7 @@ fn buckets() -> Paths {
         "buckets",
         "putBucket",
         "Set a bucket's properties",
-        parameters(&["Bucket", "RequestId"]),
+        parameters(&["Bucket", "AcceptBucketLoss", "RequestId"]),
         with_errors(changed(), &[400, 405, 408, 409, 413, 415, 429, 500, 503]),
     );
     put["requestBody"] = json_body("BucketChange");
@@ -175,7 +175,7 @@ fn buckets() -> Paths {
         "buckets",
         "patchBucket",
         "Change some of a bucket's properties",
-        parameters(&["Bucket", "RequestId"]),
+        parameters(&["Bucket", "AcceptBucketLoss", "RequestId"]),
         with_errors(changed(), &[400, 405, 408, 409, 413, 415, 429, 500, 503]),
     );
     patch["requestBody"] = patch_body("BucketPatch");
@@ -220,7 +220,7 @@ fn cluster_itself() -> Value {
         "cluster",
         "getCluster",
         "The cluster, as far as this node knows",
-        parameters(&["RequestId"]),
+        parameters(&["Local", "RequestId"]),
         with_errors(cluster(), &[400, 405, 429, 500, 503]),
     ));
     let mut patch = operation(
@@ -299,7 +299,7 @@ fn upkeep() -> Paths {
         "cluster",
         "getRepair",
         "This node's anti-entropy state and hints",
-        parameters(&["RequestId"]),
+        parameters(&["Local", "RequestId"]),
         with_errors(reply("The repair state", "Repair"), &[400, 405, 429, 500, 503]),
     ));
     let accepted = one_of(202, "Begun", "application/json", parts::schema("RepairBegun"));

@@ -284,27 +284,11 @@ fn single_parameters() -> Map<String, Value> {
         ("UiFile", path("file", "The name of the file, as the page has it", text())),
         ("Version", query("version", "This version alone, raw", text())),
         (
-            "AcceptLoss",
-            query(
-                "accept_loss",
-                "Give up, on all nodes, the keys whose only copies are damaged, and damaged hints. Exact buckets that have lost their majority go on from their latest copies",
-                json!({"type": "boolean", "default": false}),
-            ),
-        ),
-        (
             "From",
             query(
                 "from",
                 "BUCKET=NODE, with accept_loss: this exact bucket goes on from that node's copy, and nothing else is given up",
                 text(),
-            ),
-        ),
-        (
-            "AllBuckets",
-            query(
-                "all",
-                "Also list the other buckets that hold keys, and count the keys and bytes of each",
-                json!({"type": "boolean", "default": false}),
             ),
         ),
         (
@@ -319,17 +303,48 @@ fn single_parameters() -> Map<String, Value> {
             "TasksNode",
             query("node", "Another node, which must be up. Default: the one that answers", text()),
         ),
+    ];
+    let all = entries.into_iter().chain(flags()).chain(request_headers());
+    all.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The query parameters that are `true` or `false`.
+fn flags() -> [(&'static str, Value); 5] {
+    let flag = |name: &str, description: &str| {
+        let schema = json!({"type": "boolean", "default": false});
+        json!({"name": name, "in": "query", "description": description, "schema": schema})
+    };
+    [
         (
-            "RingNext",
-            query(
-                "next",
-                "The table that the running transition leads to; an error where none runs",
-                json!({"type": "boolean", "default": false}),
+            "AcceptLoss",
+            flag(
+                "accept_loss",
+                "Give up, on all nodes, the keys whose only copies are damaged, and damaged hints. Exact buckets that have lost their majority go on from their latest copies",
             ),
         ),
-    ];
-    let all = entries.into_iter().chain(request_headers());
-    all.map(|(name, value)| (name.to_owned(), value)).collect()
+        (
+            "AcceptBucketLoss",
+            flag(
+                "accept_loss",
+                "Set exact, documents or group_by although nodes are down. Those nodes remove their keys of the bucket",
+            ),
+        ),
+        ("Local", flag("local", "Ask no other node, and leave out their reports")),
+        (
+            "AllBuckets",
+            flag(
+                "all",
+                "Also list the other buckets that hold keys, and count the keys and bytes of each",
+            ),
+        ),
+        (
+            "RingNext",
+            flag(
+                "next",
+                "The table that the running transition leads to; an error where none runs",
+            ),
+        ),
+    ]
 }
 
 fn request_headers() -> [(&'static str, Value); 10] {

@@ -212,7 +212,7 @@ impl Restoration {
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
         dropped.extend(overtaken.intersection(&held));
-        replica.feeds.renew(&mut batch, layout, &(&overtaken & &held));
+        replica.feeds.renew(&mut batch, layout, &Vec::from_iter(&overtaken & &held));
         let disposal = Disposal::new(replica);
         dropped.iter().for_each(|vnode| disposal.add_drop(&mut batch, *vnode));
         disposal.commit_drops(batch, &dropped, Syncing::Always).await?;

@@ -13,13 +13,15 @@ use tokio::time::Instant;
 
 use crate::cluster::startup::FirstState;
 use crate::disk::directory::Directory;
+use crate::layout::FIRST_VOTERS;
 use crate::peers::calls::Outgoing;
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;
-use starling_protocol::cluster::{Change, ClusterState, Joiner, Standing};
+use starling_protocol::cluster::{Change, ClusterState, Joiner, StampedState, Standing};
 use starling_storage::{KeyRange, ScanLimit, Space};
+use starling_types::FIRST_VOTERS_SINCE;
 
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
@@ -39,7 +41,7 @@ impl FirstState {
         self: &Arc<Self>,
         applies: bool,
     ) -> Result<ClusterState, StartError> {
-        let mut listed: BTreeSet<PeerAddress> = BTreeSet::new();
+        let mut known: Option<StampedState> = None;
         let mut why = TO_BE_APPLIED.to_string();
         loop {
             if self.runtime.phase.borrow().is_over() {
@@ -47,40 +49,35 @@ impl FirstState {
                 std::future::pending::<()>().await;
             }
             self.runtime.set_start_reason(&why);
-            let mut addresses = self.peers.named_places().await;
-            addresses.extend(self.callers.lock().iter().chain(&listed).cloned());
-            addresses.remove(&self.runtime.settings.advertise_peer);
-            let known = self.show_to(&addresses).await;
-            let offered = self.epochs.take_offered();
-            let newest = known.into_iter().chain(offered).max_by_key(|s| (s.recovery, s.epoch));
-            if let Some(state) = newest {
-                let identity = &self.runtime.opened.identity;
+            let addresses = self.addresses(known.as_ref()).await;
+            let shown = self.show_to(&addresses, known.as_ref()).await;
+            let (responders, states): (Vec<PeerAddress>, Vec<_>) = shown.into_iter().unzip();
+            let offered = self.epochs.take_offered().map(StampedState::new);
+            let newest = states.into_iter().chain(offered);
+            if let Some(newest) = newest.max_by_key(|it| (it.stamp.recovery, it.stamp.epoch)) {
+                let (identity, state) = (&self.runtime.opened.identity, &newest.state);
                 if state.lists(&identity.node, identity.incarnation) {
-                    Directory::new(&*self.disk.store).adopt(&state).await?;
+                    self.disk.directory().adopt(state).await?;
                     tracing::info!(epoch = %state.epoch, "applied: this node is in the cluster");
-                    return Ok(state);
+                    return Ok(ClusterState::clone(state));
                 }
                 if self.runtime.opened.copied_folder().is_some() {
                     return Err(RenewalError::LeftOut.into());
                 }
-                listed
-                    .extend(state.all_nodes().filter_map(|node| PeerAddress::new(&node.peer).ok()));
-                addresses.extend(
-                    listed
-                        .iter()
-                        .filter(|peer| **peer != self.runtime.settings.advertise_peer)
-                        .cloned(),
-                );
-                if applies && state.transition.is_none() {
-                    why = match self.apply_for_itself(&state, &addresses).await {
-                        Ok(()) => "applied; waiting for the cluster state".into(),
+                let is_first_contact = known.replace(newest.clone()).is_none();
+                why = match (applies, &state.transition) {
+                    (false, _) => self.why_not_applied(state, &self.addresses(Some(&newest)).await),
+                    (true, Some(_)) => "waiting for the running transition to end".into(),
+                    // All applicants have to go to the same member, which only the state names.
+                    (true, None) if is_first_contact => continue,
+                    (true, None) => match self.apply_for_itself(state, &responders).await {
+                        Ok(()) => {
+                            "applied; waiting for further new nodes, and for the cluster state"
+                                .into()
+                        }
                         Err(error) => format!("it could not be applied yet: {error}"),
-                    };
-                } else if applies {
-                    why = "waiting for the running transition to end".into();
-                } else {
-                    why = self.why_not_applied(&state, &addresses);
-                }
+                    },
+                };
             } else {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
                 why = format!("none of {} answers", names.join(", "));
@@ -91,13 +88,24 @@ impl FirstState {
         }
     }
 
+    /// The addresses at which members may respond. The voters of the known state come first, in their order.
+    async fn addresses(&self, known: Option<&StampedState>) -> Vec<PeerAddress> {
+        let mut named = self.peers.named_places().await;
+        named.extend(self.callers.lock().iter().cloned());
+        let listed = known.into_iter().flat_map(|it| it.state.voters().chain(it.state.all_nodes()));
+        let listed = listed.filter_map(|node| PeerAddress::new(&node.peer).ok());
+        let mut seen = BTreeSet::from([self.runtime.settings.advertise_peer.clone()]);
+        listed.chain(named).filter(|address| seen.insert(address.clone())).collect()
+    }
+
     /// Instructions for the operator, for a node that waits to be added instead of asking for it.
-    fn why_not_applied(&self, state: &ClusterState, addresses: &BTreeSet<PeerAddress>) -> String {
+    fn why_not_applied(&self, state: &ClusterState, addresses: &[PeerAddress]) -> String {
         let settings = &self.runtime.settings;
         if state.node(&settings.id).is_none() {
             return TO_BE_APPLIED.into();
         }
-        let others: Vec<&str> = addresses.iter().map(PeerAddress::as_str).collect();
+        let others: Vec<&str> =
+            addresses.iter().take(FIRST_VOTERS).map(PeerAddress::as_str).collect();
         let join = match settings.named_peers().is_empty() {
             true => format!(" --join {}", others.join(",")),
             false => String::new(),
@@ -110,27 +118,44 @@ impl FirstState {
         )
     }
 
-    /// Announces this node to others. Returns the cluster states in their responses.
-    async fn show_to(self: &Arc<Self>, addresses: &BTreeSet<PeerAddress>) -> Vec<ClusterState> {
+    /// Announces this node to the first members that respond, or to all if their release needs that. Returns their
+    /// addresses and their states.
+    async fn show_to(
+        &self,
+        addresses: &[PeerAddress],
+        known: Option<&StampedState>,
+    ) -> Vec<(PeerAddress, StampedState)> {
         let candidate = self.candidate().await;
-        let shown = addresses.iter().map(|address| {
-            let join = Request::Join(Box::new(candidate.clone()));
-            let outgoing = Outgoing::control(join, Instant::now() + ASK_TIMEOUT);
-            async move { self.peers.call_address(address, outgoing).await }
-        });
-        let answers = futures_util::future::join_all(shown).await;
-        let states = answers.into_iter().filter_map(|answer| match answer {
-            Ok(Answer::State(state)) => Some(*state),
-            _ => None,
-        });
-        states.collect()
+        let known = known.filter(|it| it.state.features.level() >= FIRST_VOTERS_SINCE);
+        let show = async |address: &PeerAddress| {
+            let request = match known {
+                Some(known) => Request::Announce(Box::new((candidate.clone(), known.stamp))),
+                None => Request::Join(Box::new(candidate.clone())),
+            };
+            let outgoing = Outgoing::control(request, Instant::now() + ASK_TIMEOUT);
+            let state = match self.peers.call_address(address, outgoing).await.ok()? {
+                Answer::State(state) => StampedState::new(*state),
+                Answer::Delta(Some(delta)) => delta.apply(known?)?,
+                Answer::Delta(None) => known?.clone(),
+                _ => return None,
+            };
+            Some((address.clone(), state))
+        };
+        let at_once = if known.is_some() { FIRST_VOTERS } else { usize::MAX };
+        let mut shown = Vec::new();
+        for addresses in addresses.chunks(at_once) {
+            if shown.len() < FIRST_VOTERS {
+                shown.extend(join_all(addresses.iter().map(show)).await.into_iter().flatten());
+            }
+        }
+        shown
     }
 
     /// Asks the nodes in turn to begin the transition that adds this node.
     async fn apply_for_itself(
         self: &Arc<Self>,
         state: &ClusterState,
-        addresses: &BTreeSet<PeerAddress>,
+        addresses: &[PeerAddress],
     ) -> Result<(), String> {
         let me = self.joiner();
         let change = match state.node(&me.id) {
@@ -214,14 +239,5 @@ impl FirstState {
             return Err(Refusal::NotServing);
         }
         Ok(Answer::Candidate(Box::new(self.candidate().await)))
-    }
-
-    /// Sends the cluster state to any node that asks.
-    pub fn answer_state(&self) -> Reply {
-        let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        if self.epochs.is_between_recoveries(&layout.stamp) {
-            return Err(Refusal::NotServing);
-        }
-        Ok(Answer::State(Box::new(layout.state.clone())))
     }
 }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::startup::FirstState;
 use crate::disk::directory::Directory;
+use crate::layout::FIRST_VOTERS;
 use crate::peers::calls::Outgoing;
 use crate::runtime::Phase;
 use crate::start_error::StartError;
@@ -21,11 +22,15 @@ use starling_protocol::cluster::formation::{
 use starling_protocol::cluster::renewal::Folders;
 use starling_types::NodeId;
 
-/// How often the other founding nodes are asked.
+/// How often the other founding nodes are asked, for each [`NODES_PER_PAUSE`] of them.
 const ASK_EVERY: Duration = Duration::from_millis(200);
+const NODES_PER_PAUSE: usize = 20;
 
 /// How long one of them has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// For how long after its start a node waits for the first founder, before it asks all founders itself.
+const FIRST_FOUNDER_WITHIN: Duration = Duration::from_secs(20);
 
 impl FirstState {
     /// Agrees on epoch 1 with the other founding nodes, and persists it. Waits indefinitely for silent founders: no
@@ -39,7 +44,7 @@ impl FirstState {
             if let Some(state) = self.go_on_forming().await? {
                 return Ok(state);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(pause_among(settings.initial_nodes.len())).await;
         }
     }
 
@@ -102,7 +107,9 @@ impl FirstState {
                         self.wait_for(&nodes);
                         return Ok(None);
                     }
-                    self.ask_founders(&nodes).await?;
+                    if !self.ask_first_founder().await {
+                        self.ask_founders(&nodes).await?;
+                    }
                     asked = nodes;
                 }
             }
@@ -111,7 +118,7 @@ impl FirstState {
 
     /// Responds to another founding node with this node's offer. Once the cluster has formed, the offer always names
     /// that cluster.
-    pub async fn answer_offer(&self, offer: &Offer) -> Reply {
+    pub fn answer_offer(&self, offer: &Offer) -> Result<Offer, Refusal> {
         let Some(layout) = self.layout.get() else {
             let mut formation = self.formation.lock();
             let formation = formation.as_mut().ok_or(Refusal::NotServing)?;
@@ -121,7 +128,7 @@ impl FirstState {
                     tracing::error!(from = %offer.from, %error, "rejected the offer of a founding node");
                 }
             }
-            return Ok(Answer::Offer(Box::new(formation.offer())));
+            return Ok(formation.offer());
         };
         let founder = |node: &starling_protocol::cluster::ClusterNode| Founder {
             id: node.id.clone(),
@@ -132,13 +139,20 @@ impl FirstState {
         let state = &layout.state;
         let founders = state.nodes.iter().map(founder).collect();
         let terms = FoundingTerms::new(founders, state.partitions, state.replication_factor);
-        Ok(Answer::Offer(Box::new(Offer {
+        Ok(Offer {
             from: self.runtime.opened.identity.node.clone(),
             incarnation: self.runtime.opened.identity.incarnation,
             terms,
             promised: Some(state.cluster),
             is_formed: true,
-        })))
+        })
+    }
+
+    /// Like [`Self::answer_offer`], and adds the offers that this process has heard.
+    pub fn answer_offer_with_all(&self, offer: &Offer) -> Reply {
+        let own = self.answer_offer(offer)?;
+        let heard = self.formation.lock().as_ref().map(Formation::heard);
+        Ok(Answer::Offers(Box::new(own), heard.unwrap_or_default()))
     }
 
     /// The founding nodes named in the settings; without any, this node alone.
@@ -159,6 +173,31 @@ impl FirstState {
             }];
         }
         settings.initial_nodes.iter().map(founder).collect()
+    }
+
+    /// In a large cluster, asks the first founder for all offers. Returns false if the founders have to be asked one by
+    /// one.
+    async fn ask_first_founder(&self) -> bool {
+        let offer = self.with_formation(|formation| formation.offer());
+        let founders = offer.terms.founders();
+        let first =
+            founders.first().filter(|it| founders.len() > FIRST_VOTERS && it.id != offer.from);
+        let Some((first, Ok(address))) =
+            first.map(|it| (it.id.clone(), PeerAddress::new(&it.peer)))
+        else {
+            return false;
+        };
+        let request = Request::FoundWithAll(Box::new(offer));
+        let outgoing = Outgoing::control(request, Instant::now() + ASK_TIMEOUT);
+        match self.peers.call_address(&address, outgoing).await {
+            Ok(Answer::Offers(offer, heard)) => {
+                offer.from == first
+                    && !heard.is_empty()
+                    && self.with_formation(|formation| formation.take_heard(&offer, &heard))
+            }
+            // The first founder may start a little later, or be busy.
+            _ => self.begun.elapsed() < FIRST_FOUNDER_WITHIN,
+        }
     }
 
     /// Asks nodes for their offers.
@@ -218,4 +257,9 @@ impl FirstState {
         let mut formation = self.formation.lock();
         work(formation.as_mut().expect("set before the first offer is made"))
     }
+}
+
+/// The pause between two rounds of questions while so many nodes form a cluster.
+pub(super) fn pause_among(nodes: usize) -> Duration {
+    ASK_EVERY * nodes.div_ceil(NODES_PER_PAUSE).max(1) as u32
 }

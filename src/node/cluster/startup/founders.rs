@@ -11,7 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use super::formation::pause_among;
 use crate::cluster::startup::FirstState;
+use crate::layout::FIRST_VOTERS;
 use crate::peers::calls::Outgoing;
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
@@ -118,8 +120,12 @@ impl FirstState {
         expected: usize,
     ) -> Result<Option<ClusterState>, StartError> {
         let settings = &self.runtime.settings;
-        loop {
-            let found = self.survey().await;
+        let mut found = Newcomers::new();
+        for round in (0..expected.div_ceil(FIRST_VOTERS)).cycle() {
+            // A survey asks all nodes. In a large cluster that has all its founders, it need not be repeated each time.
+            if round == 0 || found.len() < expected {
+                found = self.survey().await;
+            }
             let has_data =
                 |node: &Newcomer| node.renewal.as_ref().is_some_and(|renewal| renewal.is_copy);
             if found.values().any(|node| node.cluster.is_some() || has_data(node)) {
@@ -143,8 +149,9 @@ impl FirstState {
                     "other nodes form the cluster; this node joins it afterwards",
                 );
             }
-            sleep(ASK_EVERY).await;
+            sleep(pause_among(expected)).await;
         }
+        Ok(None)
     }
 
     /// Chooses the nodes whose names sort first. If one of them has already promised a formation, chooses that

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 pub use self::behind::Restoration;
 use crate::cluster::Epochs;
@@ -40,6 +41,7 @@ pub struct FirstState {
     callers: Mutex<BTreeSet<PeerAddress>>,
     /// The copied folders of a new cluster are not merged yet.
     pub is_merging: AtomicBool,
+    begun: Instant,
 }
 
 impl FirstState {
@@ -55,6 +57,7 @@ impl FirstState {
             replica,
             formation: Mutex::default(),
             callers: Mutex::default(),
+            begun: Instant::now(),
         }
     }
 }

@@ -62,11 +62,16 @@ impl WriteBundle {
             self.layout.refuse_dropping(bucket)?;
             return Err(Setback::Closed);
         }
-        if state.features.is_declared_only()
-            && !state.has_properties(bucket)
-            && !self.coordinator.runtime.settings.buckets.contains_key(bucket)
-        {
-            return Err(OperationError::Undeclared(bucket.clone()).into());
+        if state.features.is_declared_only() && !state.has_properties(bucket) {
+            if !self.coordinator.runtime.settings.buckets.contains_key(bucket) {
+                return Err(OperationError::Undeclared(bucket.clone()).into());
+            }
+            if state.is_unlisted(bucket) {
+                let why = format!(
+                    "the cluster has yet to hear of bucket {bucket} in this node's settings; retry in a moment"
+                );
+                return Err(OperationError::NotReady(why).into());
+            }
         }
         Ok(())
     }

@@ -24,8 +24,10 @@ pub struct Facts {
     pub moved: Vec<(NodeId, String)>,
     /// Nodes whose name is also used by a second process that waits to join.
     pub namesakes: Vec<NodeId>,
-    /// Nodes that were declared lost in a forced recovery, and are still in the ring.
+    /// Nodes that were declared lost in a forced recovery, or dead during a transition, and are still in the ring.
     pub given_up: Vec<NodeId>,
+    /// No operator has accepted losing the data of those nodes.
+    pub lacks_consent: bool,
     /// How many copies are left.
     pub copies: CopiesLeft,
     /// The highest count of unrepaired records on any node.
@@ -191,6 +193,8 @@ pub struct Change {
     pub waits_for: Vec<NodeId>,
     /// The new layout is in effect, and former holders are dropping their data.
     pub is_ending: bool,
+    /// The transition can go on without nodes that are declared dead.
+    pub can_give_up_nodes: bool,
     /// The data is copied. `partitions_done` now counts the compared partitions.
     pub is_comparing: bool,
     pub partitions_done: u32,

@@ -4,13 +4,18 @@ use super::words::{are, list, size, span};
 use super::{Change, Facts, Finding};
 use crate::view::{AdviceView, Severity};
 
+/// The begin of the command that declares a node dead.
+const GIVE_UP: &str = "starling cluster apply --dead";
+
 /// Replaces advice that would begin a transition while one runs: the cluster would refuse it.
 pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
     let begins_transition = |advice: &AdviceView| {
         let command = advice.command.as_deref().unwrap_or_default();
+        let gives_up = command.starts_with(GIVE_UP) && !command.contains("--replace");
         ["starling cluster apply", "starling server --rebuild"]
             .iter()
             .any(|it| command.starts_with(it))
+            && !(gives_up && facts.change.as_ref().is_some_and(|change| change.can_give_up_nodes))
     };
     let is_running = facts.change.as_ref().is_some_and(|change| !change.is_ending);
     let Some(last) = advice.iter().rposition(begins_transition).filter(|_| is_running) else {
@@ -39,12 +44,17 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
         true => finding.advise(
             "It never will",
             "Declare it dead, so that the cluster no longer waits for it to drop its old data.",
-            Some(format!("starling cluster apply --dead {id} --yes")),
+            Some(format!("{GIVE_UP} {id} --yes")),
         ),
         false if change.joining.contains(id) => finding.advise(
             "It never will",
             "Go back: the layout is then as it was before.",
             Some("starling cluster abort".into()),
+        ),
+        false if change.can_give_up_nodes => finding.advise(
+            "It never will",
+            "Declare it dead. The transition then goes on, and keeps what it has copied.",
+            Some(format!("{GIVE_UP} {id} --yes")),
         ),
         false => finding.advise(
             "It never will",

@@ -145,8 +145,12 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
         list(given_up, "and"),
         if given_up.len() == 1 { "it is" } else { "they are" }
     );
-    let why = "After the forced recovery, partitions are still assigned to the lost nodes.";
-    Some(of(act).because(why).advise("Do", REFILLED, Some(SEND_LOST_AWAY.into())))
+    let command = match facts.lacks_consent {
+        true => format!("starling cluster apply --dead {} --yes --wait", given_up[0]),
+        false => SEND_LOST_AWAY.into(),
+    };
+    let why = "Partitions are still assigned to the lost nodes.";
+    Some(of(act).because(why).advise("Do", REFILLED, Some(command)))
 }
 
 pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::Feed;
 use super::moves::ROW_FORMAT;
-use super::{Feed, Listing};
 use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::reading::warm;
@@ -116,13 +116,10 @@ impl Replica {
         mut listed: ListedChanges,
     ) -> Result<ListedChanges, Refusal> {
         listed.uncounted = self.vnodes.incomplete();
-        let state = feed.state.borrow();
-        let later = state.limits.iter().filter(|(_, limit)| **limit > after);
-        listed.limits = later.map(|(vnode, limit)| (*vnode, *limit)).collect();
-        let unlisted = state.listings.iter().filter(|(_, listing)| **listing == Listing::Again);
-        listed.uncounted.extend(unlisted.map(|(vnode, _)| *vnode));
+        listed.uncounted.extend(feed.unlisted());
         listed.uncounted.sort_unstable();
-        if state.is_damaged { Err(Refusal::Incomplete) } else { Ok(listed) }
+        listed.limits = feed.limits_after(after).into_iter().collect();
+        if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(listed) }
     }
 
     /// The starting point of a new reader, normally the end of the feed. Reads don't yet see the data of vnodes that
@@ -137,7 +134,7 @@ impl Replica {
         let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
         for vnode in layout.next_vnodes() {
             if vnode.table == next && (now != next || layout.is_incoming(vnode)) {
-                listed.until = listed.until.min(feed.state.borrow().limit(vnode));
+                listed.until = listed.until.min(feed.limit(vnode));
             }
         }
         self.complete(feed, listed.until, listed)
@@ -210,10 +207,8 @@ impl Replica {
         let (record, bytes) = self.summary(place).await?;
         let row = self.key_row(feed, place).await?;
         feed.note_mark(row.expiries.expired_ms);
-        let state = feed.state.borrow();
-        let is_listed =
-            state.listing(place.vnode) != Listing::Again && !record.versions().is_empty();
-        let mut unlisted_since = state.limit(place.vnode);
+        let is_listed = !feed.is_unlisted(place.vnode) && !record.versions().is_empty();
+        let mut unlisted_since = feed.limit(place.vnode);
         if self.runtime.instruments.has(PlantedBug::LostEntryCountsAsOld) {
             unlisted_since = ChangeStamp::default();
         }
@@ -229,9 +224,9 @@ impl Replica {
     pub(in crate::replica) async fn listed_since(&self, place: &Place) -> Option<ChangeStamp> {
         let feed = self.feeds.of(&*self.layout.get()?, &place.path.bucket)?;
         let row = self.key_row(&feed, place).await.ok()?;
-        let state = feed.state.borrow();
-        let is_listed = state.listing(place.vnode) != Listing::Again && !state.is_damaged;
-        is_listed.then(|| row.stamp.unwrap_or_else(|| state.limit(place.vnode)))
+        let is_damaged = feed.state.borrow().is_damaged;
+        let is_listed = !is_damaged && !feed.is_unlisted(place.vnode);
+        is_listed.then(|| row.stamp.unwrap_or_else(|| feed.limit(place.vnode)))
     }
 
     /// A record without its values, and its stored length. Does not count towards R.

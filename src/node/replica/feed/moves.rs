@@ -62,7 +62,9 @@ pub(in crate::replica) struct OpenStamps {
 
 impl Drop for OpenStamps {
     fn drop(&mut self) {
+        let mut is_earlier = false;
         self.feed.state.change(|state| {
+            is_earlier = self.earliest_ms < state.earliest_ms;
             state.earliest_ms = state.earliest_ms.min(self.earliest_ms);
             if self.first > self.last {
                 return false;
@@ -70,6 +72,9 @@ impl Drop for OpenStamps {
             state.ended = state.ended.max(self.last);
             state.open.remove(&self.first)
         });
+        if is_earlier {
+            self.feed.ask_for_upkeep();
+        }
     }
 }
 
@@ -116,7 +121,7 @@ impl EntryMove {
         let Self { feed, vnode, key, before, change } = self;
         let (rows, vnode) = (feed.rows, *vnode);
         if let (RowChange::Stripped | RowChange::Purged, Some(stamp)) = (change, before.stamp) {
-            feed.raise_limit(batch, vnode, stamp);
+            feed.with(|state| state.gaps.raise_limit(batch, vnode, stamp));
         }
         let after = match *change {
             RowChange::Listed(expiries) => {

@@ -16,7 +16,7 @@ use starling_protocol::causality::{DecodeError, Record};
 use starling_protocol::index::DeclaredIndex;
 use starling_storage::schema::{IndexRows, parse_record_key};
 use starling_storage::{Batch, KeyRange, ScanLimit, Space, Syncing, frame};
-use starling_types::Order;
+use starling_types::{Bucket, Order};
 
 /// How many records are locked and indexed in one batch.
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
@@ -28,6 +28,7 @@ impl IndexWork<'_> {
     /// finds was written in between, and already has its rows. Scans don't evict clients' data from the caches.
     pub(super) async fn build_on(
         &self,
+        bucket: &Bucket,
         index: &DeclaredIndex,
         left: &mut Vec<KeyRange>,
     ) -> anyhow::Result<u64> {
@@ -36,7 +37,7 @@ impl IndexWork<'_> {
             || replica.disk.store.walk(Space::Records, left.clone(), Order::Ascending, AT_ONCE);
         let first = scan().await?;
         let keys: BTreeSet<Bytes> = first.entries.iter().map(|(key, _)| key.clone()).collect();
-        let guard = self.lock(keys.iter()).await?;
+        let guard = self.lock(bucket, keys.iter()).await?;
         let is_planted = replica.runtime.instruments.has(PlantedBug::BuildOutsideTheLock);
         let second = if is_planted { first.clone() } else { scan().await? };
         let (mut batch, mut bytes, mut budget) =
@@ -64,7 +65,11 @@ impl IndexWork<'_> {
         }
         batch.put(Space::Index, IndexRows(index.id).progress(), frame::encode(FORMAT, &next));
         replica.disk.commit(batch, Syncing::Later).await?;
-        replica.indexes.state.lock().builds.insert(index.id, next.clone());
+        let mut state = replica.indexes.state.lock();
+        state.builds.insert(index.id, next.clone());
+        if next.is_none() {
+            state.unbuilt.remove(&index.id);
+        }
         *left = next.map_or_else(Vec::new, |next| resumed(std::mem::take(left), next));
         Ok(bytes)
     }

@@ -9,7 +9,7 @@ mod scan;
 mod sweep;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,10 +20,11 @@ use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::BuildReport;
+use starling_protocol::cluster::Features;
 use starling_protocol::index::{BuildState, DeclaredIndex, IndexId};
 use starling_storage::schema::{IndexRows, begin_with_vnode, parse_vnode_key};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Syncing, frame};
-use starling_types::Bucket;
+use starling_types::{Bucket, MANY_BUCKETS_SINCE};
 
 pub(super) use rows::{ChangedRows, RowBudget};
 pub use upkeep::IndexUpkeep;
@@ -49,6 +50,12 @@ pub struct Indexes {
 struct IndexesState {
     /// All indexes that may have rows here.
     builds: BTreeMap<IndexId, NextRecord>,
+    /// The indexes of ordinary buckets in the latest cluster state.
+    declared: BTreeMap<IndexId, Bucket>,
+    /// The indexes in `declared` that are not built yet.
+    unbuilt: BTreeSet<IndexId>,
+    /// The indexes in `builds` that are not in `declared`. The bucket is known if it had the index since the start.
+    undeclared: BTreeMap<IndexId, Option<Bucket>>,
     /// A row could not be read. No index is served until all are emptied.
     is_damaged: bool,
     /// Counts how often all indexes were emptied. A scan during which this changes may lack rows.
@@ -81,16 +88,33 @@ impl Indexes {
             if let Some(rows) = IndexRows::of_row(&key) {
                 let stored = (key == rows.progress()).then(|| frame::decode(&value, FORMAT).ok());
                 state.builds.insert(rows.0, stored.flatten().unwrap_or(FIRST_RECORD));
+                state.undeclared.insert(rows.0, None);
                 cursor.skip_to(rows.all().1);
             }
         }
     }
 
-    /// Registers the indexes of a layout, before any of them gets a row. The caller must block all record changes.
-    pub fn adopt(&self, layout: &Layout) {
+    /// Notes a bucket's indexes in a cluster state. `before` is the previous state of this process.
+    pub(in crate::replica) fn register(
+        &self,
+        bucket: &Bucket,
+        now: &Features,
+        before: Option<&Features>,
+    ) {
         let mut state = self.state.lock();
-        for index in of_ordinary_buckets(layout).flat_map(|(_, indexes)| indexes) {
-            state.builds.entry(index.id).or_insert(FIRST_RECORD);
+        for DeclaredIndex { id, .. } in
+            before.map_or(&[][..], |before| ordinary_indexes(before, bucket))
+        {
+            state.declared.remove(id);
+            state.unbuilt.remove(id);
+            state.undeclared.insert(*id, Some(bucket.clone()));
+        }
+        for DeclaredIndex { id, .. } in ordinary_indexes(now, bucket) {
+            state.undeclared.remove(id);
+            state.declared.insert(*id, bucket.clone());
+            if state.builds.entry(*id).or_insert(FIRST_RECORD).is_some() {
+                state.unbuilt.insert(*id);
+            }
         }
     }
 
@@ -125,18 +149,30 @@ impl Indexes {
         true
     }
 
-    /// The states of the indexes of ordinary buckets.
+    /// The states of the indexes of ordinary buckets. From feature level 4 on, a bucket is left out if all its indexes
+    /// are built.
     pub fn reports(&self, layout: &Layout) -> Vec<BuildReport> {
-        let report = |(bucket, indexes): (&Bucket, &[DeclaredIndex])| {
+        let features = &layout.state.features;
+        let buckets: BTreeSet<Bucket> = {
+            let state = self.state.lock();
+            match state.is_damaged || features.level() < MANY_BUCKETS_SINCE {
+                true => state.declared.values().cloned().collect(),
+                false => state.unbuilt.iter().map(|id| state.declared[id].clone()).collect(),
+            }
+        };
+        let report = |bucket: &Bucket| {
             let state = |index: &DeclaredIndex| match self.next_record(index.id) {
                 Some(next) => {
                     (index.id, BuildState::Building(percent_before(&next, layout, bucket)))
                 }
                 None => (index.id, BuildState::Built),
             };
-            BuildReport { bucket: bucket.clone(), indexes: indexes.iter().map(state).collect() }
+            BuildReport {
+                bucket: bucket.clone(),
+                indexes: ordinary_indexes(features, bucket).iter().map(state).collect(),
+            }
         };
-        of_ordinary_buckets(layout).map(report).collect()
+        buckets.iter().map(report).collect()
     }
 
     fn next_record(&self, id: IndexId) -> NextRecord {
@@ -152,9 +188,9 @@ impl Indexes {
     }
 }
 
-fn of_ordinary_buckets(layout: &Layout) -> impl Iterator<Item = (&Bucket, &[DeclaredIndex])> {
-    let features = &layout.state.features;
-    features.indexed().filter(|(bucket, _)| features.exact(bucket).is_none())
+/// A bucket's indexes, unless the bucket is exact.
+fn ordinary_indexes<'a>(features: &'a Features, bucket: &Bucket) -> &'a [DeclaredIndex] {
+    if features.exact(bucket).is_some() { &[] } else { features.indexes(bucket) }
 }
 
 /// The share of a bucket's partitions that come before a record.
@@ -181,7 +217,10 @@ impl Replica {
         drop(self.locks.close_gate().await);
         let is_kept = self.runtime.instruments.has(PlantedBug::DamagedIndexKept);
         let mut state = self.indexes.state.lock();
-        state.builds.values_mut().filter(|_| !is_kept).for_each(|next| *next = FIRST_RECORD);
+        if !is_kept {
+            state.builds.values_mut().for_each(|next| *next = FIRST_RECORD);
+            state.unbuilt = state.declared.keys().copied().collect();
+        }
         (state.is_damaged, state.emptied) = (false, state.emptied + 1);
         Ok(())
     }

@@ -45,7 +45,7 @@ impl IndexWork<'_> {
         // Check without locks first: most rows are correct, and clients should not wait for that check.
         let bytes = self.keep_stale(index, &mut rows).await?;
         if !rows.is_empty() {
-            let _guard = self.lock(rows.keys()).await?;
+            let _guard = self.lock(bucket, rows.keys()).await?;
             if !replica.runtime.instruments.has(PlantedBug::SweepOutsideTheLock) {
                 self.keep_stale(index, &mut rows).await?;
             }

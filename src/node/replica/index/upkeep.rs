@@ -9,7 +9,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::of_ordinary_buckets;
+use super::ordinary_indexes;
 use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::replica::locks::KeyGuard;
@@ -74,12 +74,13 @@ impl Recurring for IndexUpkeep {
         self.again_after = Some(RETRY_AFTER);
         let Ok(layout) = self.replica.layout.serving() else { return RoundOutcome::Done };
         self.seen = Some(layout.stamp);
-        self.count_builds(&layout);
+        self.count_builds();
         let worked = self.work(&layout, report).await;
-        self.count_builds(&layout);
+        self.count_builds();
         match worked {
             Ok(is_done) => self.again_after = (!is_done).then_some(Duration::ZERO),
             Err(_) if self.replica.layout.is_past(&layout.stamp) => self.again_after = None,
+            Err(error) if error.downcast_ref() == Some(&Refusal::StaleEpoch) => {}
             Err(error) if error.downcast_ref() == Some(&Refusal::DiskFull) => {
                 return RoundOutcome::Waiting("free space on the disk".into());
             }
@@ -102,10 +103,9 @@ impl IndexUpkeep {
         }
     }
 
-    fn count_builds(&self, layout: &Layout) {
-        let all = of_ordinary_buckets(layout).flat_map(|(_, indexes)| indexes);
-        let building = all.filter(|index| self.replica.indexes.next_record(index.id).is_some());
-        self.replica.runtime.metrics.indexes_building(false, building.count());
+    fn count_builds(&self) {
+        let building = self.replica.indexes.state.lock().unbuilt.len();
+        self.replica.runtime.metrics.indexes_building(false, building);
     }
 
     /// Returns whether nothing is left to do.
@@ -134,51 +134,43 @@ impl IndexUpkeep {
             settled_failures: failures,
             until: Instant::now() + ROUND,
         };
-        let all = of_ordinary_buckets(layout)
-            .flat_map(|(bucket, all)| all.iter().map(move |it| (bucket, it)));
-        let mut all: Vec<(&Bucket, &DeclaredIndex)> = all.collect();
-        all.sort_by_key(|(_, index)| index.id);
-        work.drop_undeclared(&all).await?;
+        work.drop_undeclared().await?;
         // All nodes build in the same order, so each index is ready as early as it can be.
-        for (bucket, index) in &all {
+        let first_unbuilt = || replica.indexes.state.lock().unbuilt.first().copied();
+        while let Some(id) = first_unbuilt() {
+            let (bucket, index) = work.declared(id)?;
             report.at(format!("building index {} of bucket {bucket}", index.name));
-            if !work.build(bucket, index).await? {
+            if Instant::now() >= work.until || !work.build(&bucket, index).await? {
                 return Ok(false);
             }
         }
         report.at("removing rows whose records are gone");
-        self.sweep(&work, &all).await
+        self.sweep(&work).await
     }
 
-    /// Sweeps for a while, if that is due. Returns whether no sweep is left to do. `all` is sorted by id.
-    async fn sweep(
-        &mut self,
-        work: &IndexWork<'_>,
-        all: &[(&Bucket, &DeclaredIndex)],
-    ) -> anyhow::Result<bool> {
+    /// Sweeps for a while, if that is due. Returns whether no sweep is left to do.
+    async fn sweep(&mut self, work: &IndexWork<'_>) -> anyhow::Result<bool> {
         let asked = || work.replica.indexes.state.lock().sweeps_asked;
         if asked() == self.sweeps_done {
             return Ok(true);
         }
         // Wait for running drops of vnodes, which block this lock. A drop requests the sweep before it removes its
         // records, so a sweep that began at once could keep their rows.
-        let gate = work.lock([].into_iter()).await?;
+        let gate = work.pass_gate([].into_iter()).await?;
         let (begun_for, next_row) = self.sweep.get_or_insert_with(|| (asked(), Bytes::new()));
         drop(gate);
         let mut pace = Pace::new(&work.replica.runtime, SWEEP_BYTES_PER_SECOND);
-        for (bucket, index) in all {
-            let rows = IndexRows(index.id).rows(&KeyRange::all());
-            while !rows.resume_at(next_row.clone()).is_empty() {
-                if Instant::now() >= work.until {
-                    return Ok(false);
-                }
-                let (next, bytes) =
-                    work.sweep_on(bucket, index, rows.resume_at(next_row.clone())).await?;
-                *next_row = next.unwrap_or_else(|| IndexRows(index.id).all().1);
-                pace.rest(bytes).await;
+        while let Some(id) = work.first_index_from(next_row) {
+            if Instant::now() >= work.until {
+                return Ok(false);
             }
+            let (bucket, index) = work.declared(id)?;
+            let rest = IndexRows(id).rows(&KeyRange::all()).resume_at(next_row.clone());
+            let (next, bytes) = work.sweep_on(&bucket, index, rest).await?;
+            *next_row = next.unwrap_or_else(|| IndexRows(id).all().1);
+            pace.rest(bytes).await;
         }
-        let (begun_for, _gate) = (*begun_for, work.lock([].into_iter()).await?);
+        let (begun_for, _gate) = (*begun_for, work.pass_gate([].into_iter()).await?);
         if begun_for == asked() && work.replica.indexes.state.lock().has_sweep_mark {
             let mut batch = Batch::default();
             batch.delete(Space::Index, IndexRows::SWEEP_MARK);
@@ -191,14 +183,10 @@ impl IndexUpkeep {
 }
 
 impl IndexWork<'_> {
-    /// Locks records, given by their keys. Fails in a later cluster state, and after a batch has failed: that batch may
-    /// still change a record that this work has read.
-    pub(super) async fn lock(
-        &self,
-        keys: impl Iterator<Item = &Bytes>,
-    ) -> anyhow::Result<KeyGuard> {
+    /// Locks records, given by their keys. Fails after a batch has failed: that batch may still change a record that
+    /// this work has read.
+    async fn pass_gate(&self, keys: impl Iterator<Item = &Bytes>) -> anyhow::Result<KeyGuard> {
         let guard = self.replica.locks.lock_all(keys.map(|key| &key[..])).await;
-        self.replica.layout.refuse_stale(&self.layout.stamp)?;
         ensure!(
             self.replica.disk.failed_batches() == self.settled_failures,
             "a write to the disk has failed"
@@ -206,19 +194,60 @@ impl IndexWork<'_> {
         Ok(guard)
     }
 
+    /// Locks records of a bucket. Also fails if a later cluster state places or reads them in another way.
+    pub(super) async fn lock(
+        &self,
+        bucket: &Bucket,
+        keys: impl Iterator<Item = &Bytes>,
+    ) -> anyhow::Result<KeyGuard> {
+        let guard = self.pass_gate(keys).await?;
+        let present = self.replica.layout.get().ok_or(Refusal::NotServing)?;
+        let (now, begun) = (&present.state.features, &self.layout.state.features);
+        let is_alike = now.separator(bucket) == begun.separator(bucket)
+            && now.has_documents(bucket) == begun.has_documents(bucket)
+            && ordinary_indexes(now, bucket) == ordinary_indexes(begun, bucket);
+        if is_alike { Ok(guard) } else { Err(Refusal::StaleEpoch.into()) }
+    }
+
+    /// An index with its bucket. Fails if it belongs to a later cluster state.
+    fn declared(&self, id: IndexId) -> Result<(Bucket, &DeclaredIndex), Refusal> {
+        let bucket = self.replica.indexes.state.lock().declared.get(&id).cloned();
+        let bucket = bucket.ok_or(Refusal::StaleEpoch)?;
+        let index = self.layout.state.features.indexes(&bucket).iter().find(|it| it.id == id);
+        Ok((bucket, index.ok_or(Refusal::StaleEpoch)?))
+    }
+
+    /// The first declared index that may have rows from this one on.
+    fn first_index_from(&self, row: &Bytes) -> Option<IndexId> {
+        let state = self.replica.indexes.state.lock();
+        let mut later = match IndexRows::of_row(row) {
+            Some(rows) => state.declared.range(rows.0..),
+            None => state.declared.range(..),
+        };
+        later.find(|(id, _)| IndexRows(**id).all().1 > *row).map(|(id, _)| *id)
+    }
+
     /// Removes the rows of the indexes that are no longer declared.
-    async fn drop_undeclared(&self, declared: &[(&Bucket, &DeclaredIndex)]) -> anyhow::Result<()> {
-        let Replica { indexes, disk, .. } = &**self.replica;
-        // Block the adoption of a new cluster state, which may add an index that looks undeclared in this state.
-        let _gate = self.lock([].into_iter()).await?;
-        let is_undeclared = |id: &IndexId| declared.iter().all(|(_, index)| index.id != *id);
-        let undeclared: Vec<IndexId> =
-            indexes.state.lock().builds.keys().copied().filter(is_undeclared).collect();
-        for id in undeclared {
-            let (mut batch, (start, end)) = (Batch::default(), IndexRows(id).all());
-            batch.delete_range(Space::Index, start, end);
-            disk.commit(batch, Syncing::Later).await?;
-            indexes.state.lock().builds.remove(&id);
+    async fn drop_undeclared(&self) -> anyhow::Result<()> {
+        let Replica { indexes, disk, layout, .. } = &**self.replica;
+        let undeclared = || indexes.state.lock().undeclared.clone();
+        if undeclared().is_empty() {
+            return Ok(());
+        }
+        // Block the adoption of a new cluster state. One that has failed may have registered a later state.
+        let _gate = self.pass_gate([].into_iter()).await?;
+        let present = layout.get().ok_or(Refusal::NotServing)?;
+        for (id, bucket) in undeclared() {
+            let in_use =
+                bucket.map_or(&[][..], |it| ordinary_indexes(&present.state.features, &it));
+            if in_use.iter().all(|index| index.id != id) {
+                let (mut batch, (start, end)) = (Batch::default(), IndexRows(id).all());
+                batch.delete_range(Space::Index, start, end);
+                disk.commit(batch, Syncing::Later).await?;
+                let mut state = indexes.state.lock();
+                state.builds.remove(&id);
+                state.undeclared.remove(&id);
+            }
         }
         Ok(())
     }
@@ -226,14 +255,14 @@ impl IndexWork<'_> {
     /// Builds an index for a while. Returns whether it is built.
     async fn build(&self, bucket: &Bucket, index: &DeclaredIndex) -> anyhow::Result<bool> {
         let replica = self.replica;
-        let Some(next) = replica.indexes.next_record(index.id) else { return Ok(true) };
+        let next = replica.indexes.next_record(index.id).unwrap_or_default();
         let all =
             replica.ranges_of(bucket).await?.into_iter().map(|range| range.resume_at(next.clone()));
         let mut left: Vec<KeyRange> = all.filter(|range| !range.is_empty()).collect();
         let mut pace = Pace::new(&replica.runtime, 0);
         loop {
             replica.disk.refusal().map_or(Ok(()), Err)?;
-            let bytes = self.build_on(index, &mut left).await?;
+            let bytes = self.build_on(bucket, index, &mut left).await?;
             if left.is_empty() || Instant::now() >= self.until {
                 return Ok(left.is_empty());
             }

@@ -6,7 +6,7 @@
 mod stored_bytes;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -41,42 +41,70 @@ pub struct Sizes {
     forgotten: Notify,
 }
 
+/// A bucket's size in a vnode is known if both are measured.
 #[derive(Debug, Default)]
 struct SizeTable {
-    measured: BTreeMap<(Bucket, VnodeId), MeasuredSize>,
+    /// The ordinary buckets with quotas.
+    buckets: BTreeMap<Bucket, VnodeSizes>,
+    /// The buckets that are yet to be scanned in the measured vnodes.
+    unmeasured: BTreeSet<Bucket>,
+    /// The vnodes that were scanned, and when.
+    measured: BTreeMap<VnodeId, Instant>,
     scan: Option<SizeScan>,
 }
 
-#[derive(Debug)]
-struct MeasuredSize {
-    bytes: StoredBytes,
-    scanned: Instant,
+/// The sizes of one bucket. Most buckets are small, so a vnode without bytes needs no entry.
+type VnodeSizes = BTreeMap<VnodeId, StoredBytes>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ScanSubject {
+    /// All buckets in one vnode.
+    Vnode(VnodeId),
+    /// One bucket in all measured vnodes.
+    Bucket(Bucket),
 }
 
-/// The running scan of one bucket in one vnode.
+/// The running scan.
 #[derive(Debug)]
 struct SizeScan {
-    of: (Bucket, VnodeId),
+    of: ScanSubject,
     /// The records before this key are counted in `bytes`.
     next: Bytes,
-    bytes: StoredBytes,
+    bytes: BTreeMap<(Bucket, VnodeId), StoredBytes>,
     /// The new sizes of uncounted records that changed since the read of the current page began.
     changed: BTreeMap<Bytes, StoredBytes>,
 }
 
-impl Sizes {
-    /// The size of a bucket in some vnodes; `None` unless all are measured.
-    pub fn sum(&self, bucket: &Bucket, vnodes: &[VnodeId], now_ms: u64) -> Option<u64> {
-        let table = self.table.lock();
-        vnodes
-            .iter()
-            .map(|vnode| Some(table.measured.get(&(bucket.clone(), *vnode))?.bytes.at(now_ms)))
-            .sum()
+impl SizeScan {
+    fn covers(&self, place: &Place) -> bool {
+        match &self.of {
+            ScanSubject::Vnode(vnode) => place.vnode == *vnode,
+            ScanSubject::Bucket(bucket) => place.path.bucket == *bucket,
+        }
     }
+}
 
-    /// Frees the memory that accounts for expired values. Call this regularly.
-    pub fn drop_expired(&self, now_ms: u64) {
-        self.table.lock().measured.values_mut().for_each(|size| size.bytes.drop_expired(now_ms));
+impl Sizes {
+    /// The size of each bucket in some vnodes; `None` unless the bucket and all these vnodes are measured.
+    pub fn sums(
+        &self,
+        buckets: &[Bucket],
+        vnodes: &BTreeSet<VnodeId>,
+        now_ms: u64,
+    ) -> Vec<Option<u64>> {
+        let table = self.table.lock();
+        let are_measured = vnodes.iter().all(|vnode| table.measured.contains_key(vnode));
+        let sum = |bucket: &Bucket| {
+            let is_known = are_measured && !table.unmeasured.contains(bucket);
+            let sizes = table.buckets.get(bucket).filter(|_| is_known)?.iter();
+            Some(
+                sizes
+                    .filter(|(vnode, _)| vnodes.contains(vnode))
+                    .map(|(_, it)| it.at(now_ms))
+                    .sum(),
+            )
+        };
+        buckets.iter().map(sum).collect()
     }
 
     /// Counts a committed change. The caller holds the key's lock.
@@ -84,25 +112,28 @@ impl Sizes {
         if !self.is_used.load(Ordering::SeqCst) || change.before == change.after {
             return;
         }
-        let (of, mut table) = ((place.path.bucket.clone(), place.vnode), self.table.lock());
-        if let Some(size) = table.measured.get_mut(&of) {
-            change.add_to(&mut size.bytes);
-        }
-        match table.scan.as_mut().filter(|scan| scan.of == of) {
-            Some(scan) if *place.key() < scan.next => change.add_to(&mut scan.bytes),
+        let mut table = self.table.lock();
+        let Some(sizes) = table.buckets.get_mut(&place.path.bucket) else { return };
+        change.add_to(sizes.entry(place.vnode).or_default());
+        match table.scan.as_mut().filter(|scan| scan.covers(place)) {
+            Some(scan) if *place.key() < scan.next => {
+                change.add_to(
+                    scan.bytes.entry((place.path.bucket.clone(), place.vnode)).or_default(),
+                );
+            }
             Some(scan) => drop(scan.changed.insert(place.key().clone(), change.after.clone())),
             None => {}
         }
     }
 
-    /// Discards a vnode's sizes, so that it is measured again. Call this when its records change by an unknown amount.
+    /// Has a vnode measured again. Call this when its records change by an unknown amount.
     pub(super) fn forget(&self, vnode: VnodeId) {
         if !self.is_used.load(Ordering::SeqCst) {
             return;
         }
         let mut table = self.table.lock();
-        table.measured.retain(|(_, of), _| *of != vnode);
-        table.scan.take_if(|scan| scan.of.1 == vnode);
+        table.measured.remove(&vnode);
+        table.scan.take_if(|scan| matches!(scan.of, ScanSubject::Vnode(of) if of == vnode));
         self.forgotten.notify_one();
     }
 }

@@ -69,6 +69,10 @@ impl StoredBytes {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.lasting == 0 && self.expiring.is_empty()
+    }
+
     /// Frees the entries that no longer count.
     pub(super) fn drop_expired(&mut self, now_ms: u64) {
         self.expiring.drain(..self.expired_entries(now_ms));

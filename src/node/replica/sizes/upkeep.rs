@@ -6,18 +6,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until};
 
-use super::{MeasuredSize, SizeScan, StoredBytes};
+use super::{ScanSubject, SizeScan, SizeTable, StoredBytes};
 use crate::layout::Layout;
 use crate::replica::Replica;
+use crate::replica::holdings::resumed;
+use crate::replica::vnode_walk::VnodeWalk;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_protocol::causality::Record;
-use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{bucket_range, parse_record_key};
 use starling_storage::{Page, ReadError, ScanLimit, Space};
-use starling_types::{Bucket, VnodeId};
+use starling_types::{Bucket, Order};
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 1 << 20 };
 
@@ -26,13 +28,19 @@ const BYTES_PER_SECOND: u64 = 64 << 20;
 const LEAST_BYTES_PER_SECOND: u64 = 4 << 20;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(24 * 3_600);
-const LOOK_EVERY: Duration = Duration::from_secs(3_600);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The interval at which the entries of expired values and of former vnodes are freed.
+const TIDY_EVERY: Duration = Duration::from_secs(60);
+
+/// How many buckets are tidied at once.
+const TIDIED_AT_ONCE: usize = 64;
 
 pub struct SizeUpkeep {
     replica: Arc<Replica>,
-    seen: Option<StateStamp>,
-    again_after: Duration,
+    seen: Option<Arc<Layout>>,
+    tidy_at: Instant,
+    retry_at: Option<Instant>,
 }
 
 impl Recurring for SizeUpkeep {
@@ -42,28 +50,38 @@ impl Recurring for SizeUpkeep {
 
     async fn due(&mut self) {
         let Replica { layout, sizes, .. } = &*self.replica;
+        let seen = self.seen.as_ref().map(|seen| seen.stamp);
+        let timer = self.retry_at.unwrap_or(self.tidy_at);
         tokio::select! {
             biased;
-            () = layout.present.wait_for(|present| *present != self.seen) => {}
+            () = layout.present.wait_for(|present| *present != seen) => {}
             () = sizes.forgotten.notified() => {}
-            () = sleep(self.again_after) => {}
+            () = sleep_until(timer), if sizes.is_used.load(Ordering::SeqCst) => {}
         }
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
-        let Some(layout) = self.replica.layout.get() else { return RoundOutcome::Done };
-        (self.seen, self.again_after) = (Some(layout.stamp), LOOK_EVERY);
-        let mut outcome = RoundOutcome::Done;
-        for (bucket, vnode) in self.unmeasured(&layout) {
-            if self.is_stopping() || self.replica.layout.is_past(&layout.stamp) {
-                break;
-            }
-            report.at(format!("bucket {bucket}"));
-            if let Err(error) = self.measure(bucket, vnode).await {
-                (outcome, self.again_after) =
-                    (RoundOutcome::Failed(error.to_string()), RETRY_AFTER);
+        let (mut outcome, mut failed) = (RoundOutcome::Done, Vec::new());
+        self.retry_at = None;
+        let mut pace =
+            Pace::new(&self.replica.runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
+        while !self.is_stopping()
+            && let Some(subject) = self.next_subject(&failed)
+        {
+            report.at(match &subject {
+                ScanSubject::Vnode(vnode) => format!("vnode {vnode}"),
+                ScanSubject::Bucket(bucket) => format!("bucket {bucket}"),
+            });
+            if let Err(error) = self.measure(&subject, &mut pace).await {
+                outcome = RoundOutcome::Failed(error.to_string());
+                self.retry_at = Some(Instant::now() + RETRY_AFTER);
+                failed.push(subject);
             }
             self.replica.sizes.table.lock().scan = None;
+        }
+        if Instant::now() >= self.tidy_at {
+            self.tidy().await;
+            self.tidy_at = Instant::now() + TIDY_EVERY;
         }
         outcome
     }
@@ -71,83 +89,168 @@ impl Recurring for SizeUpkeep {
 
 impl SizeUpkeep {
     pub fn new(replica: &Arc<Replica>) -> Self {
-        Self { replica: Arc::clone(replica), seen: None, again_after: LOOK_EVERY }
+        Self { replica: Arc::clone(replica), seen: None, tidy_at: Instant::now(), retry_at: None }
     }
 
     fn is_stopping(&self) -> bool {
         self.replica.runtime.phase.borrow().is_over()
     }
 
-    /// Discards sizes that are no longer needed. Returns the sizes to measure: first the missing, then the outdated
-    /// ones.
-    fn unmeasured(&self, layout: &Layout) -> Vec<(Bucket, VnodeId)> {
-        let (state, own) = (&layout.state, layout.own_vnodes());
-        let mut wanted = BTreeSet::new();
-        for (bucket, _) in
-            state.features.quotas().filter(|(it, _)| state.features.exact(it).is_none())
-        {
-            let table = state.factor_of(bucket);
-            wanted.extend(
-                own.iter().filter(|it| it.table == table).map(|vnode| (bucket.clone(), *vnode)),
-            );
+    /// Takes over the quotas and the vnodes of the current layout, which it returns.
+    fn follow(&mut self) -> Option<Arc<Layout>> {
+        let (layout, sizes) = (self.replica.layout.get()?, &self.replica.sizes);
+        let before = self.seen.replace(Arc::clone(&layout));
+        if before.as_ref().is_some_and(|before| before.stamp == layout.stamp) {
+            return Some(layout);
         }
-        let mut table = self.replica.sizes.table.lock();
-        table.measured.retain(|of, _| wanted.contains(of));
-        self.replica.sizes.is_used.store(!wanted.is_empty(), Ordering::SeqCst);
-        let old = table.measured.iter().filter(|(_, size)| size.scanned.elapsed() >= MEASURE_EVERY);
-        let missing = wanted.into_iter().filter(|of| !table.measured.contains_key(of));
-        missing.chain(old.map(|(of, _)| of.clone())).collect()
+        let changed = layout.changed_buckets(before.as_deref().map(Layout::stamped).as_ref());
+        let (features, mut table) = (&layout.state.features, sizes.table.lock());
+        for bucket in changed.iter() {
+            if features.quota(bucket).is_none() || features.exact(bucket).is_some() {
+                table.buckets.remove(bucket);
+                table.unmeasured.remove(bucket);
+            } else if !table.buckets.contains_key(bucket) {
+                table.buckets.insert(bucket.clone(), BTreeMap::new());
+                table.unmeasured.insert(bucket.clone());
+            }
+        }
+        sizes.is_used.store(!table.buckets.is_empty(), Ordering::SeqCst);
+        if table.buckets.is_empty() {
+            table.measured.clear();
+        } else if before.is_some_and(|before| !before.has_ring_of(&layout)) {
+            let own = BTreeSet::from_iter(layout.own_vnodes());
+            table.measured.retain(|vnode, _| own.contains(vnode));
+        }
+        Some(layout)
     }
 
-    async fn measure(&self, bucket: Bucket, vnode: VnodeId) -> Result<(), ReadError> {
-        let Replica { runtime, disk, locks, sizes, .. } = &*self.replica;
-        let mut range = bucket_range(vnode, &bucket);
-        sizes.table.lock().scan = Some(SizeScan {
-            of: (bucket, vnode),
-            next: Bytes::new(),
-            bytes: StoredBytes::default(),
-            changed: BTreeMap::new(),
-        });
-        let mut pace = Pace::new(runtime, BYTES_PER_SECOND).at_least(LEAST_BYTES_PER_SECOND);
-        while !self.is_stopping() {
-            let page = disk.store.scan(Space::Records, range.clone(), PAGE).await?;
-            // Wait for each key's lock. The page may include a write that has yet to report its size change. Without
-            // the wait, that write would be counted twice: in the page, and by its report.
-            for (key, _) in &page.entries {
-                drop(locks.lock(key).await);
+    /// The next scan: of a new bucket, or of a vnode that is not measured, or of one whose figures are outdated.
+    fn next_subject(&mut self, failed: &[ScanSubject]) -> Option<ScanSubject> {
+        let layout = self.follow()?;
+        let mut table = self.replica.sizes.table.lock();
+        if table.measured.is_empty() {
+            table.unmeasured.clear();
+        }
+        let own = if table.buckets.is_empty() { Vec::new() } else { layout.own_vnodes() };
+        // At a start, all vnodes up to the last measured one are done.
+        let last = table.measured.keys().next_back();
+        let (earlier, later) = own.split_at(own.partition_point(|vnode| Some(vnode) <= last));
+        let missing =
+            later.iter().chain(earlier).filter(|vnode| !table.measured.contains_key(vnode));
+        let now = Instant::now();
+        let old = table.measured.iter().filter(|(_, at)| now - **at >= MEASURE_EVERY);
+        let vnodes = missing.chain(old.map(|(vnode, _)| vnode)).copied().map(ScanSubject::Vnode);
+        let buckets = table.unmeasured.iter().cloned().map(ScanSubject::Bucket);
+        buckets.chain(vnodes).find(|subject| !failed.contains(subject))
+    }
+
+    async fn measure(&self, subject: &ScanSubject, pace: &mut Pace) -> Result<(), ReadError> {
+        let (store, table) = (&self.replica.disk.store, &self.replica.sizes.table);
+        let (next, bytes, changed) = Default::default();
+        table.lock().scan = Some(SizeScan { of: subject.clone(), next, bytes, changed });
+        match subject {
+            ScanSubject::Vnode(vnode) => {
+                let first_from =
+                    |from: &Bucket| Some(table.lock().buckets.range(from..).next()?.0.clone());
+                let mut walk = VnodeWalk::new(*vnode);
+                while self
+                    .count(&walk.next_page(&**store, PAGE, first_from).await?, pace)
+                    .await
+                    .is_some()
+                {}
             }
-            let next = self.count(&page);
-            pace.rest(page.entries.iter().map(|(_, stored)| stored.len() as u64).sum()).await;
-            let Some(next) = next else { break };
-            range = range.resume_at(next);
+            ScanSubject::Bucket(bucket) => {
+                let mut left: Vec<_> =
+                    table.lock().measured.keys().map(|it| bucket_range(*it, bucket)).collect();
+                loop {
+                    let page =
+                        store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await?;
+                    let Some(next) = self.count(&page, pace).await else { break };
+                    left = resumed(left, next);
+                }
+            }
         }
         Ok(())
     }
 
     /// Adds a page to the scan. Returns where the next page begins, unless the scan has ended or was given up.
-    fn count(&self, page: &Page) -> Option<Bytes> {
+    async fn count(&self, page: &Page, pace: &mut Pace) -> Option<Bytes> {
+        // Wait for each key's lock. The page may include a write that has yet to report its size change. Without the
+        // wait, that write would be counted twice: in the page, and by its report.
+        for (key, _) in &page.entries {
+            drop(self.replica.locks.lock(key).await);
+        }
         let size_of = |(key, stored): &(Bytes, Bytes)| {
             let ((_, path), record) =
                 (parse_record_key(key).ok()?, Record::from_stored_bytes(stored.clone()).ok()?);
             Some((key.clone(), StoredBytes::of(&path.key, &record)))
         };
-        let mut records: BTreeMap<Bytes, StoredBytes> =
-            page.entries.iter().filter_map(size_of).collect();
-        let now_ms = self.replica.runtime.shared_ms();
-        let mut table = self.replica.sizes.table.lock();
-        let mut scan = table.scan.take()?;
-        let changed = std::mem::take(&mut scan.changed).into_iter();
-        records.extend(changed.filter(|(key, _)| page.next.as_ref().is_none_or(|next| key < next)));
-        records.values().for_each(|size| scan.bytes.add(size));
-        scan.bytes.drop_expired(now_ms);
-        match page.next.clone() {
-            Some(next) => table.scan = Some(SizeScan { next, ..scan }),
-            None => drop(
-                table
-                    .measured
-                    .insert(scan.of, MeasuredSize { bytes: scan.bytes, scanned: Instant::now() }),
-            ),
+        let (records, now_ms) =
+            (page.entries.iter().filter_map(size_of).collect(), self.replica.runtime.shared_ms());
+        let goes_on = self.replica.sizes.table.lock().add_page(records, page.next.as_ref(), now_ms);
+        pace.rest(page.entries.iter().map(|(_, stored)| stored.len() as u64).sum()).await;
+        page.next.clone().filter(|_| goes_on && !self.is_stopping())
+    }
+
+    /// Frees the memory that accounts for expired values, and for vnodes that are not measured.
+    async fn tidy(&self) {
+        let table = &self.replica.sizes.table;
+        let all: Vec<Bucket> = table.lock().buckets.keys().cloned().collect();
+        for some in all.chunks(TIDIED_AT_ONCE) {
+            table.lock().tidy(some, self.replica.runtime.shared_ms());
+            yield_now().await;
         }
-        page.next.clone()
+    }
+}
+
+impl SizeTable {
+    /// Adds the sizes of a page's records to the running scan, and ends the scan after its last page. Returns whether
+    /// the scan goes on.
+    fn add_page(
+        &mut self,
+        mut records: BTreeMap<Bytes, StoredBytes>,
+        next: Option<&Bytes>,
+        now_ms: u64,
+    ) -> bool {
+        let Some(mut scan) = self.scan.take() else { return false };
+        let changed = std::mem::take(&mut scan.changed).into_iter();
+        records.extend(changed.filter(|(key, _)| next.is_none_or(|next| key < next)));
+        for (key, size) in records {
+            let Ok((vnode, path)) = parse_record_key(&key) else { continue };
+            let sum = scan.bytes.entry((path.bucket, vnode)).or_default();
+            sum.add(&size);
+            sum.drop_expired(now_ms);
+        }
+        match next.cloned() {
+            Some(next) => self.scan = Some(SizeScan { next, ..scan }),
+            None => self.take_result(scan),
+        }
+        next.is_some()
+    }
+
+    fn take_result(&mut self, scan: SizeScan) {
+        match scan.of {
+            ScanSubject::Vnode(vnode) => {
+                self.buckets.values_mut().for_each(|sizes| drop(sizes.remove(&vnode)));
+                self.measured.insert(vnode, Instant::now());
+            }
+            ScanSubject::Bucket(bucket) => {
+                self.unmeasured.remove(&bucket);
+                self.buckets.insert(bucket, BTreeMap::new());
+            }
+        }
+        for ((bucket, vnode), size) in scan.bytes {
+            self.buckets.entry(bucket).or_default().insert(vnode, size);
+        }
+    }
+
+    fn tidy(&mut self, buckets: &[Bucket], now_ms: u64) {
+        for bucket in buckets {
+            let Some(sizes) = self.buckets.get_mut(bucket) else { continue };
+            sizes.retain(|vnode, size| {
+                size.drop_expired(now_ms);
+                !size.is_empty() && self.measured.contains_key(vnode)
+            });
+        }
     }
 }

@@ -5,11 +5,11 @@ use crate::cluster::formation::{Formation, Founder, FoundingTerms, Next, Offer};
 use crate::cluster::{Former, Moves};
 use starling_types::{PartitionCount, VnodeId};
 
-fn id(name: &str) -> NodeId {
+pub(in crate::cluster) fn id(name: &str) -> NodeId {
     NodeId::new(name).expect("valid")
 }
 
-fn joiner(name: &str, disk: u128) -> Joiner {
+pub(in crate::cluster) fn joiner(name: &str, disk: u128) -> Joiner {
     Joiner {
         id: id(name),
         incarnation: DataIncarnation::new(disk),
@@ -19,7 +19,7 @@ fn joiner(name: &str, disk: u128) -> Joiner {
     }
 }
 
-fn state(names: &[&str]) -> ClusterState {
+pub(in crate::cluster) fn state(names: &[&str]) -> ClusterState {
     let founder = |name: &&str| Founder {
         id: id(name),
         peer: format!("{name}:1"),

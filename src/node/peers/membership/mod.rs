@@ -1,12 +1,13 @@
 //! Failure detection: SWIM (Das, Gupta, Motivala, DSN 2002) over the control lane.
 //!
 //! `foca` implements the protocol without I/O. One task here feeds it messages and timers, and carries out its effects.
-//! Every second, the task also announces this node to each peer that SWIM does not consider active. So nodes find one
+//! Every second, the task also announces this node to some peers that SWIM does not consider active. So nodes find one
 //! another without a seed list after a start, a long silence or a healed partition. Failure detection only estimates
 //! which nodes are up; it never changes the layout.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+mod patience;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
+use self::patience::{Lateness, Suspicion};
 use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
@@ -34,6 +36,9 @@ use starling_types::{BootNumber, DataIncarnation, NodeId};
 
 /// How often this node announces itself to inactive peers.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+
+/// How many inactive peers get an announcement at once. Each responds with the members that it knows.
+const ANNOUNCED_AT_ONCE: usize = 8;
 
 /// How long a peer of the layout counts as up before any news of it has arrived.
 const UNHEARD_GRACE: Duration = Duration::from_secs(4);
@@ -152,16 +157,23 @@ enum Event {
     Announcement,
 }
 
+/// Changes with a member's identity and with its state.
+type MemberMark = (DataIncarnation, BootNumber, u32, State);
+
 /// The membership task.
 struct Swim {
     peers: Arc<Peers>,
     transport: Arc<dyn Transport>,
     metrics: Arc<Metrics>,
     foca: Foca<Swimmer, PostcardCodec, StdRng, NoCustomBroadcast>,
-    /// When each timer is due. The number keeps timers of the same moment in order.
-    due: BinaryHeap<Reverse<(Instant, u64)>>,
-    timers: BTreeMap<u64, Timer<Swimmer>>,
+    /// The timers, by when they are due. The number keeps timers of the same moment in order.
+    timers: BTreeMap<(Instant, u64), (Timer<Swimmer>, Option<Suspicion>)>,
     next_timer: u64,
+    lateness: Lateness,
+    /// The peer that got the last announcement.
+    last_announced: NodeId,
+    /// The members at the last [`Self::publish`]. `None` if the result may change without a change of theirs.
+    published: Option<Vec<MemberMark>>,
     inbox: mpsc::Receiver<Gossip>,
     announce: Interval,
     event: Option<Event>,
@@ -195,7 +207,9 @@ impl Peers {
             transport: Arc::clone(&self.transport),
             metrics: Arc::clone(&self.runtime.metrics),
             foca: Foca::new(me, config, self.runtime.random.fork(), PostcardCodec),
-            due: BinaryHeap::new(),
+            lateness: Lateness::default(),
+            last_announced: self.runtime.settings.id.clone(),
+            published: None,
             timers: BTreeMap::new(),
             next_timer: 0,
             inbox: outlet.expect("membership begins once"),
@@ -231,7 +245,7 @@ impl Recurring for Swim {
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
-        let timer = self.due.peek().map(|Reverse((at, _))| *at);
+        let timer = self.timers.keys().next().map(|(at, _)| *at);
         let fired = async {
             match timer {
                 Some(at) => sleep_until(at).await,
@@ -254,10 +268,13 @@ impl Recurring for Swim {
                 self.fit_to_size();
                 self.announce();
                 self.renew_suspicions();
+                self.published = None;
             }
             None => {}
         }
-        self.publish();
+        if self.published.as_ref().is_none_or(|marks| !self.marks().eq(marks.iter().copied())) {
+            self.published = self.publish().then(|| self.marks().collect());
+        }
         RoundOutcome::Done
     }
 
@@ -316,21 +333,35 @@ impl Swim {
     /// Hands foca every timer that is due.
     fn fire(&mut self) {
         let now = Instant::now();
-        while self.due.peek().is_some_and(|Reverse((at, _))| *at <= now) {
-            let Some(Reverse((_, number))) = self.due.pop() else { return };
-            if let Some(timer) = self.timers.remove(&number) {
-                self.step(|foca, asked| foca.handle_timer(timer, asked));
+        while let Some(first) = self.timers.first_entry().filter(|first| first.key().0 <= now) {
+            let ((at, _), (timer, mut suspicion)) = first.remove_entry();
+            self.lateness.note(now - at, self.probe_timeout());
+            let running = suspicion.as_mut().filter(|_| self.is_suspected(&timer));
+            match running.and_then(|it| it.respite(&self.peers, now - at)) {
+                Some(respite) => self.set_timer(respite, timer, suspicion),
+                None => self.step(|foca, asked| foca.handle_timer(timer, asked)),
             }
         }
     }
 
+    /// Whether the timer would declare a member down.
+    fn is_suspected(&self, timer: &Timer<Swimmer>) -> bool {
+        let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = timer else { return false };
+        self.foca.iter_members().any(|it| it.id() == member_id && it.incarnation() == *incarnation)
+    }
+
+    /// Announces this node to some inactive peers. They take turns.
     fn announce(&mut self) {
-        let active: Vec<(NodeId, DataIncarnation)> =
-            self.foca.iter_members().map(|member| member.id().addr()).collect();
-        let unknown = |peer: &&Arc<Peer>| !active.contains(&(peer.id.clone(), peer.incarnation));
-        let layout = self.current();
-        let targets: Vec<Arc<Peer>> = layout.others().filter(unknown).cloned().collect();
+        let active: BTreeSet<(&NodeId, DataIncarnation)> =
+            self.foca.iter_members().map(|member| (&member.id().node, member.id().disk)).collect();
+        let unknown = |peer: &&Arc<Peer>| !active.contains(&(&peer.id, peer.incarnation));
+        let mut targets: Vec<Arc<Peer>> =
+            self.current().others().filter(unknown).cloned().collect();
+        let turn = targets.partition_point(|peer| peer.id <= self.last_announced);
+        targets.rotate_left(turn);
+        targets.truncate(ANNOUNCED_AT_ONCE);
         for peer in targets {
+            self.last_announced = peer.id.clone();
             let stranger = Swimmer {
                 node: peer.id.clone(),
                 disk: peer.incarnation,
@@ -381,6 +412,10 @@ impl Swim {
         if let Err(error) = work(&mut self.foca, &mut asked) {
             tracing::debug!(%error, "membership");
         }
+        asked.timers.into_iter().for_each(|(timer, after)| self.submit(timer, after));
+        if asked.sends.is_empty() {
+            return;
+        }
         let stamp = self.current().stamp;
         let mine = self.peers.runtime.settings.advertise_peer.to_string();
         let sender = Some(self.peers.runtime.opened.identity.incarnation);
@@ -391,12 +426,37 @@ impl Swim {
             let bytes = encode_with(&gossip, version, aside).expect("every version has gossip");
             self.transport.send(&address, Lane::Control, Written { version, bytes });
         }
-        let now = Instant::now();
-        for (timer, after) in asked.timers {
-            self.due.push(Reverse((now + after, self.next_timer)));
-            self.timers.insert(self.next_timer, timer);
-            self.next_timer += 1;
+    }
+
+    fn submit(&mut self, timer: Timer<Swimmer>, after: Duration) {
+        match &timer {
+            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
+                let after = self.lateness.stretched(after, self.probe_timeout());
+                self.set_timer(after, timer, None);
+            }
+            Timer::ChangeSuspectToDown { member_id, .. } => {
+                let layout = self.current();
+                let peer =
+                    layout.peer(&member_id.node).filter(|it| it.incarnation == member_id.disk);
+                let suspicion = peer.map(|peer| Suspicion::begin(&self.peers, peer, self.nodes));
+                self.set_timer(after, timer, suspicion);
+            }
+            _ => self.set_timer(after, timer, None),
         }
+    }
+
+    fn set_timer(&mut self, after: Duration, timer: Timer<Swimmer>, suspicion: Option<Suspicion>) {
+        self.timers.insert((Instant::now() + after, self.next_timer), (timer, suspicion));
+        self.next_timer += 1;
+    }
+
+    fn probe_timeout(&self) -> Duration {
+        self.peers.runtime.settings.membership.probe_timeout
+    }
+
+    fn marks(&self) -> impl Iterator<Item = MemberMark> {
+        let members = self.foca.iter_membership_state();
+        members.map(|it| (it.id().disk, it.id().boot, it.id().returns, it.state()))
     }
 
     /// Whether a peer that was down is still in this node's reconnect backoff. If so, ends the backoff. SWIM may hear
@@ -410,29 +470,34 @@ impl Swim {
         is_paused
     }
 
-    /// When a node that SWIM has not heard of appeared in the layout.
-    fn unheard_since(&self, node: &NodeId) -> Instant {
-        let mut unheard = self.unheard.lock();
-        *unheard.entry(node.clone()).or_insert_with(Instant::now)
+    /// Whether a peer that SWIM has not heard of still counts as up. In a large cluster, announcements take turns, so a
+    /// peer whose connection works gets more time.
+    fn is_awaited(&self, peer: &Peer) -> bool {
+        let since = *self.unheard.lock().entry(peer.id.clone()).or_insert_with(Instant::now);
+        let is_reached = self.transport.condition(&peer.address()) != Condition::Failing;
+        let turns = if is_reached { (self.nodes / ANNOUNCED_AT_ONCE) as u32 } else { 0 };
+        since.elapsed() < UNHEARD_GRACE + ANNOUNCE_EVERY * 2 * turns
     }
 
-    /// Publishes the failure detector's present view of the peers.
-    fn publish(&self) {
-        let members: BTreeMap<(NodeId, DataIncarnation), (State, &Swimmer)> = self
+    /// Publishes the failure detector's present view of the peers. Returns false if a peer's state is provisional.
+    fn publish(&self) -> bool {
+        let (layout, mut is_settled) = (self.current(), true);
+        let members: BTreeMap<(&NodeId, DataIncarnation), (State, &Swimmer)> = self
             .foca
             .iter_membership_state()
-            .map(|member| (member.id().addr(), (member.state(), member.id())))
+            .map(|it| ((&it.id().node, it.id().disk), (it.state(), it.id())))
             .collect();
         let mut announcements = self.peers.membership.announcements.lock();
-        for peer in self.current().others() {
-            let member = members.get(&(peer.id.clone(), peer.incarnation));
+        for peer in layout.others() {
+            let member = members.get(&(&peer.id, peer.incarnation));
             let state = match member {
                 Some((State::Alive, _)) => NodeState::Up,
                 Some((State::Suspect, _)) => NodeState::Suspect,
                 Some((State::Down, _)) => NodeState::Down,
-                None if self.unheard_since(&peer.id).elapsed() < UNHEARD_GRACE => NodeState::Up,
+                None if self.is_awaited(peer) => NodeState::Up,
                 None => NodeState::Down,
             };
+            is_settled &= member.is_some() || state == NodeState::Down;
             if let Some((_, swimmer)) = member {
                 let tells = Announcement {
                     address: swimmer.address.clone(),
@@ -444,6 +509,7 @@ impl Swim {
                 }
             }
             if state == NodeState::Up && self.is_out_of_reach(peer) {
+                is_settled = false;
                 continue;
             }
             if peer.set_state(state) {
@@ -456,7 +522,8 @@ impl Swim {
             }
             self.metrics.member_state(&peer.id, state.name());
         }
-        self.metrics.forget_nodes(|id| self.current().others().any(|peer| peer.id == *id));
+        self.metrics.forget_nodes(|id| layout.peer(id).is_some() && *id != layout.this().id);
+        is_settled
     }
 
     fn note_change(&self, peer: &Peer) {

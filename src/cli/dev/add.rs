@@ -1,0 +1,49 @@
+//! `starling dev --add`: asks a running `starling dev` for more nodes, and waits until they have joined.
+
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+
+use super::folder::Folder;
+use super::plan::{NodePlan, check_ports};
+use crate::access::AccessArgs;
+use crate::client::{Client, read};
+use crate::exit::Outcome;
+use crate::output;
+use crate::polling::{self, NotYet, fetch};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState};
+
+pub(super) async fn run(path: &Path, count: u16) -> anyhow::Result<Outcome> {
+    let (folder, founders) = Folder::visit(path)?;
+    let before = folder.added_nodes();
+    let plan = founders.with_added(before.saturating_add(count))?;
+    let new = &plan.added()[before.into()..];
+    check_ports(new)?;
+    folder.add_nodes(&plan)?;
+    super::show(new, &folder)?;
+    let urls: Vec<String> =
+        founders.nodes().iter().map(|node| format!("http://{}", node.http)).collect();
+    let access = AccessArgs::with_token_file(folder.admin_token(&founders.nodes()[0]));
+    let client = Client::with(&urls.join(","), &access)?;
+    let check = async || {
+        ensure!(folder.is_claimed(), "`starling dev` has ended; the nodes join when it runs again");
+        check_joined(&read(&fetch(&client, "/v1/cluster").await?)?, new)
+    };
+    polling::until(None, check).await?;
+    output::write_line("ready")?;
+    Ok(Outcome::Done)
+}
+
+fn check_joined(cluster: &ClusterView, new: &[NodePlan]) -> anyhow::Result<()> {
+    let is_member = |new: &NodePlan| {
+        cluster.nodes.iter().any(|node| node.id.as_str() == new.id && node.role == NodeRole::Member)
+    };
+    if cluster.transition.is_none() && new.iter().all(is_member) {
+        return Ok(());
+    }
+    bail!(NotYet(match cluster.nodes.iter().find(|node| node.state == NodeState::Down) {
+        Some(down) => format!("{} is down; start it", down.id),
+        None if cluster.transition.is_some() => "the new nodes are receiving their data".into(),
+        None => "the new nodes are starting".into(),
+    }))
+}

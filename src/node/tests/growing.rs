@@ -1,0 +1,115 @@
+//! Transitions in a cluster that does not stand still: new epochs, lost nodes, and nodes that arrive together.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::topology::{assert_converged, assert_read_everywhere, join, write_all};
+use super::world::{World, address, id, keys, path};
+use crate::operation::{BucketPatch, ChangeRequest, Service, TopologyError};
+use starling_protocol::cluster::Role;
+use starling_storage::Space;
+use starling_types::{KeyPath, Release};
+
+/// Founders with data, and one more node whose join has begun. Each of its calls takes 100 ms.
+async fn joining(size: usize, release: Release, keys: &[KeyPath]) -> World {
+    let mut world = World::new(size).running(release).started().await;
+    world.settle().await;
+    write_all(&world, 1, keys, "v").await;
+    world.start_candidate(size + 1, false).await;
+    world.settle().await;
+    let slow = Duration::from_millis(100);
+    (1..=size).for_each(|i| world.network.delay(&address(size + 1), &address(i), slow..=slow));
+    world.change(1, join(size + 1)).await.unwrap();
+    world
+}
+
+fn dead(nodes: &[usize]) -> ChangeRequest {
+    ChangeRequest { dead: nodes.iter().map(|i| id(*i)).collect(), ..ChangeRequest::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_ends_while_each_of_its_calls_meets_a_new_epoch() {
+    let keys = keys(200);
+    let world = joining(3, Release::THIS, &keys).await;
+    let mut created = 0;
+    while world.state(1).transition.is_some() || !world.state(1).former.is_empty() {
+        let declared = BucketPatch { declared: Some(Some(true)), ..BucketPatch::default() };
+        let bucket = path(&format!("new-{created}"), "k").bucket;
+        world.member(2).node.patch_bucket(bucket, declared).await.unwrap();
+        sleep(Duration::from_millis(150)).await;
+        created += 1;
+        assert!(created < 600, "the join has not ended");
+    }
+    world.settled(60).await;
+    assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_goes_on_without_a_dead_source_and_keeps_its_copy() {
+    let keys = keys(200);
+    let mut world = joining(4, Release::THIS, &keys).await;
+    world.within(60, "it has copied", |world| world.count(5, Space::Records) > 0).await;
+    let (transition, copied) = (world.state(1).transition_id(), world.count(5, Space::Records));
+    assert!(matches!(world.change(1, dead(&[2])).await, Err(TopologyError::Alive(_))));
+    world.crash(2);
+    world.change(1, dead(&[2])).await.unwrap();
+    assert_eq!(world.state(1).transition_id(), transition);
+    let has_ended = |world: &World| {
+        assert!(world.count(5, Space::Records) >= copied);
+        world.state(1).transition.is_none()
+    };
+    world.within(120, "the join ends", has_ended).await;
+    world.settled(60).await;
+    assert_eq!(world.state(1).node(&id(2)).map(|node| node.role), Some(Role::Lost));
+    assert_read_everywhere(&world, &[1, 5], &keys, "v").await;
+    world.change(1, dead(&[2])).await.expect("it needs no consent");
+    world.settled(120).await;
+    assert!(world.state(1).node(&id(2)).is_none());
+    assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transition_does_not_go_on_without_a_quorum_or_in_an_older_cluster() {
+    for (release, lost) in [(Release::THIS, &[2, 3][..]), (Release::FOURTH, &[2])] {
+        let mut world = joining(5, release, &keys(20)).await;
+        lost.iter().for_each(|i| world.crash(*i));
+        assert!(world.change(1, dead(lost)).await.is_err());
+        assert!(world.state(1).transition.is_some_and(|transition| transition.dead.is_empty()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_arrive_together_join_in_one_transition() {
+    let keys = keys(50);
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    write_all(&world, 1, &keys, "v").await;
+    for i in 4..=9 {
+        world.start_candidate(i, true).await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    world.within(120, "all have joined", |world| world.state(1).nodes.len() == 9).await;
+    world.settled(60).await;
+    assert_eq!(world.state(1).layout_version.get(), 2);
+    assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_is_not_declared_down_and_a_dead_one_is() {
+    let mut world = World::new(5).started().await;
+    world.settle().await;
+    let slow = Duration::from_millis(1_000);
+    for i in 1..=4 {
+        world.network.delay(&address(5), &address(i), slow..=slow);
+        world.network.delay(&address(i), &address(5), slow..=slow);
+    }
+    for _ in 0..600 {
+        sleep(Duration::from_millis(100)).await;
+        assert!((1..=5).all(|i| world.member(i).node.peers_taken_for_down().is_empty()));
+    }
+    world.crash(5);
+    let is_seen =
+        |world: &World| (1..=4).all(|i| world.member(i).node.peers_taken_for_down() == [id(5)]);
+    world.within(10, "all see it", is_seen).await;
+}

@@ -1,0 +1,128 @@
+//! The work of feeds, quotas and indexes follows what has changed, not the number of buckets.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::topology::join;
+use super::world::{World, path};
+use crate::operation::{ChangesPage, Follow, Patience, Service, Since};
+use starling_storage::Space;
+use starling_storage::schema::FeedRows;
+use starling_types::{KeyPath, Release, RequestId};
+
+const BUCKETS: usize = 30;
+
+fn key(bucket: usize, number: usize) -> KeyPath {
+    path(&format!("b{bucket}"), &format!("k{number}"))
+}
+
+/// Three nodes. Every other bucket has a feed, a quota and an index, and all have four keys of 10 bytes.
+async fn filled(release: Release) -> World {
+    let world = World::new(3).running(release).started().await;
+    world.settle().await;
+    let indexes = json!({"i": {"fields": ["/t"]}});
+    let patch = json!({"changes": true, "limits": {"stored_bytes": 1_000}, "indexes": indexes});
+    for bucket in 0..BUCKETS {
+        for number in 0..4 {
+            world.put(1, &key(bucket, number), r#"{"t":10}"#).ok().await;
+        }
+        if bucket % 2 == 0 {
+            let patch = serde_json::from_value(patch.clone()).unwrap();
+            world.member(1).node.patch_bucket(key(bucket, 0).bucket, patch).await.unwrap();
+        }
+    }
+    world
+}
+
+async fn page(world: &World, through: usize, bucket: usize, since: Since) -> ChangesPage {
+    let follow = Follow {
+        bucket: key(bucket, 0).bucket,
+        prefix: Bytes::new(),
+        since,
+        limit: 100,
+        with_values: false,
+        timeout: Duration::from_secs(5),
+        request_id: RequestId::from_random(1),
+    };
+    let patience = Patience { until: Instant::now(), stop: CancellationToken::new() };
+    world.member(through).node.follow(follow).unwrap().next(&patience).await.unwrap()
+}
+
+/// The feeds that have a row with this letter on a node's disk.
+fn feeds_with(world: &World, i: usize, letter: u8) -> BTreeSet<[u8; 8]> {
+    let rows = world
+        .member(i)
+        .store
+        .entries(Space::Changes)
+        .into_iter()
+        .filter(|(row, _)| row[8] == letter);
+    rows.map(|(row, _)| FeedRows::of_row(&row).unwrap().0.0).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_stores_its_limits_once_for_all_feeds_from_level_4_on() {
+    for (release, feeds) in [(Release::THIS, 1), (Release::FOURTH, BUCKETS / 2)] {
+        let mut world = filled(release).await;
+        let position = page(&world, 1, 2, Since::Now).await.next;
+        world.start_candidate(4, false).await;
+        world.settle().await;
+        world.change(1, join(4)).await.unwrap();
+        world.settled(60).await;
+        world.stop(4).await;
+        world.start(&[4]).await;
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(feeds_with(&world, 4, b'l').len(), feeds);
+        assert_eq!(
+            feeds_with(&world, 4, b'l').contains(&FeedRows::COMMON.0.0),
+            release == Release::THIS
+        );
+        assert!(feeds_with(&world, 4, b's').is_empty(), "all its vnodes are listed");
+        world.put(1, &key(2, 9), "v").ok().await;
+        let after = page(&world, 4, 2, Since::Position(position)).await;
+        assert!(!after.reset && after.changes.iter().any(|change| *change.key() == key(2, 9).key));
+        for bucket in (0..BUCKETS).step_by(2).filter(|bucket| *bucket != 2) {
+            assert_eq!(
+                world.member(4).node.used_bytes(&key(bucket, 0).bucket),
+                Some(40),
+                "{bucket}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_feed_rows_of_vnodes_that_have_left_are_removed() {
+    let mut world = filled(Release::THIS).await;
+    let all: Vec<KeyPath> =
+        (0..BUCKETS).step_by(2).flat_map(|it| (0..4).map(move |n| key(it, n))).collect();
+    for key in &all {
+        world.put(1, key, "v").ok().await;
+    }
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    world.change(1, join(4)).await.unwrap();
+    world.settled(60).await;
+    world.settle().await;
+    for i in 1..=4 {
+        let rows = world.member(i).store.entries(Space::Changes);
+        let held = all.iter().filter(|key| world.stored(i, key).is_some()).count();
+        assert_eq!(rows.iter().filter(|(row, _)| row[8] == b'k').count(), held, "node-{i}");
+        assert_eq!(world.member(i).node.wrong_index_rows().await, Vec::<String>::new());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_names_no_bucket_whose_indexes_are_built() {
+    let world = filled(Release::THIS).await;
+    world.settle().await;
+    let node = &world.member(2).node;
+    assert_eq!(node.buckets.own_builds(&node.layout.get().unwrap()), []);
+    let (bucket, mut view) = (key(0, 0).bucket, node.bucket(&key(0, 0).bucket).unwrap());
+    node.add_index_states(vec![(&bucket, &mut view)]).await;
+    assert!(view.index_states.values().eq([&starling_api::indexes::IndexState::Ready]));
+}
