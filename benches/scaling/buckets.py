@@ -66,7 +66,7 @@ class Steps:
         self.buckets += 1
 
     def create_tokens(self, count: int) -> None:
-        """Stops at the cluster's limit, which includes the nodes' own tokens."""
+        """Stops at the cluster's limit."""
         secret = (self.cluster.data(1) / "admin-token").read_text().strip()
         headers = {"Authorization": f"Bearer {secret}"}
         began, created, refusal = time.monotonic(), 0, None
