@@ -63,7 +63,7 @@ const NODE: &Parts = &[
     ("overview", "disk replica peers links exact repair transfer cluster buckets"),
     // The type in lib.rs that holds all parts above. The parts below are its methods.
     ("Node", ""),
-    ("service", "Node peers"),
+    ("service", "Node peers buckets"),
     ("handler", "Node peers coordinator greeting"),
     ("start", ANY),
     ("inspect", "Node disk replica"),

@@ -185,3 +185,28 @@ async fn a_command_that_waits_for_a_change_fails_when_that_is_aborted() {
     assert!(applied.status.code() == Some(1) && text.contains("aborted"), "{text}");
     assert_eq!(cluster.layout_version(0).await, layout);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_wait_for_a_join_end_when_its_source_is_declared_dead() {
+    let mut cluster = Cluster::start(4).await;
+    cluster.kill9(3);
+    cluster.wait_state(0, 3, "down").await;
+    let fifth = cluster.add_candidate();
+    cluster.wait_state(0, fifth, "up").await;
+    let node = format!("http://{}", cluster.http(0));
+    let apply = async |flag: &str, id: &str| {
+        process::run(&["cluster", "apply", "--yes", "--wait", "--node", &node, flag, id]).await
+    };
+    let layout = cluster.layout_version(0).await;
+    let give_up = async {
+        cluster.wait_phase(0, layout, "switch").await;
+        apply("--dead", "node-4").await
+    };
+    let (joined, given_up) = tokio::join!(apply("--join", "node-5"), give_up);
+    for ended in [joined, given_up] {
+        let text = String::from_utf8_lossy(&ended.stderr);
+        assert!(ended.status.success() && text.contains("still assigned to node-4"), "{text}");
+    }
+    assert!(apply("--dead", "node-4").await.status.success());
+    assert_eq!(cluster.layout_version(0).await, layout + 2);
+}

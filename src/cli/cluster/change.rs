@@ -16,7 +16,9 @@ use crate::exit::{Outcome, WrongUsage};
 use crate::output;
 use crate::output::tell;
 use crate::table::{Align, Table};
-use starling_api::cluster::{ClusterView, NodeRole, PhaseView, TransitionView};
+use starling_api::cluster::{
+    ClusterView, NodeRole, NodeState, NodeView, PhaseView, TransitionView,
+};
 use starling_api::topology::{BalanceView, ChangeRequest, JoinRequest, PlanView};
 use starling_types::{NodeId, Weight, Zone};
 
@@ -212,23 +214,42 @@ fn is_in_effect(cluster: &ClusterView, change: &ChangeRequest) -> bool {
         && change.zone.iter().all(|(id, wanted)| lies_in(id, wanted))
 }
 
+/// Once no transition runs, the nodes that were declared dead and keep their places until the next one.
+fn lost_nodes(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
+    cluster.nodes.iter().filter(|it| it.role == NodeRole::Leaving && it.state == NodeState::Down)
+}
+
+/// Whether no transition runs, and no node is about to leave.
+fn is_quiet(cluster: &ClusterView) -> bool {
+    let leaving = cluster.nodes.iter().filter(|node| node.role == NodeRole::Leaving);
+    cluster.transition.is_none() && leaving.count() == lost_nodes(cluster).count()
+}
+
 /// Waits until the node that is asked knows of no transition.
 async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> anyhow::Result<()> {
     let mut shown = String::new();
     loop {
         let cluster = client.get_patiently("/v1/cluster").await;
         let cluster: ClusterView = cluster.context(unknown_progress(change))?;
-        let is_leaving = cluster.nodes.iter().any(|node| node.role == NodeRole::Leaving);
-        let is_settled =
-            cluster.transition.is_none() && !is_leaving && cluster.epoch > before.epoch;
-        // Also stop waiting after a forced recovery. It ends any transition, but lost nodes stay listed, so the cluster
-        // may never look settled.
+        let is_settled = is_quiet(&cluster) && cluster.epoch > before.epoch;
+        // A forced recovery ends any transition.
         if is_settled || cluster.recovery > before.recovery {
             // A higher layout version alone is no proof of success: this change may have been aborted, and another one
             // applied.
             let is_done =
                 cluster.layout_version > before.layout_version && is_in_effect(&cluster, change);
+            let lost: Vec<&str> = lost_nodes(&cluster).map(|node| node.id.as_str()).collect();
+            let lost = lost.join(", ");
+            ensure!(
+                is_done || lost.is_empty(),
+                "the transition has ended without {lost}; see `starling cluster status`"
+            );
             ensure!(is_done, "the change was aborted; see `starling cluster status`");
+            if !lost.is_empty() {
+                tell!(
+                    "partitions are still assigned to {lost}; `starling cluster status` says what to do"
+                );
+            }
             return Ok(());
         }
         let mut line = progress(cluster.transition.as_ref());

@@ -7,7 +7,7 @@ use crate::client::{Client, NodeArgs, json, read, send};
 use crate::exit::{Outcome, WrongUsage};
 use crate::output;
 use starling_api::buckets::BucketsView;
-use starling_api::cluster::{ClusterPatch, ClusterView};
+use starling_api::cluster::{ClusterPatch, ClusterView, NodeState};
 
 #[derive(Args, Debug)]
 pub(crate) struct SetClusterArgs {
@@ -32,7 +32,15 @@ pub(crate) async fn run(args: SetClusterArgs) -> anyhow::Result<Outcome> {
     let request = client.request("PATCH", "/v1/cluster").json(&ClusterPatch { declared_only });
     output::show(&json(&send(request).await?)?, args.json, |cluster: &ClusterView| {
         let which = if cluster.declared_only { "only declared buckets" } else { "all buckets" };
-        format!("{which} take writes\n")
+        let lacks_a_node = cluster.nodes.iter().any(|node| node.state == NodeState::Down);
+        let note = match cluster.declared_only && lacks_a_node {
+            true => {
+                "note: a node is down. Until all have been up together, new exact, document and grouped buckets \
+                     may need --accept-loss\n"
+            }
+            false => "",
+        };
+        format!("{which} take writes\n{note}")
     })?;
     Ok(Outcome::Done)
 }

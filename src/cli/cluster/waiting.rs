@@ -18,10 +18,14 @@ pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
         let mut of_this_name = cluster.nodes.iter().filter(|node| node.id.as_str() == *id);
         of_this_name.all(|node| node.role == NodeRole::Joining)
     };
+    let joining = cluster.nodes.iter().filter(|node| node.role == NodeRole::Joining).count();
+    let goes_on_without = |id: &String| {
+        cluster.feature_level >= LOST_SOURCES_SINCE.get() && (joining > 1 || !is_new(id))
+    };
     down.map(|id| match is_ending {
         true => to_end(id),
+        false if goes_on_without(id) => to_give_up(id),
         false if is_new(id) => to_do_without(id),
-        false if cluster.feature_level >= LOST_SOURCES_SINCE.get() => to_give_up(id),
         false => to_go_on(id),
     })
     .collect()

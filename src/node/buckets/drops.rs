@@ -109,6 +109,8 @@ impl BucketDrops {
                 }
             }
         };
+        // The response may have to name the nodes that have not confirmed.
+        *self.looked_at.lock() = Some(Instant::now());
         if self.wait_for(number, until).await {
             // Wait until all nodes have the new cluster state. A node without it would reject the client's next
             // request.

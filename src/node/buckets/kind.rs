@@ -1,6 +1,6 @@
 //! Changes the properties that need an empty bucket: `group_by`, `exact` and `documents` (`protocol/cluster/groups.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::rfc3339;
-use starling_peer::messages::{Answer, Holdings, Request};
+use starling_peer::messages::{Answer, Holdings, Request, VnodeSet};
 use starling_protocol::cluster::groups::{Arrangement, Emptiness, closed, opened, regrouped_by};
 use starling_protocol::cluster::sites::refuse_other_kind;
-use starling_protocol::cluster::{ChangeError, ClusterState, StateStamp};
+use starling_protocol::cluster::{ChangeError, ClusterState};
 use starling_types::{
-    Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator, UNASKED_SINCE,
+    Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator, UNASKED_SINCE, VnodeId,
 };
 
 /// The timeout for a node to report whether it holds data of the bucket.
@@ -36,6 +36,9 @@ const YIELD_MS: u64 = 20;
 /// the update is considered abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
+/// The incomplete vnodes of each node that has reported them.
+type IncompleteVnodes = BTreeMap<NodeId, VnodeSet>;
+
 pub struct BucketKinds {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -48,8 +51,8 @@ pub struct BucketKinds {
 /// Reopens buckets that were left closed because a node died during the update.
 struct KindRounds {
     kinds: Arc<BucketKinds>,
-    /// The cluster state at the last check, if it had closed buckets.
-    closed_at: Option<StateStamp>,
+    /// The buckets that were closed at the last check.
+    closed: BTreeSet<Bucket>,
 }
 
 impl Recurring for KindRounds {
@@ -62,15 +65,14 @@ impl Recurring for KindRounds {
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         let layout = self.kinds.layout.get().expect("a serving node has a layout");
-        let shut: Vec<Bucket> = layout.state.features.closed().cloned().collect();
-        if shut.is_empty() {
-            self.closed_at = None;
+        let before =
+            std::mem::replace(&mut self.closed, layout.state.features.closed().cloned().collect());
+        if self.closed.is_empty() {
             return RoundOutcome::Done;
         }
-        if self.closed_at.replace(layout.stamp) == Some(layout.stamp) && layout.is_first_voter() {
-            for bucket in &shut {
-                self.kinds.open(bucket).await;
-            }
+        // If the bucket was closed a second time meanwhile, that update starts over.
+        for bucket in self.closed.intersection(&before).filter(|_| layout.is_first_voter()) {
+            self.kinds.open(bucket).await;
         }
         RoundOutcome::Waiting("the change of a bucket's group_by, exact or documents".into())
     }
@@ -96,7 +98,7 @@ impl BucketKinds {
 
     /// Starts a task that reopens the buckets that abandoned updates left closed. The task runs until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(KindRounds { kinds: Arc::clone(self), closed_at: None });
+        self.runtime.run(KindRounds { kinds: Arc::clone(self), closed: BTreeSet::new() });
     }
 
     /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` keeps a property. Concurrent updates of
@@ -231,6 +233,11 @@ impl BucketKinds {
         if layout.state.features.exact(bucket).is_some() {
             return self.refuse_keys(bucket).await.map(|()| Emptiness::Known);
         }
+        // Ask first: a replica may become complete after it has reported an empty bucket.
+        let consent = match accepts_loss {
+            true => Some(self.incomplete_vnodes(layout).await),
+            false => None,
+        };
         let asked = layout.peers.iter().map(|peer| async move {
             let held = self.ask(layout, peer, bucket).await;
             held.map_err(|()| peer.id.clone())
@@ -254,8 +261,26 @@ impl BucketKinds {
             }
             Some(_) => Err(silent(bucket, &absent, "")),
             None if absent.is_empty() => Ok(Emptiness::Confirmed),
-            None => without_asking(&layout.state, bucket, &absent, accepts_loss),
+            None => match without_asking(&layout.state, bucket, &absent, consent.as_ref()) {
+                Err(_) if self.layout.is_past(&layout.stamp) => Err(TopologyError::EpochChanged),
+                decided => decided,
+            },
         }
+    }
+
+    /// Asks the live nodes which of their vnodes may lack acknowledged writes.
+    async fn incomplete_vnodes(&self, layout: &Arc<Layout>) -> IncompleteVnodes {
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let ask = async |peer: &Arc<Peer>| match self
+            .peers
+            .call_in_ring(layout, peer, &Request::Status, deadline)
+            .await
+        {
+            Ok(Answer::Status(status)) => Some((peer.id.clone(), status.incomplete)),
+            _ => None,
+        };
+        let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
+        join_all(up.map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Fails unless the group of an exact bucket confirms that no key has a value.
@@ -322,33 +347,64 @@ fn drop_advice(bucket: &Bucket) -> String {
     format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
 }
 
-/// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones.
+/// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones. `consent` is set if an
+/// operator accepts a loss.
 fn without_asking(
     state: &ClusterState,
     bucket: &Bucket,
     absent: &BTreeSet<NodeId>,
-    accepts_loss: bool,
+    consent: Option<&IncompleteVnodes>,
 ) -> Result<Emptiness, TopologyError> {
     // Otherwise the absent nodes could hold quorum writes, or show an empty bucket to a quorum read.
-    let has_quorums = state.table(state.factor_of(bucket)).is_some_and(|table| {
-        state.partitions.iter().all(|partition| {
-            let is_there = |id: &&NodeId| {
-                !absent.contains(id) && state.node(id).is_some_and(|node| state.may_live(node))
-            };
-            2 * table.replicas(partition).filter(is_there).count() > table.replica_count(partition)
+    let has_quorums = |counts: &dyn Fn(&NodeId, VnodeId) -> bool| {
+        state.table(state.factor_of(bucket)).is_some_and(|table| {
+            state.partitions.iter().all(|partition| {
+                let is_there = |id: &&NodeId| {
+                    !absent.contains(id)
+                        && state.node(id).is_some_and(|node| state.may_live(node))
+                        && counts(id, VnodeId { table: table.factor(), partition })
+                };
+                2 * table.replicas(partition).filter(is_there).count()
+                    > table.replica_count(partition)
+            })
         })
-    });
-    match has_quorums && state.features.level() >= UNASKED_SINCE {
-        false => Err(silent(bucket, absent, "")),
-        true if state.is_unused(bucket) => Ok(Emptiness::Known),
-        true if accepts_loss => Ok(Emptiness::Assumed),
-        true => Err(silent(
+    };
+    if state.features.level() < UNASKED_SINCE || !has_quorums(&|_, _| true) {
+        return Err(silent(bucket, absent, ""));
+    }
+    match consent {
+        _ if state.is_unused(bucket) => Ok(Emptiness::Known),
+        Some(incomplete)
+            if has_quorums(&|id, vnode| incomplete.get(id).is_some_and(|it| !it.has(vnode))) =>
+        {
+            Ok(Emptiness::Assumed)
+        }
+        Some(_) => Err(silent(
             bucket,
             absent,
-            ". If no client has written to this name below quorum, use `starling bucket create` with --accept-loss (?accept_loss=true): that node \
-             then removes its keys of the bucket. A cluster with declared_only needs no consent for a new name",
+            ". Other replicas still lack data, so writes at quorum may be only there, and --accept-loss does not cover those",
         )),
+        None => Err(silent(bucket, absent, &consent_advice(state, bucket))),
     }
+}
+
+fn consent_advice(state: &ClusterState, bucket: &Bucket) -> String {
+    let features = &state.features;
+    let why = match features.used_names().filter(|used| used.is_complete) {
+        Some(_) => {
+            format!("declared_only does not help, because bucket {bucket} could take writes before")
+        }
+        None if features.is_declared_only() => {
+            "With declared_only, new names need no consent once all nodes have been up together"
+                .into()
+        }
+        None => "If declared_only is switched on while all nodes are up, new names need no consent"
+            .into(),
+    };
+    format!(
+        ". If this name has had no sloppy writes and none below quorum, use `starling bucket create` with --accept-loss \
+         (?accept_loss=true): that node then removes its keys of the bucket. {why}"
+    )
 }
 
 fn silent(bucket: &Bucket, absent: &BTreeSet<NodeId>, advice: &str) -> TopologyError {

@@ -13,7 +13,9 @@ use tokio::time::Instant;
 
 use super::Transitions;
 use super::epochs::state_answer;
+use super::transitions::ASK_TIMEOUT;
 use crate::layout::{FIRST_VOTERS, Layout, Peer};
+use crate::peers::calls::Outgoing;
 use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::{Change, Joiner, Role, StateStamp};
 use starling_types::{FIRST_VOTERS_SINCE, NodeId, Weight};
@@ -92,8 +94,29 @@ impl Candidates {
         let joiner = &candidate.joiner;
         if !layout.state.lists(&joiner.id, joiner.incarnation) {
             self.announced.lock().insert(joiner.id.clone(), (candidate.clone(), Instant::now()));
+            self.pass_on(&layout, candidate);
         }
         Ok(state_answer(&layout, known))
+    }
+
+    /// Tells the first voter of a candidate, unless other members ask this node. The candidate may lack the present
+    /// addresses of the first voters.
+    fn pass_on(&self, layout: &Layout, candidate: &Candidate) {
+        let is_needed =
+            layout.state.features.level() >= FIRST_VOTERS_SINCE && !layout.is_among_first_voters();
+        let Some(first) = layout.first_voters().next().filter(|_| is_needed) else { return };
+        let (peers, address) = (Arc::clone(&self.transitions.peers), first.address());
+        let request = Request::Announce(Box::new((candidate.clone(), layout.stamp)));
+        self.transitions.runtime.tasks.spawn_untracked(async move {
+            drop(
+                peers
+                    .call_address(
+                        &address,
+                        Outgoing::control(request, Instant::now() + ASK_TIMEOUT),
+                    )
+                    .await,
+            );
+        });
     }
 
     /// Takes a candidate's own request. A node that replaces itself is added at once. A new node is added together with

@@ -48,10 +48,14 @@ impl Topology {
         let next = holdings(&transition.tables, &transition.nodes);
         next.difference(&before).for_each(|(node, ..)| count(node, true));
         before.difference(&next).for_each(|(node, ..)| count(node, false));
-        // Include lost nodes: the current partition tables still assign vnodes to them.
-        let placed = state.nodes.iter().filter(|node| node.role != Role::Leaving);
-        let members_before: Vec<Member> = placed.map(ClusterNode::member).collect();
-        let members_after: Vec<Member> = members(&transition.nodes);
+        // Include lost nodes: the partition tables still assign vnodes to them.
+        let placed = |nodes: &[ClusterNode]| -> Vec<Member> {
+            nodes
+                .iter()
+                .filter(|node| node.role != Role::Leaving)
+                .map(ClusterNode::member)
+                .collect()
+        };
         let rate = match self.runtime.settings.streaming.max_bytes_per_second {
             0 => EXPECTED_RATE,
             rate => rate,
@@ -60,11 +64,11 @@ impl Topology {
         PlanView {
             epoch: state.epoch.get(),
             balance: BalanceView {
-                before: state.main_table().balance(&members_before),
+                before: state.main_table().balance(&placed(&state.nodes)),
                 after: main_table(transition.tables.as_slice(), state.replication_factor)
-                    .map_or(1.0, |table| table.balance(&members_after)),
+                    .map_or(1.0, |table| table.balance(&placed(&transition.nodes))),
             },
-            violations: violations(&transition.tables, &members_after, state)
+            violations: violations(&transition.tables, &members(&transition.nodes), state)
                 .into_iter()
                 .chain(self.waited_for(layout, &transition.dead))
                 .collect(),

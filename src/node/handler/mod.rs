@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use self::callers::{check_caller, is_stranger};
 use crate::Node;
-use crate::cluster::Cluster;
 use crate::greeting::Greetings;
 use crate::peers::ThisNode;
 use crate::peers::calls::{CallTerms, deadline_of, narrowed};
@@ -242,7 +241,7 @@ impl Node {
         if !self.greetings.claim.is_kept() && !Greetings::is_question(&envelope) {
             self.greetings.wait_for_claim(deadline_of(&envelope)).await?;
         }
-        let Cluster { epochs, candidates, .. } = &self.cluster;
+        let (epochs, candidates) = (&self.cluster.epochs, &self.cluster.candidates);
         match &envelope.request {
             Request::Found(offer) => {
                 self.first_state.answer_offer(offer).map(|it| Answer::Offer(Box::new(it)))

@@ -86,6 +86,11 @@ impl<'a> ReportedGroup<'a> {
         self.reports.get(&peer.id).is_none_or(is_it).then_some(&peer.id)
     }
 
+    fn has_reported_data(&self, id: MemberId) -> bool {
+        let report = self.node_of(id).and_then(|node| self.reports.get(node));
+        report.is_some_and(|it| it.applied.index > 0)
+    }
+
     /// Whether a node should hold the bucket, and lacks some of its writes or can't tell yet.
     pub fn is_behind(&self, node: &NodeId) -> bool {
         let lags =
@@ -134,6 +139,9 @@ impl<'a> ReportedGroup<'a> {
         GroupFacts {
             bucket: self.bucket.clone(),
             has_majority,
+            has_all_writes: self.members.voter_sets().all(|voters| {
+                2 * voters.iter().filter(|id| self.has_reported_data(**id)).count() >= voters.len()
+            }),
             is_cut_apart: has_majority && !self.can_elect(dead_links),
             down: down.into_iter().collect(),
             differing: self

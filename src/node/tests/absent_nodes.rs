@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::world::{World, address, path};
+use super::world::{World, address, id, path};
 use crate::operation::{ClusterPatch, Service, TopologyError};
+use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
 use starling_types::{Level, Release};
 
@@ -88,7 +89,8 @@ async fn without_consent_the_key_of_an_absent_node_survives() {
     let mut world = with_a_hidden_key().await;
     drop(world.member(1).node.patch_cluster(ClusterPatch { declared_only: Some(true) }).await);
     let refused = set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap_err();
-    assert!(refused.to_string().contains("--accept-loss"), "{refused}");
+    let refused = refused.to_string();
+    assert!(refused.contains("--accept-loss") && refused.contains("up together"), "{refused}");
     world.start(&[3]).await;
     world.within(120, "the key spreads", |world| world.is_everywhere(&path("b", "k"))).await;
 }
@@ -118,4 +120,42 @@ async fn consent_does_not_cover_a_bucket_with_keys_or_an_older_cluster() {
         assert_eq!(empty.is_ok(), release == Release::THIS, "{empty:?}");
         assert_eq!(world.values(2, &path("b", "k")).await, ["v"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consent_does_not_cover_a_quorum_write_that_a_restored_replica_has_forgotten() {
+    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
+    let (mut world, key) = (World::new(5).configure(lazy).started().await, path("b", "k"));
+    world.settle().await;
+    let replicas = world.member(1).node.place_of(&key).unwrap().1;
+    let mut replicas = (1..=5).filter(|i| replicas.contains(&id(*i)));
+    let [restored, late, absent] = [(); 3].map(|()| replicas.next().unwrap());
+    let copy = world.member(restored).store.crash();
+    world.stop(restored).await;
+    world.start(&[restored]).await;
+    world.crash(late);
+    world.settle().await;
+    world.put(absent, &key, "v").ok().await;
+    world.crash(absent);
+    world.crash(restored);
+    world.put_disk(restored, copy);
+    world.start(&[late, restored]).await;
+    world.settle().await;
+    let refused = set_up(&world, "b", json!({"documents": true}), true).await.unwrap_err();
+    assert!(refused.to_string().contains("still lack data"), "{refused}");
+    world.start(&[absent]).await;
+    world.within(120, "the key spreads", |world| world.stored(late, &key).is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_that_was_left_closed_opens_while_other_buckets_are_created() {
+    let (world, key) = (World::new(3).started().await, path("b", "k"));
+    world.settle().await;
+    let register = &world.member(2).node.cluster.register;
+    register.propose(|state| closed(state, &key.bucket)).await.unwrap();
+    for number in 0..8 {
+        set_up(&world, &format!("new-{number}"), json!({"declared": true}), false).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+    }
+    world.put(1, &key, "v").ok().await;
 }

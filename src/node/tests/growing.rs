@@ -53,7 +53,8 @@ async fn a_join_goes_on_without_a_dead_source_and_keeps_its_copy() {
     let (transition, copied) = (world.state(1).transition_id(), world.count(5, Space::Records));
     assert!(matches!(world.change(1, dead(&[2])).await, Err(TopologyError::Alive(_))));
     world.crash(2);
-    world.change(1, dead(&[2])).await.unwrap();
+    let plan = world.change(1, dead(&[2])).await.unwrap();
+    assert!(plan.balance.after.is_finite(), "JSON has no other numbers");
     assert_eq!(world.state(1).transition_id(), transition);
     let has_ended = |world: &World| {
         assert!(world.count(5, Space::Records) >= copied);
@@ -112,4 +113,64 @@ async fn a_slow_node_is_not_declared_down_and_a_dead_one_is() {
     let is_seen =
         |world: &World| (1..=4).all(|i| world.member(i).node.peers_taken_for_down() == [id(5)]);
     world.within(10, "all see it", is_seen).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joiner_that_was_declared_dead_returns_only_with_a_new_directory() {
+    let keys = keys(50);
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    write_all(&world, 1, &keys, "v").await;
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    // The disk as it was before the node stored a state.
+    let empty = world.member(4).store.crash();
+    world.change(1, join(4)).await.unwrap();
+    world.crash(4);
+    world.change(1, dead(&[4])).await.unwrap();
+    world.settled(120).await;
+    world.put_disk(4, empty);
+    world.start_candidate(4, true).await;
+    world.within(60, "it is refused", |world| world.why_not(4).contains("--rebuild")).await;
+    world.crash(4);
+    world.wipe(4);
+    world.start_candidate(4, true).await;
+    world.within(120, "it serves", |world| world.serves(4)).await;
+    world.settled(120).await;
+    assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_emptied_founder_becomes_a_candidate_although_the_first_founder_is_one_too() {
+    let mut world = World::new(6).started().await;
+    world.settle().await;
+    world.start_candidate(7, true).await;
+    world.within(60, "it serves", |world| world.serves(7)).await;
+    world.settled(120).await;
+    for i in [1, 3] {
+        world.crash(i);
+        world.wipe(i);
+    }
+    for i in [1, 3] {
+        world.launch(i).await;
+        world
+            .within(15, "it waits", |world| world.why_not(i).contains("waiting to be applied"))
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_voters_that_have_moved_hear_of_a_candidate() {
+    let mut world = World::new(11).started().await;
+    world.settle().await;
+    for i in 1..=5 {
+        world.stop(i).await;
+        world.places.insert(i, 20 + i);
+        world.start(&[i]).await;
+        world.settle().await;
+    }
+    world.start_candidate(12, false).await;
+    sleep(Duration::from_secs(15)).await;
+    world.change(1, join(12)).await.unwrap();
+    world.within(120, "it serves", |world| world.serves(12)).await;
 }

@@ -108,6 +108,9 @@ pub enum ChangeError {
          {{\"{0}\": \"{0}\"}}"
     )]
     AlreadyThere(NodeId),
+    /// The tables count this data directory as a replica, so it would receive no data.
+    #[error("{0} was declared dead with this data directory; start it once with --rebuild")]
+    DeclaredDead(NodeId),
     /// A node is named twice, or in two roles.
     #[error("{0} is named more than once")]
     NamedTwice(NodeId),
@@ -325,6 +328,11 @@ impl ClusterState {
             let is_itself = change.replace.get(&joiner.id).is_some_and(|new| new.id == joiner.id);
             if self.node(&joiner.id).is_some() && !is_itself {
                 return Err(ChangeError::AlreadyThere(joiner.id));
+            }
+            let is_lost =
+                |it: &ClusterNode| it.role == Role::Lost && it.incarnation == joiner.incarnation;
+            if self.node(&joiner.id).is_some_and(is_lost) {
+                return Err(ChangeError::DeclaredDead(joiner.id));
             }
             let Joiner { id, incarnation, peer, zone, weight } = joiner;
             let node =

@@ -106,7 +106,11 @@ impl StateDelta {
     /// The delta from one state to a later one. `None` if the later state has to be used whole.
     pub fn between(base: &StampedState, result: &StampedState) -> Option<Self> {
         let (old, new) = (&*base.state, &*result.state);
-        if old.features.level() < DELTAS_SINCE || old.recovery != new.recovery {
+        // A delta can't remove a field, so it never leads back to an earlier state.
+        if old.features.level() < DELTAS_SINCE
+            || old.recovery != new.recovery
+            || old.epoch >= new.epoch
+        {
             return None;
         }
         let transition = new.transition.as_deref().map(|transition| TransitionDelta {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -41,7 +42,8 @@ impl FirstState {
         self: &Arc<Self>,
         applies: bool,
     ) -> Result<ClusterState, StartError> {
-        let mut known: Option<StampedState> = None;
+        self.is_candidate.store(true, Ordering::Relaxed);
+        let (mut known, mut responders): (Option<StampedState>, _) = (None, Vec::new());
         let mut why = TO_BE_APPLIED.to_string();
         loop {
             if self.runtime.phase.borrow().is_over() {
@@ -50,8 +52,9 @@ impl FirstState {
             }
             self.runtime.set_start_reason(&why);
             let addresses = self.addresses(known.as_ref()).await;
-            let shown = self.show_to(&addresses, known.as_ref()).await;
-            let (responders, states): (Vec<PeerAddress>, Vec<_>) = shown.into_iter().unzip();
+            let shown = self.show_to(&addresses, &responders, known.as_ref()).await;
+            let states: Vec<StampedState>;
+            (responders, states) = shown.into_iter().unzip();
             let offered = self.epochs.take_offered().map(StampedState::new);
             let newest = states.into_iter().chain(offered);
             if let Some(newest) = newest.max_by_key(|it| (it.stamp.recovery, it.stamp.epoch)) {
@@ -118,11 +121,13 @@ impl FirstState {
         )
     }
 
-    /// Announces this node to the first members that respond, or to all if their release needs that. Returns their
-    /// addresses and their states.
+    /// Announces this node at the first addresses, and to the members that responded last time: the first voters may have
+    /// moved. Goes on to further addresses if none responds, or if the cluster's release needs that. Returns the
+    /// addresses that have responded, and their states.
     async fn show_to(
         &self,
         addresses: &[PeerAddress],
+        responders: &[PeerAddress],
         known: Option<&StampedState>,
     ) -> Vec<(PeerAddress, StampedState)> {
         let candidate = self.candidate().await;
@@ -141,11 +146,16 @@ impl FirstState {
             };
             Some((address.clone(), state))
         };
-        let at_once = if known.is_some() { FIRST_VOTERS } else { usize::MAX };
+        let responders = &responders[..FIRST_VOTERS.min(responders.len())];
+        let is_likely = |(place, address): &(usize, &PeerAddress)| {
+            known.is_none() || *place < FIRST_VOTERS || responders.contains(address)
+        };
+        let (likely, rest): (Vec<_>, Vec<_>) = addresses.iter().enumerate().partition(is_likely);
         let mut shown = Vec::new();
-        for addresses in addresses.chunks(at_once) {
-            if shown.len() < FIRST_VOTERS {
-                shown.extend(join_all(addresses.iter().map(show)).await.into_iter().flatten());
+        for some in [likely, rest] {
+            if shown.is_empty() {
+                shown
+                    .extend(join_all(some.iter().map(|it| show(it.1))).await.into_iter().flatten());
             }
         }
         shown

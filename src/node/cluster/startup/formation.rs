@@ -2,6 +2,7 @@
 //! [`protocol::cluster::formation`](starling_protocol::cluster::formation).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -151,7 +152,9 @@ impl FirstState {
     /// Like [`Self::answer_offer`], and adds the offers that this process has heard.
     pub fn answer_offer_with_all(&self, offer: &Offer) -> Reply {
         let own = self.answer_offer(offer)?;
-        let heard = self.formation.lock().as_ref().map(Formation::heard);
+        // A candidate no longer asks the other founders, so its news would keep the caller waiting.
+        let is_current = !self.is_candidate.load(Ordering::Relaxed);
+        let heard = self.formation.lock().as_ref().filter(|_| is_current).map(Formation::heard);
         Ok(Answer::Offers(Box::new(own), heard.unwrap_or_default()))
     }
 

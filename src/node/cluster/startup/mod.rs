@@ -41,6 +41,7 @@ pub struct FirstState {
     callers: Mutex<BTreeSet<PeerAddress>>,
     /// The copied folders of a new cluster are not merged yet.
     pub is_merging: AtomicBool,
+    is_candidate: AtomicBool,
     begun: Instant,
 }
 
@@ -57,6 +58,7 @@ impl FirstState {
             replica,
             formation: Mutex::default(),
             callers: Mutex::default(),
+            is_candidate: AtomicBool::new(false),
             begun: Instant::now(),
         }
     }

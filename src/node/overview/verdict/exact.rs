@@ -90,15 +90,28 @@ pub fn name_unreached(finding: &mut Finding, facts: &Facts) {
 /// Reports a Raft group whose voters are mostly down although every partition has a quorum. This happens if the group
 /// has not yet moved to its new replicas after a transition.
 pub fn without_majority(facts: &Facts) -> Option<Finding> {
-    let group = waiting_for_nodes(facts).next().filter(|_| facts.copies.without_quorum == 0)?;
+    let group = waiting_for_nodes(facts).min_by_key(|group| group.has_all_writes);
+    let group = group.filter(|_| facts.copies.without_quorum == 0)?;
     let names = list(&group.down, "and");
     let act = format!("{}: start {names}.", do_not_serve(facts)?);
+    let start = format!("Start the process of {names}. If it runs, repair the network.");
+    let dead: String = group.down.iter().map(|node| format!("--dead {node} ")).collect();
+    if group.has_all_writes {
+        let why = format!(
+            "Half of the voters of {} are down. The others have all its writes.",
+            group.bucket
+        );
+        let finding = Finding::new(Severity::Bad, "exact-bucket-down", UNREACHED, act).because(why);
+        return Some(finding.advise("Now", start, None).advise(
+            "They are gone for good",
+            "Stop the machines first. The bucket goes on from its latest other copy.",
+            Some(format!("starling cluster apply {dead}--yes")),
+        ));
+    }
     let why = format!(
         "Most voters of {} are down. Its last acknowledged writes may be only there.",
         group.bucket
     );
-    let start = format!("Start the process of {names}. If it runs, repair the network.");
-    let dead: String = group.down.iter().map(|node| format!("--dead {node} ")).collect();
     let gone = "Stop the machines first. The bucket goes on from its latest other copy, and those writes are lost.";
     let finding = Finding::new(Severity::Bad, "exact-bucket-down", AT_RISK, act).because(why);
     Some(finding.advise("Now", start, None).advise("Don't", NEWEST, None).advise(

@@ -124,6 +124,8 @@ pub struct GroupFacts {
     pub bucket: Bucket,
     /// Most of its voters run.
     pub has_majority: bool,
+    /// At least half of its voters run, so those have all acknowledged writes.
+    pub has_all_writes: bool,
     /// The voters run, but dead links keep them from electing a leader.
     pub is_cut_apart: bool,
     /// The voters that are down.

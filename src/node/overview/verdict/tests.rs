@@ -242,6 +242,23 @@ fn a_stuck_transition_names_the_blocking_node() {
 }
 
 #[test]
+fn an_abort_is_advised_only_if_the_dead_node_is_the_only_one_that_joins() {
+    let command = |facts: &Facts| verdict(facts).advice.pop().unwrap().command.unwrap();
+    let waiting = |node: u32, joining: &[u32]| Facts {
+        change: Some(Change {
+            waits_for: ids([node]),
+            can_give_up_nodes: true,
+            ..change(joining.iter().copied())
+        }),
+        ..well(5)
+    };
+    let source = Facts { down: down([4]), ..waiting(4, &[6]) };
+    assert_eq!(command(&source), "starling cluster apply --dead node-4 --yes");
+    assert_eq!(command(&waiting(6, &[6, 7])), "starling cluster apply --dead node-6 --yes");
+    assert_eq!(command(&waiting(6, &[6])), "starling cluster abort");
+}
+
+#[test]
 fn no_other_node_may_stop_while_one_is_refilled() {
     let mut facts = Facts { filling: ids([4]), change: Some(change([4])), ..well(5) };
     facts.copies.fewest = (2, 3);

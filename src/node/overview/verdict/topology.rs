@@ -3,9 +3,19 @@
 use super::words::{are, list, size, span};
 use super::{Change, Facts, Finding};
 use crate::view::{AdviceView, Severity};
+use starling_types::NodeId;
 
-/// The begin of the command that declares a node dead.
+/// The beginning of the command that declares a node dead.
 const GIVE_UP: &str = "starling cluster apply --dead";
+
+const GOES_ON: &str = "Declare it dead. The transition then goes on, and keeps what it has copied.";
+
+impl Change {
+    /// Whether the transition is worth finishing once a node is declared dead.
+    fn goes_on_without(&self, node: &NodeId) -> bool {
+        self.can_give_up_nodes && self.joining != [node.clone()]
+    }
+}
 
 /// Replaces advice that would begin a transition while one runs: the cluster would refuse it.
 pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
@@ -21,10 +31,21 @@ pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
     let Some(last) = advice.iter().rposition(begins_transition).filter(|_| is_running) else {
         return;
     };
-    advice[last].text = "A transition is running, and no other can begin. Wait for its end, or abort it if it is stuck. \
-                         The next step is then shown here."
-        .into();
-    advice[last].command = Some("starling cluster abort".into());
+    let change = facts.change.as_ref().expect("it is running");
+    let dead = change.waits_for.iter().find(|id| {
+        let command = advice[last].command.as_deref().unwrap_or_default();
+        change.goes_on_without(id) && command.contains(&format!("--dead {id} "))
+    });
+    let (text, command) = match dead {
+        Some(id) => (format!("Stop its machine. {GOES_ON}"), format!("{GIVE_UP} {id} --yes")),
+        None => (
+            "A transition is running, and no other can begin. Wait for its end, or abort it if it is stuck. \
+             The next step is then shown here."
+                .into(),
+            "starling cluster abort".into(),
+        ),
+    };
+    (advice[last].text, advice[last].command) = (text, Some(command));
     advice.retain(|advice| !begins_transition(advice));
 }
 
@@ -46,15 +67,13 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
             "Declare it dead, so that the cluster no longer waits for it to drop its old data.",
             Some(format!("{GIVE_UP} {id} --yes")),
         ),
+        false if change.goes_on_without(id) => {
+            finding.advise("It never will", GOES_ON, Some(format!("{GIVE_UP} {id} --yes")))
+        }
         false if change.joining.contains(id) => finding.advise(
             "It never will",
             "Go back: the layout is then as it was before.",
             Some("starling cluster abort".into()),
-        ),
-        false if change.can_give_up_nodes => finding.advise(
-            "It never will",
-            "Declare it dead. The transition then goes on, and keeps what it has copied.",
-            Some(format!("{GIVE_UP} {id} --yes")),
         ),
         false => finding.advise(
             "It never will",

@@ -127,3 +127,10 @@ fn below_feature_level_4_there_are_no_deltas() {
     let old = StampedState::new(state(&["a", "b", "c"]));
     assert!(old.followed_by(raised(&old.state, DELTAS_SINCE).unwrap()).delta.is_none());
 }
+
+#[test]
+fn no_delta_leads_back_to_an_earlier_state() {
+    let earlier = first();
+    let later = earlier.followed_by(updated(&earlier.state, 0, 1).unwrap());
+    assert!(StateDelta::between(&later, &earlier).is_none());
+}
