@@ -128,14 +128,14 @@ class Node:
 
 
 @contextmanager
-def small_node(binary: Path) -> Iterator[Node]:
+def small_node(binary: Path, settings: str) -> Iterator[Node]:
     with tempfile.TemporaryDirectory() as folder:
         with socket.create_server(("127.0.0.1", 0)) as http, socket.create_server(("127.0.0.1", 0)) as peer:
             port, peer_port = http.getsockname()[1], peer.getsockname()[1]
         Path(folder, "meminfo").write_text(f"MemTotal: {MEMORY >> 10} kB\n")
         Path(folder, "node.toml").write_text(
             f'id = "node-1"\nhttp = "127.0.0.1:{port}"\npeer = "127.0.0.1:{peer_port}"\ndata_dir = "data"\n'
-            'partitions = 64\nlog.filter = "error"\n'
+            f'partitions = 64\nlog.filter = "error"\n{settings}'
         )
         script = 'mount --bind meminfo /proc/meminfo && exec "$0" server --config node.toml'
         command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(binary)]
@@ -282,6 +282,18 @@ def operations_and_metadata(node: Node) -> Iterator[tuple[str, Requests]]:
     yield "a list", same(Request("GET", "keys/exact"))
 
 
+@pair
+def buckets_and_name_size(node: Node) -> Iterator[tuple[str, Requests]]:
+    yield "lists", same(Request("GET", "buckets"))
+    yield "lists with counts", same(Request("GET", "buckets?all=true"))
+
+
+# Creating so many buckets by requests would take minutes.
+SETTINGS: dict[Pair, str] = {
+    buckets_and_name_size: "".join(f'buckets.{number:0128}.w = "all"\n' for number in range(10_000))
+}
+
+
 def same(request: Request) -> Requests:
     return lambda _: request
 
@@ -328,7 +340,7 @@ def main() -> None:
     parser.add_argument("--only", default="", help="a part of the names of the pairs to check")
     arguments, wrong = parser.parse_args(), []
     for play in (it for it in PAIRS if arguments.only in it.__name__):
-        with small_node(arguments.binary.resolve()) as node:
+        with small_node(arguments.binary.resolve(), SETTINGS.get(play, "")) as node:
             for name, requests in play(node):
                 wrong += check(node, f"{play.__name__.replace('_', ' ')}: {name}", requests)
     if wrong:

@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::Method;
 use http::request::Parts;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::access::Strangers;
@@ -102,6 +103,9 @@ pub trait Observer: Send + Sync + 'static {
     fn set_log_filter(&self, filter: Option<&str>) -> Result<(), String>;
 }
 
+/// Making a list of 10,000 buckets takes over 10 MiB.
+const BUCKET_LISTS_AT_ONCE: usize = 4;
+
 /// The state that all requests of the API share.
 pub struct App {
     /// The node.
@@ -121,6 +125,7 @@ pub struct App {
     pub(crate) strangers: Strangers,
     pub(crate) slow_lines: LineLimit,
     pub(crate) probe_budget: ProbeBudget,
+    pub(crate) bucket_lists: Semaphore,
     /// The port is closed: each response ends its connection.
     pub(crate) is_closing: AtomicBool,
 }
@@ -250,6 +255,7 @@ impl App {
             strangers: Strangers::default(),
             slow_lines: LineLimit::default(),
             probe_budget: ProbeBudget::new(),
+            bucket_lists: Semaphore::new(BUCKET_LISTS_AT_ONCE),
             is_closing: AtomicBool::new(false),
         }
     }
@@ -268,6 +274,12 @@ impl App {
     pub async fn make_room(&self, bytes: usize) -> Result<Share, Failure> {
         let share = self.service.memory().clients.take(bytes, Instant::now() + PATIENCE).await;
         share.ok_or_else(|| OperationError::Overloaded.into())
+    }
+
+    /// Waits until a long list of buckets may be made.
+    pub(crate) async fn turn_to_list_buckets(&self) -> Result<SemaphorePermit<'_>, Failure> {
+        let turn = tokio::time::timeout(PATIENCE, self.bucket_lists.acquire()).await;
+        turn.ok().and_then(Result::ok).ok_or_else(|| OperationError::Overloaded.into())
     }
 
     /// The error for a request beyond `limit` requests in flight.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 
@@ -25,12 +25,14 @@ const LISTED_IN_PLACE: usize = 200;
 /// `GET /v1/buckets?all=`: the buckets with their own properties, and with `all` also those that hold keys.
 ///
 /// # Errors
-/// `invalid-parameter`, `upgrade-unfinished`, `not-ready`.
+/// `invalid-parameter`, `upgrade-unfinished`, `not-ready`, `overloaded`.
 pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let wants_all = query::only_flag(call.head.uri.query(), "all")?;
     let (service, mut buckets) = (Arc::clone(&app.service), BTreeMap::new());
     let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
     let is_long = service.has_more_buckets_than(LISTED_IN_PLACE);
+    // The number of buckets that only hold keys is not known yet.
+    let turn = if is_long || wants_all { Some(app.turn_to_list_buckets().await?) } else { None };
     let named = if is_long { aside(move || service.buckets()).await } else { service.buckets() }?;
     for (bucket, mut properties) in named.into_iter().filter(|(it, _)| is_shown(it)) {
         consume_budget().await;
@@ -50,7 +52,14 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
         .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
         .await;
     let view = BucketsView { buckets, grant: enforced_grant(app, call) };
-    Ok(if is_long { aside(move || answer::json(&view)).await } else { answer::json(&view) })
+    if turn.is_none() {
+        return Ok(answer::json(&view));
+    }
+    let json = aside(move || serde_json::to_vec(&view).expect("views have string keys only")).await;
+    let share = app.make_room(json.capacity()).await?;
+    let mut answer = answer::with_type(HeaderValue::from_static("application/json"), json);
+    answer.body_mut().keep(share.into());
+    Ok(answer)
 }
 
 fn enforced_grant(app: &App, call: &Call<'_>) -> Option<GrantView> {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::lists::{Asking, holders_of};
+use super::lists::Asking;
 use super::log::LogRound;
 use super::round::{FinishedRound, RoundPlan};
 use super::{Changes, origin_of};
@@ -23,9 +23,8 @@ use crate::replica::feed::ANSWER_MARGIN;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::watched::Watched;
 use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
-use starling_protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
-use starling_protocol::cluster::StateStamp;
-use starling_types::{Bucket, PartitionId};
+use starling_protocol::changes::{ChangeStamp, DiskId, Stamps};
+use starling_types::Bucket;
 
 /// The minimum interval between rounds.
 const APART: Duration = Duration::from_millis(25);
@@ -81,7 +80,6 @@ pub(super) struct Hub {
     waiting: Watched<Vec<Waiting>>,
     /// Incremented whenever a round might find new changes.
     pub news: Watched<u64>,
-    partitions: Mutex<Option<(StateStamp, Arc<[Holders]>)>>,
     /// The previous round's result. Only `PlantedBug::EarlierReadReused` uses it.
     earlier: Mutex<Option<(Stamps, RoundOutcome)>>,
 }
@@ -89,13 +87,7 @@ pub(super) struct Hub {
 impl Hub {
     pub fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
         let (waiting, news) = (Watched::new(Vec::new()), Watched::new(0));
-        let hub = Arc::new(Self {
-            bucket,
-            waiting,
-            news,
-            partitions: Mutex::default(),
-            earlier: Mutex::default(),
-        });
+        let hub = Arc::new(Self { bucket, waiting, news, earlier: Mutex::default() });
         let (running, all) = (Arc::clone(&hub), Arc::clone(changes));
         changes.runtime.tasks.spawn_untracked(async move {
             tokio::select! {
@@ -124,15 +116,9 @@ impl Hub {
         layout: &'a Layout,
         deadline: Instant,
     ) -> Asking<'a> {
-        let mut known = self.partitions.lock();
-        known.take_if(|(stamp, _)| *stamp != layout.stamp);
-        let (_, partitions) = known.get_or_insert_with(|| {
-            let holders =
-                |number| holders_of(&layout.set_in(&self.bucket, PartitionId::new(number)));
-            (layout.stamp, (0..layout.state.partitions.get()).map(holders).collect())
-        });
+        let partitions = changes.holders.lock().of(layout, &self.bucket);
         let terms = CallTerms { at: layout.stamp, deadline, request_id: None };
-        Asking { changes, layout, bucket: &self.bucket, partitions: Arc::clone(partitions), terms }
+        Asking { changes, layout, bucket: &self.bucket, partitions, terms }
     }
 
     /// Makes rounds until no reader is left.

@@ -12,19 +12,40 @@ use crate::peers::calls::CallTerms;
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
 use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
+use starling_protocol::cluster::RingVersion;
 use starling_protocol::quorum::majority;
-use starling_types::{Bucket, Key, KeyPath};
+use starling_types::{Bucket, Key, KeyPath, ReplicationFactor};
 
 /// How long to wait for the remaining nodes, provided that a majority of each partition's replicas has responded.
 const SILENCE: Duration = Duration::from_millis(250);
 
 /// Converts a replica set to the form that rounds use.
-pub(super) fn holders_of(set: &ReplicaSet) -> Holders {
+fn holders_of(set: &ReplicaSet) -> Holders {
     let place = |replica| (set.peer(replica).incarnation.into(), set.vnode_at(replica));
     Holders {
         places: set.indices().map(place).collect(),
         present: set.n().into(),
         majority: majority(set.n()).into(),
+    }
+}
+
+/// The replicas of all partitions. Buckets with the same `n` share them, for as long as the ring stays.
+#[derive(Default)]
+pub(super) struct KnownHolders {
+    ring: Option<RingVersion>,
+    /// By the present `n` and the next one.
+    tables: BTreeMap<[ReplicationFactor; 2], Arc<[Holders]>>,
+}
+
+impl KnownHolders {
+    pub fn of(&mut self, layout: &Layout, bucket: &Bucket) -> Arc<[Holders]> {
+        let (state, ring) = (&layout.state, layout.state.ring_version());
+        if self.ring.replace(ring) != Some(ring) {
+            self.tables.clear();
+        }
+        let holders = |partition| holders_of(&layout.set_in(bucket, partition));
+        let known = self.tables.entry([state.factor_of(bucket), state.next_factor_of(bucket)]);
+        Arc::clone(known.or_insert_with(|| state.partitions.iter().map(holders).collect()))
     }
 }
 

@@ -48,6 +48,7 @@ pub struct Changes {
     coordinator: Arc<Coordinator>,
     exact: Arc<Exact>,
     hubs: Mutex<BTreeMap<Bucket, Arc<Hub>>>,
+    holders: Mutex<lists::KnownHolders>,
 }
 
 impl Changes {
@@ -60,6 +61,7 @@ impl Changes {
             coordinator: Arc::clone(coordinator),
             exact: Arc::clone(exact),
             hubs: Mutex::default(),
+            holders: Mutex::default(),
         }
     }
 

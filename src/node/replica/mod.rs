@@ -63,7 +63,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::{Context, Record};
 use starling_protocol::cluster::{StampedState, StateStamp};
-use starling_storage::ReadError;
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing};
 use starling_types::VnodeId;
 
 /// This node's own records, with their indexes and hints.
@@ -139,6 +139,24 @@ impl Replica {
             self.feeds.register(bucket, now, old);
             self.indexes.register(bucket, now, old);
         }
+    }
+
+    /// Declares all indexes built and all feeds searched, if this node has no records: later ones get their rows when they
+    /// are stored. Otherwise a new node would look for each bucket in each partition. Call this before the node serves.
+    pub async fn skip_scans_if_empty(&self, layout: &Layout) -> Result<(), CommitError> {
+        let mut batch = Batch::default();
+        let indexes = self.indexes.end_builds(&mut batch);
+        let feeds = self.feeds.end_searches(&mut batch, layout);
+        let is_empty = async || {
+            let first = self.disk.store.scan(Space::Records, KeyRange::all(), ScanLimit::ONE).await;
+            first.is_ok_and(|page| page.entries.is_empty())
+        };
+        if !batch.is_empty() && is_empty().await {
+            self.disk.commit(batch, Syncing::Later).await?;
+            self.indexes.note_built(&indexes);
+            feeds.iter().for_each(|feed| feed.note_searched());
+        }
+        Ok(())
     }
 
     /// Retires a vnode's actor in memory. Also rules out a clean shutdown, so that the next start retires the actor

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::topology::join;
-use super::world::{World, path};
+use super::world::{World, address, path};
 use crate::operation::{ChangesPage, Follow, Patience, Service, Since};
 use starling_storage::Space;
 use starling_storage::schema::FeedRows;
@@ -125,4 +125,23 @@ async fn a_status_names_no_bucket_whose_indexes_are_built() {
     let (bucket, mut view) = (key(0, 0).bucket, node.bucket(&key(0, 0).bucket).unwrap());
     node.add_index_states(vec![(&bucket, &mut view)]).await;
     assert!(view.index_states.values().eq([&starling_api::indexes::IndexState::Ready]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_has_no_index_to_build() {
+    let mut world = filled(Release::THIS).await;
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    let slow = Duration::from_millis(100);
+    (1..=3).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
+    let node = &world.member(4).node;
+    let first_builds = async {
+        node.layout.present.wait_for(Option::is_some).await;
+        node.buckets.own_builds(&node.layout.get().unwrap())
+    };
+    let (builds, begun) = tokio::join!(biased; first_builds, world.change(1, join(4)));
+    begun.unwrap();
+    assert_eq!(builds, []);
+    world.settled(120).await;
+    assert_eq!(node.wrong_index_rows().await, Vec::<String>::new());
 }

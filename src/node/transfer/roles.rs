@@ -37,6 +37,9 @@ impl Transfer {
         before: Option<&Layout>,
     ) -> Result<(), RolesError> {
         self.replica.register_buckets(layout);
+        if before.is_none() {
+            self.replica.skip_scans_if_empty(layout).await?;
+        }
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         let transition = layout.state.transition_id();
         let kept = self.kept_vnodes(layout);

@@ -43,6 +43,8 @@ pub async fn follow(
         false => None,
     };
     let (mut follow, wait) = options::parse(app, call, posted.as_deref())?;
+    // Its memory would otherwise stay reserved while the request waits.
+    drop(posted);
     call.timeout = follow.timeout;
     follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
     app.authorize_keys(call, &follow.prefix)?;

@@ -111,6 +111,18 @@ impl Feeds {
         table.known.insert(id, Arc::new(feed));
     }
 
+    /// Adds the end of all searches for expiries to a batch, and returns their feeds.
+    pub(in crate::replica) fn end_searches(
+        &self,
+        batch: &mut Batch,
+        layout: &Layout,
+    ) -> Vec<Arc<Feed>> {
+        let mut all = self.all();
+        all.retain(|feed| feed.state.borrow().unscanned_except.is_some());
+        all.iter().for_each(|feed| feed.end_search(batch, layout));
+        all
+    }
+
     /// A feed whose rows can be removed in this layout.
     pub(super) fn next_unused(&self, layout: &Layout) -> Option<FeedId> {
         let table = self.table.lock();

@@ -58,6 +58,19 @@ impl FeedScans {
     }
 }
 
+impl Feed {
+    /// Adds to a batch that this feed knows all expiries.
+    pub(super) fn end_search(&self, batch: &mut Batch, layout: &Layout) {
+        if layout.state.features.level() >= MANY_BUCKETS_SINCE {
+            batch.put(Space::Changes, self.rows.birth(), frame::encode(ROW_FORMAT, &self.born));
+        }
+    }
+
+    pub(in crate::replica) fn note_searched(&self) {
+        self.with(|state| state.unscanned_except = None);
+    }
+}
+
 impl FeedUpkeep {
     /// Scans for a limited time. Returns whether no scan is left.
     pub(super) async fn scan_until(&mut self, until: Instant) -> anyhow::Result<bool> {
@@ -181,13 +194,13 @@ impl FeedUpkeep {
         };
         let places = page.entries.iter().filter(expires).filter_map(|(key, _)| place_of(key));
         let mut batch = Batch::default();
-        if page.next.is_none() && layout.state.features.level() >= MANY_BUCKETS_SINCE {
-            batch.put(Space::Changes, feed.rows.birth(), frame::encode(ROW_FORMAT, &feed.born));
+        if page.next.is_none() {
+            feed.end_search(&mut batch, layout);
         }
         let keys = places.map(|place| (Arc::clone(&feed), place)).collect();
         self.apply(layout, Chore::Expire, keys, batch).await?;
         if page.next.is_none() {
-            feed.with(|state| state.unscanned_except = None);
+            feed.note_searched();
             self.scans.unscanned.remove(&feed.rows.0);
         }
         self.scans.searching = page.next.map(|next| (feed.rows.0, next));

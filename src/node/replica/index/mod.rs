@@ -118,6 +118,25 @@ impl Indexes {
         }
     }
 
+    /// Adds the end of all builds to a batch, and returns their indexes.
+    pub(super) fn end_builds(&self, batch: &mut Batch) -> Vec<IndexId> {
+        let state = self.state.lock();
+        let ended = Vec::from_iter(state.unbuilt.iter().copied().filter(|_| !state.is_damaged));
+        let built = frame::encode(FORMAT, &NextRecord::None);
+        ended
+            .iter()
+            .for_each(|id| batch.put(Space::Index, IndexRows(*id).progress(), built.clone()));
+        ended
+    }
+
+    pub(super) fn note_built(&self, ids: &[IndexId]) {
+        let mut state = self.state.lock();
+        for id in ids {
+            state.builds.insert(*id, None);
+            state.unbuilt.remove(id);
+        }
+    }
+
     /// Requests a sweep, because `batch` removes records but leaves their index rows. The caller must block all record
     /// changes.
     pub fn sweep_after(&self, batch: &mut Batch) {
