@@ -72,7 +72,7 @@ pub(super) struct SetArgs {
     #[command(flatten)]
     ending: site::list::EndingArgs,
     /// Set --exact, --documents or --group-by although nodes are down. They remove their keys of the bucket when they are
-    /// back. That can lose sloppy writes, and writes below quorum
+    /// back. That can lose sloppy writes, writes below quorum, and writes that a restored disk has forgotten
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
