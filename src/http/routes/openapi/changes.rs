@@ -36,8 +36,11 @@ pub fn changes() -> Paths {
         parameters,
         with_errors(found, &[400, 405, 408, 409, 413, 429, 500, 503, 504]),
     );
-    let since = json!({"type": "string", "minLength": 1, "description": "The value of `since`"});
-    post["requestBody"] = json!({"required": true, "content": {"text/plain": {"schema": since}}});
+    let since =
+        json!({"type": "string", "format": "binary", "description": "The value of `since`"});
+    // The node takes any content type, and some generators of clients can't send `text/plain`.
+    post["requestBody"] =
+        json!({"required": true, "content": {"application/octet-stream": {"schema": since}}});
     let mut all = reading(get);
     all.insert("post".into(), post);
     vec![("/v1/changes/{bucket}".into(), all.into())]
