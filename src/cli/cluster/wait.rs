@@ -12,7 +12,7 @@ use crate::output;
 use crate::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
-use starling_types::{NodeId, Ttl};
+use starling_types::{NodeId, STARTS_SINCE, Ttl};
 
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
 /// a quorum. Run it before and after each restart.
@@ -126,6 +126,7 @@ fn awaited<'a>(
             names.join(", ")
         )));
     }
+    let missing_of = |node: &NodeView| missing_of(node).or_else(|| unreported(cluster, node));
     // A node with a new disk is listed twice. The last entry is more informative.
     if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
         bail!(NotYet(missing));
@@ -143,6 +144,13 @@ fn awaited<'a>(
         bail!(NotYet(format!("{} can't stop while {missing}", needed.id)));
     }
     Ok(nodes)
+}
+
+/// Names a node that has sent no status since its start, so that nobody knows what it lacks. The nodes of an older
+/// cluster may never send one.
+fn unreported(cluster: &ClusterView, node: &NodeView) -> Option<String> {
+    let is_expected = cluster.feature_level >= STARTS_SINCE.get();
+    (is_expected && node.status.is_none()).then(|| format!("{} has not reported yet", node.id))
 }
 
 fn dead_link_of(node: &NodeView) -> Option<String> {
@@ -197,6 +205,14 @@ mod tests {
         assert_eq!(missing(&nodes, Some("a")).as_deref(), Some("a can't stop while c is not up"));
         assert_eq!(missing(&nodes, Some("b")), None);
         assert!(missing(&nodes, Some("d")).is_some_and(|error| error.ends_with("it has a, b, c")));
+    }
+
+    #[test]
+    fn a_node_that_is_up_is_awaited_until_it_has_reported() {
+        let mut cluster = cluster(&[node("a", "up", true)], &json!(null));
+        cluster.feature_level = 4;
+        let error = awaited(&cluster, None).expect_err("it has no status");
+        assert_eq!(error.to_string(), "a has not reported yet");
     }
 
     #[test]

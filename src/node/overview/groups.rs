@@ -91,18 +91,22 @@ impl<'a> ReportedGroup<'a> {
         report.is_some_and(|it| it.applied.index > 0)
     }
 
-    /// Whether a node should hold the bucket, and lacks some of its writes or can't tell yet.
+    /// Whether a node should hold the bucket, and lacks some of its writes or its vote, or can't tell yet.
     pub fn is_behind(&self, node: &NodeId) -> bool {
         let lags =
             |own: &&MemberReport| self.reports.values().any(|it| it.lagging.contains(&own.id));
         let is_out = |it: &ExactTrouble| {
             matches!(it, ExactTrouble::Lost | ExactTrouble::NoLeader | ExactTrouble::Joining)
         };
-        let has_no_vote = |own: &&MemberReport| {
-            self.troubles.get(node) == Some(&ExactTrouble::Changing) && !self.members.votes(own.id)
-        };
         self.troubles.get(node).is_some_and(is_out)
-            || self.reports.get(node).is_some_and(|own| lags(own) || has_no_vote(own))
+            || self.reports.get(node).is_some_and(|own| lags(&own) || self.lacks_vote(node, own))
+    }
+
+    /// Whether the voters are changing, and a replica does not count in every voter set yet. The old voters decide
+    /// alone until the joint configuration has ended.
+    fn lacks_vote(&self, node: &NodeId, own: &MemberReport) -> bool {
+        self.troubles.get(node) == Some(&ExactTrouble::Changing)
+            && !own.members.voter_sets().all(|voters| voters.contains(&own.id))
     }
 
     /// Whether the bucket would take no writes without this node.

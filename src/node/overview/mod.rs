@@ -35,7 +35,7 @@ use crate::repair::Repair;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::transfer::Transfer;
-use starling_peer::messages::{Answer, Request, StartStage, Status};
+use starling_peer::messages::{Answer, PastBoot, Request, StartStage, Status};
 use starling_types::{DataIncarnation, NodeId};
 
 /// How long a status is cached.
@@ -74,18 +74,12 @@ pub struct Overview {
 #[derive(Clone)]
 struct ReportedStatus {
     incarnation: DataIncarnation,
+    /// The start of the process that has reported. `None` if it was not registered yet.
+    start: Option<PastBoot>,
     at: Instant,
     status: Arc<Status>,
     /// A lower bound on how far its clock was ahead of this node's, in ms; negative if behind. `None` if not reported.
     clock_ahead_ms: Option<i64>,
-}
-
-impl ReportedStatus {
-    /// Whether the node was serving when it reported, and has not been replaced by another node of the same name since.
-    fn still_counts(&self, id: &NodeId, layout: &Layout) -> bool {
-        self.status.starting.is_none()
-            && layout.peer(id).is_some_and(|peer| peer.incarnation == self.incarnation)
-    }
 }
 
 impl Overview {
@@ -133,17 +127,37 @@ impl Overview {
         2 * left.without_quorum > left.partitions
     }
 
+    fn start_of(&self, peer: &Peer) -> Option<PastBoot> {
+        self.peers.starts.note_of(peer).map(|note| note.mark.start)
+    }
+
+    /// Whether a node is up, and has started again since it reported. The status of a down node is kept, because it
+    /// may explain the outage.
+    fn is_outdated(&self, layout: &Layout, id: &NodeId, reported: &ReportedStatus) -> bool {
+        let peer = layout.peer(id).filter(|peer| peer.is_up() && reported.start.is_some());
+        peer.is_some_and(|peer| self.start_of(peer) != reported.start)
+    }
+
+    /// Whether a node was serving when it reported, and has neither started again nor been replaced since.
+    fn still_counts(&self, layout: &Layout, id: &NodeId, reported: &ReportedStatus) -> bool {
+        reported.status.starting.is_none()
+            && layout.peer(id).is_some_and(|peer| peer.incarnation == reported.incarnation)
+            && !self.is_outdated(layout, id, reported)
+    }
+
     /// Polls the status of all nodes, unless it is cached. Includes down nodes, because they may be starting.
     async fn ask_all(&self, layout: &Arc<Layout>) {
         let mut asked = self.asked.lock().await;
-        if asked.is_some_and(|at| at.elapsed() < MEMORY) {
+        let is_outdated =
+            || self.reported.lock().iter().any(|(id, it)| self.is_outdated(layout, id, it));
+        if asked.is_some_and(|at| at.elapsed() < MEMORY) && !is_outdated() {
             return;
         }
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
         let mut reported = self.reported.lock();
         // Discard old "starting" statuses, because such a node may have died since.
-        reported.retain(|id, reported| reported.still_counts(id, layout));
+        reported.retain(|id, reported| self.still_counts(layout, id, reported));
         reported.extend(answers.into_iter().flatten());
         drop(reported);
         *asked = Some(Instant::now());
@@ -155,16 +169,14 @@ impl Overview {
         peer: &Peer,
         deadline: Instant,
     ) -> Option<(NodeId, ReportedStatus)> {
-        let asked_ms = self.runtime.clock.wall_ms();
+        let (asked_ms, start) = (self.runtime.clock.wall_ms(), self.start_of(peer));
         let answer = self.peers.call_in_ring(layout, peer, &Request::Status, deadline).await;
         let Ok(Answer::Status(status)) = answer else { return None };
         let (incarnation, at) = (peer.incarnation, Instant::now());
         let call_ms = asked_ms..=self.runtime.clock.wall_ms();
         let clock_ahead_ms = status.now_ms.map(|theirs_ms| clocks::ahead_ms(theirs_ms, &call_ms));
-        Some((
-            peer.id.clone(),
-            ReportedStatus { incarnation, at, status: Arc::new(*status), clock_ahead_ms },
-        ))
+        let status = Arc::new(*status);
+        Some((peer.id.clone(), ReportedStatus { incarnation, start, at, status, clock_ahead_ms }))
     }
 
     /// The nodes that run and do not serve yet.
@@ -179,12 +191,13 @@ impl Overview {
     /// The latest status that each node reported while serving, including this node's.
     fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
         let mut all = self.reported.lock().clone();
-        all.retain(|id, reported| reported.still_counts(id, layout));
+        all.retain(|id, reported| self.still_counts(layout, id, reported));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());
             let reported = ReportedStatus {
                 incarnation,
+                start: None,
                 at,
                 status: Arc::new(status),
                 clock_ahead_ms: Some(0),
