@@ -81,6 +81,11 @@ pub trait Transport: Send + Sync + 'static {
     /// The peer's condition, judged from recent traffic. Sends nothing and never waits.
     fn condition(&self, to: &PeerAddress) -> Condition;
 
+    /// Whether connecting fails for another reason than a timeout. A busy machine causes only timeouts.
+    fn is_refused(&self, to: &PeerAddress) -> bool {
+        self.condition(to) == Condition::Failing
+    }
+
     /// Ends the reconnect backoff, so that a restarted peer is reachable at once. Call it when the peer has contacted
     /// this node.
     fn heard_from(&self, _peer: &PeerAddress) {}

@@ -159,6 +159,10 @@ impl Transport for HttpTransport {
         self.of_known(to, |peer| peer.condition()).unwrap_or(Condition::Good)
     }
 
+    fn is_refused(&self, to: &PeerAddress) -> bool {
+        self.of_known(to, |peer| peer.is_refused()).unwrap_or_default()
+    }
+
     fn heard_from(&self, peer: &PeerAddress) {
         if let Some(peer) = self.known(peer) {
             peer.breaker().retry_now();

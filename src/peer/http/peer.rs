@@ -1,7 +1,7 @@
 //! The local state for one peer: a link per lane, a circuit breaker and counters.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -30,6 +30,8 @@ pub(super) struct Peer {
     counters: Counters,
     /// The last negotiated version, or [`NO_COMMON_VERSION`] if negotiation failed. Initially this node's newest.
     version: AtomicU8,
+    /// The last failed connection attempt has timed out.
+    has_timed_out: AtomicBool,
     /// The last certificate error that was logged.
     mistrust: Mutex<Option<String>>,
 }
@@ -50,6 +52,7 @@ impl Peer {
             place,
             breaker: Breaker::new(&options, jitter),
             version: AtomicU8::new(options.versions.newest()),
+            has_timed_out: AtomicBool::new(false),
             mistrust: Mutex::default(),
             options,
             runtime,
@@ -97,6 +100,7 @@ impl Peer {
     /// Handles a failed connection attempt: records a version mismatch, and logs a certificate error unless it repeats
     /// the previous one.
     pub(super) fn note_failure(&self, error: &DialError) {
+        self.has_timed_out.store(matches!(error, DialError::TimedOut), Ordering::Relaxed);
         if matches!(error, DialError::NoCommonVersion) {
             self.spoke(NO_COMMON_VERSION);
         } else if self.is_foreign() {
@@ -176,6 +180,10 @@ impl Peer {
         // One lane may be connected while another is failing.
         let failing = self.links.iter().any(Link::is_waiting);
         if failing { Condition::Failing } else { Condition::Good }
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.condition() == Condition::Failing && !self.has_timed_out.load(Ordering::Relaxed)
     }
 
     pub(super) fn statistics(&self) -> PeerStatistics {

@@ -337,7 +337,7 @@ impl Swim {
             let ((at, _), (timer, mut suspicion)) = first.remove_entry();
             self.lateness.note(now - at, self.probe_timeout());
             let running = suspicion.as_mut().filter(|_| self.is_suspected(&timer));
-            match running.and_then(|it| it.respite(&self.peers, now - at)) {
+            match running.and_then(|it| it.respite(&self.peers, now - at, self.stretch())) {
                 Some(respite) => self.set_timer(respite, timer, suspicion),
                 None => self.step(|foca, asked| foca.handle_timer(timer, asked)),
             }
@@ -431,14 +431,14 @@ impl Swim {
     fn submit(&mut self, timer: Timer<Swimmer>, after: Duration) {
         match &timer {
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
-                let after = self.lateness.stretched(after, self.probe_timeout());
-                self.set_timer(after, timer, None);
+                self.set_timer(after.mul_f64(self.stretch()), timer, None);
             }
             Timer::ChangeSuspectToDown { member_id, .. } => {
                 let layout = self.current();
                 let peer =
                     layout.peer(&member_id.node).filter(|it| it.incarnation == member_id.disk);
-                let suspicion = peer.map(|peer| Suspicion::begin(&self.peers, peer, self.nodes));
+                let suspicion = peer
+                    .map(|peer| Suspicion::begin(&self.peers, peer, self.nodes, self.stretch()));
                 self.set_timer(after, timer, suspicion);
             }
             _ => self.set_timer(after, timer, None),
@@ -452,6 +452,10 @@ impl Swim {
 
     fn probe_timeout(&self) -> Duration {
         self.peers.runtime.settings.membership.probe_timeout
+    }
+
+    fn stretch(&self) -> f64 {
+        self.lateness.stretch(self.probe_timeout())
     }
 
     fn marks(&self) -> impl Iterator<Item = MemberMark> {
@@ -471,11 +475,11 @@ impl Swim {
     }
 
     /// Whether a peer that SWIM has not heard of still counts as up. In a large cluster, announcements take turns, so a
-    /// peer whose connection works gets more time.
+    /// peer gets more time unless it refuses connections.
     fn is_awaited(&self, peer: &Peer) -> bool {
         let since = *self.unheard.lock().entry(peer.id.clone()).or_insert_with(Instant::now);
-        let is_reached = self.transport.condition(&peer.address()) != Condition::Failing;
-        let turns = if is_reached { (self.nodes / ANNOUNCED_AT_ONCE) as u32 } else { 0 };
+        let is_refused = self.transport.is_refused(&peer.address());
+        let turns = if is_refused { 0 } else { (self.nodes / ANNOUNCED_AT_ONCE) as u32 };
         since.elapsed() < UNHEARD_GRACE + ANNOUNCE_EVERY * 2 * turns
     }
 

@@ -1,8 +1,8 @@
 //! Keeps a busy machine from declaring live nodes down.
 //!
 //! SWIM's timers assume that both nodes get the processor at once. As in Lifeguard (Dadgar, Phillips, Currey, DSN
-//! 2018), a node whose own timers are late probes more slowly, and a suspicion lasts longer in a larger cluster. Besides,
-//! a node calls the member that it suspects, so that it does not depend on gossip for the refutation.
+//! 2018), a node whose own timers are late probes more slowly and suspects for longer, as does a node of a larger
+//! cluster. Besides, a node calls the member that it suspects, so that the refutation does not depend on gossip.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,11 +12,13 @@ use tokio::time::Instant;
 
 use crate::layout::Peer;
 use crate::peers::Peers;
-use starling_peer::Condition;
 use starling_peer::messages::Request;
 
 /// The greatest factor by which probes are slowed down.
 const MOST_STRETCH: f64 = 8.0;
+
+/// The greatest factor by which a suspicion is prolonged.
+const MOST_SUSPICION_STRETCH: f64 = 4.0;
 
 /// The share of the noted lateness that is kept with each further timer.
 const KEPT_LATENESS: f64 = 0.95;
@@ -38,9 +40,9 @@ impl Lateness {
         self.0 = late.min(probe_timeout).max(self.0.mul_f64(KEPT_LATENESS));
     }
 
-    /// Prolongs the timer of a probe. A round trip takes several turns on both processors.
-    pub fn stretched(&self, timer: Duration, probe_timeout: Duration) -> Duration {
-        timer.mul_f64((MOST_STRETCH * self.0.div_duration_f64(probe_timeout)).max(1.0))
+    /// The factor by which timers are prolonged. A round trip takes several turns on both processors.
+    pub fn stretch(&self, probe_timeout: Duration) -> f64 {
+        (MOST_STRETCH * self.0.div_duration_f64(probe_timeout)).max(1.0)
     }
 }
 
@@ -51,22 +53,28 @@ pub(super) struct Suspicion {
     period: Duration,
     begun: Instant,
     periods: u32,
+    /// The greatest [`Lateness::stretch`] since the suspicion began.
+    stretch: f64,
     has_responded: Arc<AtomicBool>,
 }
 
 impl Suspicion {
-    pub fn begin(peers: &Arc<Peers>, peer: &Arc<Peer>, nodes: usize) -> Self {
+    pub fn begin(peers: &Arc<Peers>, peer: &Arc<Peer>, nodes: usize, stretch: f64) -> Self {
         let period = for_size(peers.runtime.settings.membership.suspicion, nodes);
-        let (peer, has_responded) = (Arc::clone(peer), Arc::default());
-        let suspicion = Self { peer, period, begun: Instant::now(), periods: 1, has_responded };
+        let (peer, begun, has_responded) = (Arc::clone(peer), Instant::now(), Arc::default());
+        let suspicion = Self { peer, period, begun, periods: 1, stretch, has_responded };
         suspicion.call(peers);
         suspicion
+    }
+
+    fn end_of_period(&self) -> Instant {
+        self.begun + self.period.mul_f64(self.stretch.min(MOST_SUSPICION_STRETCH))
     }
 
     fn call(&self, peers: &Arc<Peers>) {
         let Some(layout) = peers.layout.get() else { return };
         let (caller, peer, deadline) =
-            (Arc::clone(peers), Arc::clone(&self.peer), self.begun + self.period);
+            (Arc::clone(peers), Arc::clone(&self.peer), self.end_of_period());
         let has_responded = Arc::clone(&self.has_responded);
         drop(peers.runtime.tasks.spawn(async move {
             let answer = caller.call_in_ring(&layout, &peer, &Request::Progress, deadline).await;
@@ -77,7 +85,13 @@ impl Suspicion {
 
     /// Decides on the peer when the timer has fired, `late` after its time. Returns how much longer the peer stays
     /// suspected, or `None` to declare it down.
-    pub fn respite(&mut self, peers: &Arc<Peers>, late: Duration) -> Option<Duration> {
+    pub fn respite(
+        &mut self,
+        peers: &Arc<Peers>,
+        late: Duration,
+        stretch: f64,
+    ) -> Option<Duration> {
+        self.stretch = self.stretch.max(stretch);
         let settings = &peers.runtime.settings.membership;
         if self.periods >= MOST_PERIODS {
             return None;
@@ -89,8 +103,8 @@ impl Suspicion {
             return Some(settings.suspicion);
         }
         // A refused connection does not come from a busy machine.
-        let is_refused = peers.transport.condition(&self.peer.address()) == Condition::Failing;
-        Some(self.period.saturating_sub(self.begun.elapsed()))
-            .filter(|left| !left.is_zero() && !is_refused)
+        let left = self.end_of_period().saturating_duration_since(Instant::now());
+        (!left.is_zero() && !peers.transport.is_refused(&self.peer.address()))
+            .then(|| left.min(settings.suspicion))
     }
 }
