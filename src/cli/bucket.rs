@@ -71,8 +71,8 @@ pub(super) struct SetArgs {
     change: ChangeArgs,
     #[command(flatten)]
     ending: site::list::EndingArgs,
-    /// Set --exact, --documents or --group-by although nodes are down. They remove their keys of the bucket when they are
-    /// back. That can lose sloppy writes, writes below quorum, and writes that a restored disk has forgotten
+    /// Set --exact, --documents or --group-by although nodes are down. If they have keys of the bucket, those leave the
+    /// bucket: each node moves them into a file when it is back, and raises an alarm
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]

@@ -526,7 +526,7 @@ pub trait Service: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
 
     /// Like [`Service::patch_bucket`], or like [`Service::change_bucket`] if `is_whole`. Nodes that are down need not
-    /// confirm that the bucket is empty. They remove their keys of it when they are back.
+    /// confirm that the bucket is empty. They move their keys of it into a file when they are back.
     fn set_up_bucket(
         &self,
         _: Bucket,

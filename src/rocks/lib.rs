@@ -542,6 +542,12 @@ impl Store for RocksStore {
         self.inner.database.load().as_deref().map(marker::highest).unwrap_or_default()
     }
 
+    fn append_to_file(&self, name: &str, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        let (dir, name) = (self.inner.dir.clone(), name.to_owned());
+        let appending = move || open::append_to_file(&dir, &name, &bytes);
+        Box::pin(async { tokio::task::spawn_blocking(appending).await? })
+    }
+
     fn end_upkeep(&self) {
         self.inner.inlets.sweeps.set();
     }

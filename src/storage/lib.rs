@@ -416,6 +416,14 @@ pub trait Store: Send + Sync + 'static {
         FeatureLevel::default()
     }
 
+    /// Appends to a file for the operator, beside the store's own files, and fsyncs it. Creates the file if needed.
+    ///
+    /// # Errors
+    /// An I/O error. The whole file is then removed, so that it takes no space.
+    fn append_to_file(&self, _name: &str, _bytes: Bytes) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(std::future::ready(Err(std::io::ErrorKind::Unsupported.into())))
+    }
+
     /// Ends the commits that the store makes by itself. After the next [`Store::sync`], only the caller's commits change
     /// [`Store::last_sequence`].
     fn end_upkeep(&self) {}

@@ -40,6 +40,7 @@ type Maps = [Arc<BTreeMap<Bytes, Bytes>>; Space::ALL.len()];
 #[derive(Clone, Debug, Default)]
 struct MemoryState {
     maps: Maps,
+    files: BTreeMap<String, Vec<u8>>,
     sequence: u64,
     /// How to undo the unsynced batches, oldest first.
     unsynced: Vec<Undo>,
@@ -91,14 +92,19 @@ impl MemoryStore {
     pub fn crash_keeping(&self, unsynced: usize) -> Self {
         let mut state = self.state.lock().clone();
         state.take_back_unsynced(unsynced);
-        let survivor =
-            MemoryState { maps: state.maps, sequence: state.sequence, ..MemoryState::default() };
+        let MemoryState { maps, files, sequence, .. } = state;
+        let survivor = MemoryState { maps, files, sequence, ..MemoryState::default() };
         Self { durability: self.durability, state: Mutex::new(survivor) }
     }
 
     /// Replaces the contents of this open store with those of a copy, as when a virtual machine is restored.
     pub fn put_back(&self, copy: &Self) {
         *self.state.lock() = copy.state.lock().clone();
+    }
+
+    /// The files of [`Store::append_to_file`], by name.
+    pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
+        self.state.lock().files.clone()
     }
 
     /// How many batches a power cut would lose.
@@ -319,6 +325,11 @@ impl Store for MemoryStore {
 
     fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {
         Box::pin(ready(self.commit_now(&Batch::new(), Syncing::Always)))
+    }
+
+    fn append_to_file(&self, name: &str, bytes: Bytes) -> BoxFuture<'_, std::io::Result<()>> {
+        self.state.lock().files.entry(name.into()).or_default().extend(bytes);
+        Box::pin(ready(Ok(())))
     }
 
     fn last_sequence(&self) -> u64 {

@@ -96,6 +96,9 @@ pub const DELTAS_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, a running transition can go on without nodes that are declared dead.
 pub const LOST_SOURCES_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, a bucket's `group_by`, `exact` and `documents` can change during a transition.
+pub const KINDS_IN_TRANSITIONS_SINCE: FeatureLevel = FeatureLevel(4);
+
 /// From this level on, a new bucket can be set up while nodes are down.
 pub const UNASKED_SINCE: FeatureLevel = FeatureLevel(4);
 

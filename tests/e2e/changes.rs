@@ -253,6 +253,17 @@ async fn a_wait_ends_when_its_client_closes_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_post_does_not_keep_the_memory_of_its_body() {
+    let cluster = Cluster::start(1).await;
+    switch(&cluster, "b", true).await;
+    let position = text(&page(&cluster, 0, "since=now").await["next"]).to_owned();
+    let post = Request::new("POST", "/v1/changes/b").body(position + &" ".repeat(200_000));
+    let mut events = Events::open(cluster.http(0), post).await;
+    events.page().await;
+    assert!(cluster.metric(0, "starling_in_flight_bytes").await < 200_000.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_outlasts_silence_ends_with_its_node_and_goes_on_elsewhere() {
     let mut cluster = Cluster::with(3, "body_timeout = \"1s\"\n").await;
     switch(&cluster, "b", true).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::Cluster;
+use crate::http::Request;
 use crate::process::{eventually, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,19 +51,50 @@ async fn an_exact_bucket_is_created_while_a_node_is_down_only_with_consent() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--accept-loss"), "{refused:?}");
     let created = run(&[&create[..], &["--accept-loss"]].concat()).await;
     assert!(created.status.success(), "{created:?}");
-    cluster.ask(1, crate::http::Request::put("/v1/kv/orders/1", "paid")).await.expect(204);
+    cluster.ask(1, Request::put("/v1/kv/orders/1", "paid")).await.expect(204);
     cluster.launch(2);
     cluster.wait_node_ready(2).await;
     let waited = run(&["cluster", "wait", "--node", &node]).await;
     assert!(waited.status.success(), "{waited:?}");
     cluster.kill9(0);
-    let is_read = || async {
-        cluster.ask(2, crate::http::Request::get("/v1/kv/orders/1")).await.text() == "paid"
-    };
-    crate::process::eventually(
-        "the returned node has a vote",
-        std::time::Duration::from_secs(60),
-        is_read,
-    )
-    .await;
+    let is_read =
+        || async { cluster.ask(2, Request::get("/v1/kv/orders/1")).await.text() == "paid" };
+    eventually("the returned node has a vote", Duration::from_secs(60), is_read).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_that_an_absent_node_sets_aside_can_be_imported() {
+    let mut cluster = Cluster::start(3).await;
+    (0..2).for_each(|i| cluster.kill9(i));
+    let put = Request::put("/v1/kv/orders/%FF?consistency=one&ttl=1h", "paid")
+        .header("Content-Type", "text/plain")
+        .header("Starling-Meta-By", "ada");
+    for other in 0..2 {
+        cluster.wait_state(2, other, "down").await;
+    }
+    cluster.ask(2, put).await.expect(204);
+    cluster.kill9(2);
+    (0..2).for_each(|i| cluster.launch(i));
+    for i in 0..2 {
+        cluster.wait_node_ready(i).await;
+        cluster.wait_state(i, 2, "down").await;
+    }
+    let node = format!("http://{}", cluster.http(0));
+    let create =
+        ["bucket", "create", "orders", "--exact", "true", "--accept-loss", "--node", &node];
+    let is_created = || async { run(&create).await.status.success() };
+    eventually("the bucket is created", Duration::from_secs(60), is_created).await;
+    cluster.launch(2);
+    cluster.wait_node_ready(2).await;
+    assert_eq!(cluster.metric(2, "starling_alarms_total").await, 1.0);
+    let log = cluster.nodes[2].log();
+    let advice = log.split('`').find_map(|it| it.strip_prefix("starling import ")).expect(&log);
+    let import = [&["import", "--node", &node][..], &Vec::from_iter(advice.split(' '))].concat();
+    let imported = run(&import).await;
+    assert!(imported.status.success(), "{imported:?}");
+    let read = cluster.ask(1, Request::get("/v1/kv/orders/%FF")).await.expect(200);
+    assert_eq!(read.text(), "paid");
+    assert_eq!(read.header("content-type"), Some("text/plain"));
+    assert_eq!(read.header("starling-meta-by"), Some("ada"));
+    assert!(read.header("starling-expires").is_some());
 }

@@ -330,6 +330,9 @@ impl BucketDrops {
                     "removing bucket {bucket}, which was dropped after this copy was made"
                 ));
                 let removed = async {
+                    if layout.state.features.is_dropped_unasked(bucket) {
+                        replica.set_aside(bucket).await?;
+                    }
                     replica.remove_records_of(&layout, bucket).await?;
                     anyhow::Ok(HintStore::new(replica).remove_all_of(bucket).await?)
                 };

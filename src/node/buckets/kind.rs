@@ -14,11 +14,14 @@ use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::operation::{Freshness, RequestOptions, TopologyError};
 use crate::parts::CoreParts;
 use crate::peers::Peers;
+use crate::peers::calls::PeerFailure;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::view::rfc3339;
-use starling_peer::messages::{Answer, Holdings, Request, VnodeSet};
-use starling_protocol::cluster::groups::{Arrangement, Emptiness, closed, opened, regrouped_by};
+use starling_peer::messages::{Answer, Holdings, Refusal, Request, VnodeSet};
+use starling_protocol::cluster::groups::{
+    Arrangement, Emptiness, closed, opened, refuse_moving, regrouped_by,
+};
 use starling_protocol::cluster::sites::refuse_other_kind;
 use starling_protocol::cluster::{ChangeError, ClusterState};
 use starling_types::{
@@ -27,6 +30,9 @@ use starling_types::{
 
 /// The timeout for a node to report whether it holds data of the bucket.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How soon a node that does not serve yet is asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// How long an update keeps yielding to concurrent updates, and the minimum delay before it retries.
 const YIELD_FOR: Duration = Duration::from_secs(20);
@@ -161,6 +167,7 @@ impl BucketKinds {
         accepts_loss: bool,
         until: Instant,
     ) -> Result<(), TopologyError> {
+        refuse_moving(&layout.state, bucket)?;
         // Check first, to avoid closing a bucket that is not empty.
         self.refuse_held(layout, bucket, accepts_loss).await?;
         match self.register.propose(|state| closed(state, bucket)).await {
@@ -200,9 +207,7 @@ impl BucketKinds {
         accepts_loss: bool,
     ) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
-        if layout.state.transition.is_some() {
-            return Err(ChangeError::TransitionRunning.into());
-        }
+        refuse_moving(&layout.state, bucket)?;
         let emptiness = self.refuse_held(&layout, bucket, accepts_loss).await?;
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
             // `regrouped` fails if the bucket is no longer closed: another node may have reopened it before `layout`
@@ -260,7 +265,7 @@ impl BucketKinds {
                 Err(TopologyError::NotEmpty(self.not_empty(bucket, &held)))
             }
             Some(_) => Err(silent(bucket, &absent, "")),
-            None if absent.is_empty() => Ok(Emptiness::Confirmed),
+            None if absent.is_empty() => without_the_dead(&layout.state, bucket),
             None => match without_asking(&layout.state, bucket, &absent, consent.as_ref()) {
                 Err(_) if self.layout.is_past(&layout.stamp) => Err(TopologyError::EpochChanged),
                 decided => decided,
@@ -313,11 +318,17 @@ impl BucketKinds {
         bucket: &Bucket,
     ) -> Result<Option<Holdings>, ()> {
         layout.is_up(peer).then_some(()).ok_or(())?;
-        let request = Request::Holdings { bucket: bucket.clone() };
         let deadline = Instant::now() + ASK_TIMEOUT;
-        match self.peers.call(&layout.stamp, peer, request, deadline, None).await {
-            Ok(Answer::Holdings(held)) => Ok(held),
-            _ => Err(()),
+        loop {
+            let request = Request::Holdings { bucket: bucket.clone() };
+            match self.peers.call(&layout.stamp, peer, request, deadline, None).await {
+                Ok(Answer::Holdings(held)) => return Ok(held),
+                // A node that has just been added is still starting.
+                Err(PeerFailure::Refused(Refusal::NotServing)) if Instant::now() < deadline => {
+                    sleep(ASK_AGAIN).await;
+                }
+                _ => return Err(()),
+            }
         }
     }
 
@@ -347,6 +358,17 @@ fn drop_advice(bucket: &Bucket) -> String {
     format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
 }
 
+/// Decides on a bucket that is empty on all live nodes. The dead nodes of a running transition were not asked, and an
+/// abort would let them return.
+fn without_the_dead(state: &ClusterState, bucket: &Bucket) -> Result<Emptiness, TopologyError> {
+    match state.transition.as_ref().is_some_and(|transition| !transition.dead.is_empty()) {
+        false => Ok(Emptiness::Confirmed),
+        true if state.is_unused(bucket) => Ok(Emptiness::Known),
+        true if state.features.has_documents(bucket) => Err(ChangeError::TransitionRunning.into()),
+        true => Ok(Emptiness::Assumed),
+    }
+}
+
 /// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones. `consent` is set if an
 /// operator accepts a loss.
 fn without_asking(
@@ -374,6 +396,8 @@ fn without_asking(
     }
     match consent {
         _ if state.is_unused(bucket) => Ok(Emptiness::Known),
+        // An absent node would no longer know that its records are documents, so it could not set them aside.
+        _ if state.features.has_documents(bucket) => Err(silent(bucket, absent, "")),
         Some(incomplete)
             if has_quorums(&|id, vnode| incomplete.get(id).is_some_and(|it| !it.has(vnode))) =>
         {
@@ -402,8 +426,8 @@ fn consent_advice(state: &ClusterState, bucket: &Bucket) -> String {
             .into(),
     };
     format!(
-        ". If this name has had no sloppy writes and none below quorum, use `starling bucket create` with --accept-loss \
-         (?accept_loss=true): that node then removes its keys of the bucket. {why}"
+        ". Or use `starling bucket create` with --accept-loss (?accept_loss=true): if that node has keys of the bucket, it \
+         then moves them into a file. {why}"
     )
 }
 

@@ -31,7 +31,7 @@ fn holders_of(set: &ReplicaSet) -> Holders {
 
 /// The replicas of all partitions. Buckets with the same `n` share them, for as long as the ring stays.
 #[derive(Default)]
-pub(super) struct KnownHolders {
+pub struct KnownHolders {
     ring: Option<RingVersion>,
     /// By the present `n` and the next one.
     tables: BTreeMap<[ReplicationFactor; 2], Arc<[Holders]>>,

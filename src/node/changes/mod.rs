@@ -15,7 +15,7 @@
 mod copy;
 mod hub;
 mod key;
-mod lists;
+pub(crate) mod lists;
 mod log;
 mod planted;
 mod reader;

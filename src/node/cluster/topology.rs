@@ -15,7 +15,7 @@ use crate::operation::{
     ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
 };
 use crate::view::PlanView;
-use starling_protocol::cluster::{Change, ChangeError, Joiner};
+use starling_protocol::cluster::{Change, ChangeError, ClusterState, Joiner};
 use starling_types::{DROPS_SINCE, NodeId, UNASKED_SINCE};
 
 /// The timeout for a candidate to describe itself.
@@ -111,6 +111,12 @@ impl Topology {
             self.candidates.refresh(layout, within),
             self.upgrades.refresh(layout, within),
         );
+    }
+
+    /// Whether a candidate runs on the data directory with which it was declared dead. It can't replace itself then.
+    pub fn must_rebuild(&self, state: &ClusterState, id: &NodeId) -> bool {
+        let candidates = self.candidates.all();
+        candidates.get(id).is_some_and(|candidate| state.has_declared_dead(&candidate.joiner))
     }
 
     /// Notes that a complete backup has just ended.

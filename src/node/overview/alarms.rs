@@ -9,12 +9,13 @@ use tokio::time::Instant;
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
-const KINDS: [&str; 14] = [
+const KINDS: [&str; 15] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
     "foreign-node",
     "forked-state",
+    "keys-set-aside",
     "lost-history",
     "malformed-record",
     "members-differ",

@@ -48,6 +48,16 @@ pub(super) struct Look<'a> {
     pub(super) unready: Option<String>,
 }
 
+/// The processes that wait to be added.
+struct Candidates {
+    /// Their names are not in the cluster.
+    new: Vec<NodeId>,
+    /// A running member has their name.
+    namesakes: Vec<NodeId>,
+    /// They are members that have lost their disks.
+    emptied: Vec<NodeId>,
+}
+
 impl Look<'_> {
     /// The peer for a node of the cluster state. `None` if that name now belongs to a node with another data directory.
     fn peer(&self, node: &ClusterNode) -> Option<&Arc<Peer>> {
@@ -72,6 +82,17 @@ impl Look<'_> {
     fn in_role(&self, role: NodeRole) -> Vec<NodeId> {
         let nodes = self.view.nodes.iter().filter(|node| node.role == role);
         nodes.map(|node| node.id.clone()).collect()
+    }
+
+    fn candidates(&self) -> Candidates {
+        let all = self.in_role(NodeRole::Candidate).into_iter();
+        let (known, new): (Vec<_>, _) = all.partition(|id| self.layout.state.node(id).is_some());
+        // A candidate with a member's name is usually that member after a disk loss. But if the member still sends its
+        // status, the candidate is a second node with the same name.
+        let (namesakes, emptied) = known.into_iter().partition(|id| {
+            self.reported.get(id).is_some_and(|reported| reported.at.elapsed() < FRESH)
+        });
+        Candidates { new, namesakes, emptied }
     }
 
     /// The current nodes that are not declared dead, this one first.
@@ -265,21 +286,12 @@ impl Overview {
     /// The facts as this node knows them now.
     pub(super) fn facts(&self, look: &Look<'_>) -> Facts {
         let state = &look.layout.state;
-        let candidates = look.in_role(NodeRole::Candidate);
-        let (emptied, candidates): (Vec<NodeId>, Vec<NodeId>) =
-            candidates.into_iter().partition(|id: &NodeId| state.node(id).is_some());
-        // A candidate with a member's name is usually that member after a disk loss. But if the member still sends its
-        // status, the candidate is a second node with the same name.
-        let (namesakes, emptied): (Vec<NodeId>, Vec<NodeId>) =
-            emptied.into_iter().partition(|id| {
-                look.reported.get(id).is_some_and(|reported| reported.at.elapsed() < FRESH)
-            });
+        let Candidates { new: candidates, namesakes, emptied } = look.candidates();
         let lost = state.nodes.iter().filter(|node| node.role == Role::Lost);
         let lost = lost.filter(|_| state.transition.is_none());
         let raised = look.statuses().filter(|(_, status)| !status.alarms.is_empty());
         let is_full = |status: &Status| status.refuses_writes == Some(Refusal::DiskFull);
-        let peers = look.layout.others();
-        let suspects = peers.filter(|peer| peer.state() == NodeState::Suspect);
+        let suspects = look.layout.others().filter(|peer| peer.state() == NodeState::Suspect);
         let starts = &self.peers.starts;
         let away = || look.layout.others().filter(|peer| !peer.is_up());
         let restored = away().filter(|peer| starts.is_behind(peer)).map(|peer| peer.id.clone());
@@ -299,6 +311,7 @@ impl Overview {
             unready: look.unready.clone(),
             elsewhere: look.elsewhere(),
             down,
+            to_rebuild: emptied.iter().find(|id| self.topology.must_rebuild(state, id)).cloned(),
             emptied,
             restored: restored.collect(),
             moved: moved.collect(),

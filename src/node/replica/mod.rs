@@ -21,6 +21,7 @@ mod past_roots;
 pub mod quarantine;
 pub mod reading;
 pub mod sending;
+mod set_aside;
 pub mod sizes;
 mod staged;
 pub mod tree_entry;

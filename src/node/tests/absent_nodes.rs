@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
+use super::topology::{join, write_all};
 use super::world::{World, address, id, path};
-use crate::operation::{ClusterPatch, Service, TopologyError};
+use crate::operation::{ChangeRequest, ClusterPatch, Service, TopologyError};
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
 use starling_types::{Level, Release};
@@ -35,6 +36,16 @@ fn kinds() -> [(&'static str, Json); 3] {
 
 async fn declared_only(world: &World) {
     world.member(1).node.patch_cluster(ClusterPatch { declared_only: Some(true) }).await.unwrap();
+}
+
+/// The keys in a node's only file, which must be complete. Each has the value `v`.
+fn set_aside(world: &World, i: usize) -> Vec<String> {
+    let [file] = Vec::from_iter(world.member(i).store.files().into_values()).try_into().unwrap();
+    let lines = serde_json::Deserializer::from_slice(&file).into_iter::<Json>();
+    let mut lines: Vec<Json> = lines.map(Result::unwrap).collect();
+    assert_eq!(lines.pop(), Some(json!({"next": null})));
+    assert!(lines.iter().all(|line| line["value"] == "dg=="), "{lines:?}");
+    lines.iter().map(|line| line["key"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Three nodes. Only node 3 has a key of bucket `b`, and it is down.
@@ -105,6 +116,129 @@ async fn with_consent_the_absent_node_removes_its_keys_before_it_serves() {
     world.within(120, "node 3 gets the new key", |world| world.is_everywhere(&new)).await;
     assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [1, 1, 1]);
     world.assert_trees_are_right().await;
+    assert_eq!(set_aside(&world, 3), ["k"]);
+    assert!(world.member(1).store.files().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_write_that_only_the_absent_node_still_has_is_set_aside() {
+    let (mut world, key) = (World::new(3).started().await, path("b", "k"));
+    world.settle().await;
+    world.crash(2);
+    let copy = world.member(1).store.crash();
+    world.stop(1).await;
+    world.start(&[1]).await;
+    world.settle().await;
+    world.put(3, &key, "v").ok().await;
+    world.crash(3);
+    world.crash(1);
+    world.put_disk(1, copy);
+    world.start(&[1, 2]).await;
+    world.settle().await;
+    set_up(&world, "b", json!({"documents": true}), true).await.unwrap();
+    world.launch(3).await;
+    world.within(60, "it raises an alarm", |world| !world.member(3).store.files().is_empty()).await;
+    assert_eq!(set_aside(&world, 3), ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hint_that_is_the_only_copy_is_set_aside() {
+    let mut world = World::new(5).started().await;
+    world.settle().await;
+    let key = path("b", "k");
+    let replicas = world.member(1).node.place_of(&key).unwrap().1;
+    let other = (1..=5).find(|i| !replicas.contains(&id(*i))).unwrap();
+    let asked = (1..=5).find(|i| *i != other).unwrap();
+    world.network.isolate(&address(other));
+    let is_alone = |world: &World| world.member(other).node.peers_taken_for_down().len() == 4;
+    world.within(60, "it sees all others as down", is_alone).await;
+    world.put(other, &key, "v").level(Level::Any).ok().await;
+    world.crash(other);
+    world.network.heal_all();
+    world.settle().await;
+    let patch = serde_json::from_value(json!({"exact": true})).unwrap();
+    world.member(asked).node.set_up_bucket(key.bucket.clone(), patch, false).await.unwrap();
+    world.start(&[other]).await;
+    assert_eq!(set_aside(&world, other), ["k"]);
+    assert_eq!(world.count(other, Space::Hints), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_that_returns_after_an_abort_sets_its_keys_aside() {
+    let mut world = with_a_hidden_key().await;
+    write_all(&world, 1, &[path("other", "k")], "v").await;
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    let slow = Duration::from_millis(100);
+    (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
+    world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
+    set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap();
+    world.member(1).node.abort().await.unwrap();
+    world.start(&[3]).await;
+    assert_eq!(set_aside(&world, 3), ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_a_dropped_bucket_are_not_set_aside() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    let copy = world.member(3).store.crash();
+    world.member(1).node.drop_bucket(path("b", "k").bucket).await.unwrap();
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    set_up(&world, "c", json!({"documents": true}), true).await.unwrap();
+    world.put_disk(3, copy);
+    world.start(&[3]).await;
+    assert_eq!(world.count(3, Space::Records), 0);
+    assert!(world.member(3).store.files().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returned_replica_is_shown_as_behind_until_the_others_can_do_without_one_of_theirs() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    set_up(&world, "b", json!({"exact": true}), true).await.unwrap();
+    world.put(1, &path("b", "k"), "v").ok().await;
+    let view = world.member(1).node.overview().await.unwrap();
+    assert!(!view.nodes[0].may_stop && !view.nodes[1].may_stop);
+    // A slow link stretches the change of the voters.
+    let slow = Duration::from_millis(30);
+    world.network.delay(&address(1), &address(2), slow..=slow);
+    world.network.delay(&address(2), &address(1), slow..=slow);
+    world.start(&[3]).await;
+    for round in 0.. {
+        let view = world.member(3).node.overview().await.unwrap();
+        if view.nodes.iter().all(|it| it.status.as_ref().is_some_and(|it| it.behind_in.is_empty()))
+        {
+            break;
+        }
+        assert!(round < 3_000, "{view:?}");
+        sleep(Duration::from_millis(10)).await;
+    }
+    world.crash(1);
+    world.settle().await;
+    assert_eq!(world.values(3, &path("b", "k")).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_one_of_two_founders_needs_no_consent() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    set_up(&world, "b", json!({"exact": true}), true).await.unwrap();
+    world.put(1, &path("b", "k"), "v").ok().await;
+    world.crash(2);
+    world.start(&[3]).await;
+    world.settle().await;
+    let verdict = world.member(1).node.overview().await.unwrap().verdict.unwrap();
+    assert_eq!(verdict.code, "exact-bucket-down");
+    let text = format!("{verdict:?}");
+    assert!(text.contains("--dead node-2 --yes") && !text.contains("--accept-loss"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,6 +252,7 @@ async fn consent_does_not_cover_a_bucket_with_keys_or_an_older_cluster() {
         assert!(set_up(&world, "b", json!({"documents": true}), true).await.is_err());
         let empty = set_up(&world, "c", json!({"documents": true}), true).await;
         assert_eq!(empty.is_ok(), release == Release::THIS, "{empty:?}");
+        assert!(set_up(&world, "c", json!({"group_by": "/"}), true).await.is_err());
         assert_eq!(world.values(2, &path("b", "k")).await, ["v"]);
     }
 }

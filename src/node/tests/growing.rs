@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use serde_json::{Value as Json, json};
+use tokio::time::{advance, sleep};
 
 use super::topology::{assert_converged, assert_read_everywhere, join, write_all};
 use super::world::{World, address, id, keys, path};
 use crate::operation::{BucketPatch, ChangeRequest, Service, TopologyError};
 use starling_protocol::cluster::Role;
+use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
-use starling_types::{KeyPath, Release};
+use starling_types::{Bucket, KeyPath, Release};
 
 /// Founders with data, and one more node whose join has begun. Each of its calls takes 100 ms.
 async fn joining(size: usize, release: Release, keys: &[KeyPath]) -> World {
@@ -43,6 +45,57 @@ async fn a_join_ends_while_each_of_its_calls_meets_a_new_epoch() {
     }
     world.settled(60).await;
     assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn buckets_of_each_kind_are_set_up_in_each_phase_of_a_join() {
+    let keys = keys(200);
+    let world = joining(3, Release::THIS, &keys).await;
+    let kinds = [json!({"exact": true}), json!({"documents": true}), json!({"group_by": "/"})];
+    let set_up = async |bucket: &Bucket, kind: &Json| {
+        let patch = serde_json::from_value(kind.clone()).unwrap();
+        world.member(2).node.patch_bucket(bucket.clone(), patch).await
+    };
+    let used = set_up(&keys[0].bucket, &kinds[0]).await;
+    assert!(matches!(used, Err(TopologyError::NotEmpty(_))), "{used:?}");
+    let (mut written, mut phases) = (Vec::new(), Vec::new());
+    while let Some(transition) = world.state(1).transition {
+        let key = path(&format!("new-{}", written.len()), "a/1");
+        set_up(&key.bucket, &kinds[written.len() % 3]).await.unwrap();
+        world.put(1, &key, r#"{"a":1}"#).ok().await;
+        written.push(key);
+        phases.push(transition.phase);
+        assert!(written.len() < 300, "the join has not ended");
+    }
+    phases.dedup();
+    assert!(phases.len() == 2 && written.len() >= 3, "{phases:?}");
+    world.settled(120).await;
+    world.settle().await;
+    let mut world = world;
+    world.crash(1);
+    world.settle().await;
+    assert_read_everywhere(&world, &[2, 4], &written, r#"{"a":1}"#).await;
+    assert_read_everywhere(&world, &[2, 4], &keys, "v").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_copies_a_bucket_that_was_closed_meanwhile() {
+    let keys = keys(200);
+    let world = joining(3, Release::THIS, &keys).await;
+    let register = &world.member(2).node.cluster.register;
+    register.propose(|state| closed(state, &keys[0].bucket)).await.unwrap();
+    let has_ended = |world: &World| world.state(1).transition.is_none();
+    world.within(120, "the join ends", has_ended).await;
+    let is_held = |key: &&KeyPath| world.member(1).node.place_of(key).unwrap().1.contains(&id(4));
+    assert!(keys.iter().filter(is_held).all(|key| world.stored(4, key).is_some()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_kind_of_a_bucket_waits_for_a_transition_in_an_older_cluster() {
+    let world = joining(3, Release::FOURTH, &keys(200)).await;
+    let exact = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
+    let refused = world.member(2).node.patch_bucket(path("new", "k").bucket, exact).await;
+    assert!(refused.unwrap_err().to_string().contains("transition"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,6 +169,23 @@ async fn a_slow_node_is_not_declared_down_and_a_dead_one_is() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_whose_own_timers_are_late_wait_longer_for_a_silent_one() {
+    let world = World::new(5).started().await;
+    world.settle().await;
+    let seen_down = |world: &World| {
+        (1..=4).filter(|i| !world.member(*i).node.peers_taken_for_down().is_empty()).count()
+    };
+    world.network.isolate(&address(5));
+    sleep(Duration::from_secs(2)).await;
+    for _ in 0..30 {
+        advance(Duration::from_millis(200)).await;
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(seen_down(&world), 0);
+    }
+    world.within(15, "all see it", |world| seen_down(world) == 4).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_joiner_that_was_declared_dead_returns_only_with_a_new_directory() {
     let keys = keys(50);
     let mut world = World::new(3).started().await;
@@ -132,6 +202,9 @@ async fn a_joiner_that_was_declared_dead_returns_only_with_a_new_directory() {
     world.put_disk(4, empty);
     world.start_candidate(4, true).await;
     world.within(60, "it is refused", |world| world.why_not(4).contains("--rebuild")).await;
+    world.settle().await;
+    let verdict = world.member(1).node.overview().await.unwrap().verdict.unwrap();
+    assert!(verdict.sentence.contains("Start node-4 once with --rebuild"), "{verdict:?}");
     world.crash(4);
     world.wipe(4);
     world.start_candidate(4, true).await;

@@ -1,6 +1,7 @@
 //! The work of feeds, quotas and indexes follows what has changed, not the number of buckets.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::topology::join;
 use super::world::{World, address, path};
+use crate::changes::lists::KnownHolders;
 use crate::operation::{ChangesPage, Follow, Patience, Service, Since};
 use starling_storage::Space;
 use starling_storage::schema::FeedRows;
@@ -144,4 +146,23 @@ async fn a_new_node_has_no_index_to_build() {
     assert_eq!(builds, []);
     world.settled(120).await;
     assert_eq!(node.wrong_index_rows().await, Vec::<String>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn followed_buckets_share_their_replica_sets_until_the_ring_changes() {
+    let mut world = filled(Release::THIS).await;
+    let mut known = KnownHolders::default();
+    let mut holders = |world: &World, bucket| {
+        known.of(&world.member(1).node.layout.get().unwrap(), &key(bucket, 0).bucket)
+    };
+    let first = holders(&world, 0);
+    let patch = serde_json::from_value(json!({"changes": true})).unwrap();
+    world.member(1).node.patch_bucket(key(1, 0).bucket, patch).await.unwrap();
+    assert!(Arc::ptr_eq(&first, &holders(&world, 1)));
+    world.start_candidate(4, true).await;
+    world.within(60, "it serves", |world| world.serves(4)).await;
+    world.settled(60).await;
+    let after = holders(&world, 0);
+    let disks = after.iter().flat_map(|it| it.places.iter().map(|(disk, _)| *disk));
+    assert_eq!(disks.collect::<BTreeSet<_>>().len(), 4);
 }

@@ -296,6 +296,12 @@ impl ClusterState {
         next.without_strangers()
     }
 
+    /// Whether a node was declared dead with the data directory that it now wants to join with.
+    pub fn has_declared_dead(&self, joiner: &Joiner) -> bool {
+        self.node(&joiner.id)
+            .is_some_and(|it| it.role == Role::Lost && it.incarnation == joiner.incarnation)
+    }
+
     /// The nodes after a change, in the order of their ids.
     fn nodes_after(
         &self,
@@ -329,9 +335,7 @@ impl ClusterState {
             if self.node(&joiner.id).is_some() && !is_itself {
                 return Err(ChangeError::AlreadyThere(joiner.id));
             }
-            let is_lost =
-                |it: &ClusterNode| it.role == Role::Lost && it.incarnation == joiner.incarnation;
-            if self.node(&joiner.id).is_some_and(is_lost) {
+            if self.has_declared_dead(&joiner) {
                 return Err(ChangeError::DeclaredDead(joiner.id));
             }
             let Joiner { id, incarnation, peer, zone, weight } = joiner;

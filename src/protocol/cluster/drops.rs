@@ -128,6 +128,13 @@ impl Features {
         Ok(())
     }
 
+    /// Whether a bucket's last drop is one of [`Self::drop_unasked`] that some node may have missed. Those are the latest
+    /// drops, because any other drop needs all nodes.
+    pub fn is_dropped_unasked(&self, bucket: &Bucket) -> bool {
+        let count = self.get::<usize>(UNASKED).unwrap_or_default() as u64;
+        self.drops.has_dropped_since(bucket, self.drops.finished.saturating_sub(count))
+    }
+
     /// Notes that all nodes have just responded while serving, so all have carried out all drops.
     pub(super) fn note_all_asked(&mut self) {
         if self.get::<usize>(UNASKED).is_some_and(|count| count > 0) {

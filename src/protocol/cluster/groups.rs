@@ -8,7 +8,9 @@ use super::sites::refuse_other_kind;
 use super::{ChangeError, ClusterState};
 use crate::exact::ExactGroup;
 use crate::ring;
-use starling_types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
+use starling_types::{
+    Bucket, GroupId, KINDS_IN_TRANSITIONS_SINCE, KeyPath, PartitionId, Separator, Token,
+};
 
 /// The properties that only an empty bucket can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,18 +66,29 @@ pub fn partition_of_group(
     Some(state.partitions.partition_of(ring::token_of_key(bucket, group)))
 }
 
+/// Checks that no running transition keeps a bucket from being rearranged (correctness, section 10, rule 9).
+///
+/// # Errors
+/// [`ChangeError::TransitionRunning`] if the transition changes the bucket's `n`, or the feature level is too low.
+pub fn refuse_moving(state: &ClusterState, bucket: &Bucket) -> Result<(), ChangeError> {
+    let has_to_wait = state.features.level() < KINDS_IN_TRANSITIONS_SINCE
+        || state.factor_of(bucket) != state.next_factor_of(bucket);
+    match state.transition.is_some() && has_to_wait {
+        true => Err(ChangeError::TransitionRunning),
+        false => Ok(()),
+    }
+}
+
 /// The next state, with the bucket closed to writes.
 ///
 /// # Errors
-/// [`ChangeError::TransitionRunning`], because a transition may add nodes that hold keys of the bucket.
+/// The error of [`refuse_moving`].
 /// [`ChangeError::Closed`] if it is already closed, and [`ChangeError::Dropping`] during its drop.
 pub fn closed(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
     if state.features.is_dropping(bucket) {
         return Err(ChangeError::Dropping(bucket.clone()));
     }
-    if state.transition.is_some() {
-        return Err(ChangeError::TransitionRunning);
-    }
+    refuse_moving(state, bucket)?;
     let mut next = state.next();
     if next.features.close(bucket) { Ok(next) } else { Err(ChangeError::Closed(bucket.clone())) }
 }

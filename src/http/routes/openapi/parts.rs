@@ -326,7 +326,7 @@ fn flags() -> [(&'static str, Value); 5] {
             "AcceptBucketLoss",
             flag(
                 "accept_loss",
-                "Set exact, documents or group_by although nodes are down. Those nodes remove their keys of the bucket. That can lose sloppy writes, and writes below quorum",
+                "Set exact, documents or group_by although nodes are down. When they are back, they move their keys of the bucket into a file",
             ),
         ),
         ("Local", flag("local", "Ask no other node, and leave out their reports")),

@@ -18,6 +18,8 @@ pub struct Facts {
     pub down: Vec<Away>,
     /// Nodes that run with an empty disk, and wait to replace themselves.
     pub emptied: Vec<NodeId>,
+    /// One of those that has the directory with which it was declared dead.
+    pub to_rebuild: Option<NodeId>,
     /// Nodes that run on an older copy of their data directory, and don't serve yet.
     pub restored: Vec<NodeId>,
     /// Nodes that call from a new address, at which they don't answer.

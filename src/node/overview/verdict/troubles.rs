@@ -117,6 +117,10 @@ pub(super) fn take_back(emptied: &[NodeId], more: &str) -> String {
 /// Reports nodes whose data is gone, so that a restart does not help.
 pub fn node_lost(facts: &Facts) -> Option<Finding> {
     let of = |act: String| Finding::new(Severity::Warn, "node-lost", facts.data(), act);
+    if let Some(id) = &facts.to_rebuild {
+        let why = format!("{id} was declared dead with the data directory that it runs on.");
+        return Some(of(format!("Start {id} once with --rebuild.")).because(why));
+    }
     if let Some(id) = facts.emptied.first() {
         // A finding in `losses` already reports this.
         if are_emptied_to_blame(facts) {
