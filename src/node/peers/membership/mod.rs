@@ -335,7 +335,7 @@ impl Swim {
         let now = Instant::now();
         while let Some(first) = self.timers.first_entry().filter(|first| first.key().0 <= now) {
             let ((at, _), (timer, mut suspicion)) = first.remove_entry();
-            self.lateness.note(now - at, self.probe_timeout());
+            self.lateness.note(now - at, self.probe_timeout(), self.nodes);
             let running = suspicion.as_mut().filter(|_| self.is_suspected(&timer));
             match running.and_then(|it| it.respite(&self.peers, now - at, self.stretch())) {
                 Some(respite) => self.set_timer(respite, timer, suspicion),

@@ -23,6 +23,11 @@ const MOST_SUSPICION_STRETCH: f64 = 4.0;
 /// The share of the noted lateness that is kept with each further timer.
 const KEPT_LATENESS: f64 = 0.95;
 
+/// How long a stall is remembered in full. The more nodes share a busy machine, the longer each can run smoothly while
+/// others stall.
+const STALL_MEMORY_PER_NODE: Duration = Duration::from_millis(300);
+const MOST_STALL_MEMORY: Duration = Duration::from_secs(30);
+
 /// A member that responds to calls, but does not refute its suspicion, is declared down after this many periods.
 const MOST_PERIODS: u32 = 4;
 
@@ -33,16 +38,27 @@ fn for_size(time: Duration, nodes: usize) -> Duration {
 
 /// How late this node's timers have recently been.
 #[derive(Debug, Default)]
-pub(super) struct Lateness(Duration);
+pub(super) struct Lateness {
+    late: Duration,
+    /// When a timer was last late by a whole probe timeout.
+    stalled_at: Option<Instant>,
+}
 
 impl Lateness {
-    pub fn note(&mut self, late: Duration, probe_timeout: Duration) {
-        self.0 = late.min(probe_timeout).max(self.0.mul_f64(KEPT_LATENESS));
+    pub fn note(&mut self, late: Duration, probe_timeout: Duration, nodes: usize) {
+        if late >= probe_timeout {
+            self.stalled_at = Some(Instant::now());
+        }
+        let memory = (STALL_MEMORY_PER_NODE * nodes as u32).min(MOST_STALL_MEMORY);
+        self.late = match self.stalled_at.is_some_and(|at| at.elapsed() < memory) {
+            true => probe_timeout,
+            false => late.max(self.late.mul_f64(KEPT_LATENESS)),
+        };
     }
 
     /// The factor by which timers are prolonged. A round trip takes several turns on both processors.
     pub fn stretch(&self, probe_timeout: Duration) -> f64 {
-        (MOST_STRETCH * self.0.div_duration_f64(probe_timeout)).max(1.0)
+        (MOST_STRETCH * self.late.div_duration_f64(probe_timeout)).max(1.0)
     }
 }
 
@@ -106,5 +122,24 @@ impl Suspicion {
         let left = self.end_of_period().saturating_duration_since(Instant::now());
         (!left.is_zero() && !peers.transport.is_refused(&self.peer.address()))
             .then(|| left.min(settings.suspicion))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_cluster_remembers_a_stall_for_longer() {
+        let timeout = Duration::from_millis(200);
+        for (nodes, seconds, stretch) in [(3, 10, 1.0), (100, 20, MOST_STRETCH), (1_000, 40, 1.0)] {
+            let mut lateness = Lateness::default();
+            lateness.note(Duration::from_secs(2), timeout, nodes);
+            for _ in 0..10 * seconds {
+                tokio::time::advance(Duration::from_millis(100)).await;
+                lateness.note(Duration::ZERO, timeout, nodes);
+            }
+            assert!((lateness.stretch(timeout) - stretch).abs() < 0.01, "{nodes} nodes");
+        }
     }
 }
