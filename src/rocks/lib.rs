@@ -18,6 +18,7 @@ mod many;
 mod marker;
 mod monitor;
 mod open;
+mod operator_files;
 mod options;
 mod queue;
 mod read;
@@ -45,13 +46,14 @@ use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::spawn_blocking;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
 use starling_storage::{
     Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
-    Health, KeyRange, NotAppliedCause, OpenError, Page, ReadError, ScanLimit, Snapshot, Space,
-    Store, StoreStatistics, Syncing,
+    FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page, ReadError, ScanLimit, Snapshot,
+    Space, Store, StoreStatistics, Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
@@ -542,10 +544,14 @@ impl Store for RocksStore {
         self.inner.database.load().as_deref().map(marker::highest).unwrap_or_default()
     }
 
-    fn append_to_file(&self, name: &str, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
+    fn write_file(&self, name: &str, part: FilePart) -> BoxFuture<'_, io::Result<()>> {
         let (dir, name) = (self.inner.dir.clone(), name.to_owned());
-        let appending = move || open::append_to_file(&dir, &name, &bytes);
-        Box::pin(async { tokio::task::spawn_blocking(appending).await? })
+        Box::pin(async { spawn_blocking(move || operator_files::write(&dir, &name, &part)).await? })
+    }
+
+    fn file_names(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        let dir = self.inner.dir.clone();
+        Box::pin(async { spawn_blocking(move || operator_files::names(&dir)).await? })
     }
 
     fn end_upkeep(&self) {

@@ -416,15 +416,3 @@ fn is_missing(path: &Path) -> bool {
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
-
-/// See [`starling_storage::Store::append_to_file`].
-pub(super) fn append_to_file(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let path = dir.join(name);
-    let append = || {
-        let mut file = File::options().append(true).create(true).open(&path)?;
-        io::Write::write_all(&mut file, bytes)?;
-        file.sync_all()?;
-        sync_dir(dir)
-    };
-    append().inspect_err(|_| drop(fs::remove_file(&path)))
-}

@@ -416,12 +416,22 @@ pub trait Store: Send + Sync + 'static {
         FeatureLevel::default()
     }
 
-    /// Appends to a file for the operator, beside the store's own files, and fsyncs it. Creates the file if needed.
+    /// Writes a part of a file for the operator, beside the store's own files. The file appears once its last part is
+    /// fsynced.
     ///
     /// # Errors
-    /// An I/O error. The whole file is then removed, so that it takes no space.
-    fn append_to_file(&self, _name: &str, _bytes: Bytes) -> BoxFuture<'_, std::io::Result<()>> {
+    /// An I/O error. The earlier parts are then removed, so that they take no space.
+    fn write_file(&self, _name: &str, _part: FilePart) -> BoxFuture<'_, std::io::Result<()>> {
         Box::pin(std::future::ready(Err(std::io::ErrorKind::Unsupported.into())))
+    }
+
+    /// The names of the files beside the store. They include those of [`Store::write_file`], until an operator removes
+    /// them.
+    ///
+    /// # Errors
+    /// An I/O error.
+    fn file_names(&self) -> BoxFuture<'_, std::io::Result<Vec<String>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Ends the commits that the store makes by itself. After the next [`Store::sync`], only the caller's commits change
@@ -462,6 +472,15 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// [`CommitError::Unknown`] if some data could not be made durable. The store is closed even then.
     fn close(&self) -> BoxFuture<'_, Result<(), CommitError>>;
+}
+
+/// A part of a file for [`Store::write_file`].
+#[derive(Clone, Debug)]
+pub struct FilePart {
+    pub bytes: Bytes,
+    /// Discards the parts of an interrupted attempt.
+    pub is_first: bool,
+    pub is_last: bool,
 }
 
 /// The length of a value that was read.

@@ -15,6 +15,7 @@ use super::{
     Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, KeyRange,
     NotAppliedCause, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
+use crate::FilePart;
 use starling_types::Order;
 
 /// How the next commit fails.
@@ -41,6 +42,7 @@ type Maps = [Arc<BTreeMap<Bytes, Bytes>>; Space::ALL.len()];
 struct MemoryState {
     maps: Maps,
     files: BTreeMap<String, Vec<u8>>,
+    unfinished_file: Vec<u8>,
     sequence: u64,
     /// How to undo the unsynced batches, oldest first.
     unsynced: Vec<Undo>,
@@ -102,7 +104,7 @@ impl MemoryStore {
         *self.state.lock() = copy.state.lock().clone();
     }
 
-    /// The files of [`Store::append_to_file`], by name.
+    /// The files of [`Store::write_file`], by name.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         self.state.lock().files.clone()
     }
@@ -327,9 +329,18 @@ impl Store for MemoryStore {
         Box::pin(ready(self.commit_now(&Batch::new(), Syncing::Always)))
     }
 
-    fn append_to_file(&self, name: &str, bytes: Bytes) -> BoxFuture<'_, std::io::Result<()>> {
-        self.state.lock().files.entry(name.into()).or_default().extend(bytes);
+    fn write_file(&self, name: &str, part: FilePart) -> BoxFuture<'_, std::io::Result<()>> {
+        let MemoryState { files, unfinished_file, .. } = &mut *self.state.lock();
+        if part.is_first {
+            unfinished_file.clear();
+        }
+        unfinished_file.extend(part.bytes);
+        files.extend(part.is_last.then(|| (name.into(), std::mem::take(unfinished_file))));
         Box::pin(ready(Ok(())))
+    }
+
+    fn file_names(&self) -> BoxFuture<'_, std::io::Result<Vec<String>>> {
+        Box::pin(ready(Ok(self.files().into_keys().collect())))
     }
 
     fn last_sequence(&self) -> u64 {

@@ -89,12 +89,35 @@ async fn the_keys_that_an_absent_node_sets_aside_can_be_imported() {
     assert_eq!(cluster.metric(2, "starling_alarms_total").await, 1.0);
     let log = cluster.nodes[2].log();
     let advice = log.split('`').find_map(|it| it.strip_prefix("starling import ")).expect(&log);
+    let advice = advice.replace("NEW-BUCKET", "aside");
     let import = [&["import", "--node", &node][..], &Vec::from_iter(advice.split(' '))].concat();
     let imported = run(&import).await;
     assert!(imported.status.success(), "{imported:?}");
-    let read = cluster.ask(1, Request::get("/v1/kv/orders/%FF")).await.expect(200);
+    let read = cluster.ask(1, Request::get("/v1/kv/aside/%FF")).await.expect(200);
     assert_eq!(read.text(), "paid");
     assert_eq!(read.header("content-type"), Some("text/plain"));
     assert_eq!(read.header("starling-meta-by"), Some("ada"));
     assert!(read.header("starling-expires").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grouped_document_bucket_is_restored_under_a_new_name_while_a_node_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    let node = format!("http://{}", cluster.http(0));
+    let target = cluster.folder().join("backups").display().to_string();
+    let work_dir = cluster.folder().join("work").display().to_string();
+    let succeed = async |arguments: &[&str]| {
+        let done = run(&[arguments, &["--node", &node]].concat()).await;
+        assert!(done.status.success(), "{done:?}");
+    };
+    succeed(&["bucket", "create", "posts", "--documents", "true", "--group-by", "/"]).await;
+    succeed(&["put", "posts", "a/1", r#"{"n":1}"#]).await;
+    succeed(&["backup", "create", &target]).await;
+    cluster.kill9(2);
+    cluster.wait_state(0, 2, "down").await;
+    let restore = ["backup", "restore", &target, "--bucket", "posts", "--as", "old"];
+    succeed(&[&restore[..], &["--accept-loss", "--work-dir", &work_dir]].concat()).await;
+    let bucket = cluster.ask(0, Request::get("/v1/buckets/old")).await.expect(200).json();
+    assert_eq!((&bucket["documents"], &bucket["group_by"]), (&true.into(), &"/".into()));
+    assert_eq!(cluster.ask(1, Request::get("/v1/kv/old/a/1")).await.expect(200).json()["n"], 1);
 }

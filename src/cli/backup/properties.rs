@@ -151,11 +151,19 @@ impl PropertyChange {
     }
 
     /// Changes the properties, and waits until the bucket's data has moved. Declares no index, and sets no limit.
-    pub(super) async fn apply(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    /// With `accepts_loss`, nodes that are down need not confirm that a new bucket is empty.
+    pub(super) async fn apply(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+        accepts_loss: bool,
+    ) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let (method, body) = match &self.step {
             None => return Ok(()),
-            Some(PropertyStep::Set(saved)) => return set(client, bucket, saved).await,
+            Some(PropertyStep::Set(saved)) => {
+                return set(client, bucket, saved, accepts_loss).await;
+            }
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
             Some(PropertyStep::Reset { declares: true }) => {
                 let mut body =
@@ -178,20 +186,27 @@ impl PropertyChange {
     }
 }
 
-async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
+async fn set(
+    client: &Client,
+    bucket: &Bucket,
+    saved: &Value,
+    accepts_loss: bool,
+) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
+    let patched = path.clone() + if accepts_loss { "?accept_loss=true" } else { "" };
     let present = client.get_patiently(&path).await?;
     // Exact and document buckets don't allow custom values for some properties. So set `exact` and `documents` first,
-    // and reset those properties in the same request.
+    // and reset those properties in the same request. It also sets `group_by`, because only a new name can do without
+    // nodes that are down.
     let mut first = difference(&present, saved);
-    first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
-    if !first.is_empty() {
+    first.retain(|name, _| ["exact", "documents", "group_by"].contains(&name.as_str()));
+    if first.keys().any(|name| name != "group_by") {
         first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
         // Only exact buckets can have unique indexes, so drop those indexes. Do it in the same request, so that they
         // survive if the change is rejected.
         let drops = indexes::unique_drops(&present);
         first.extend((!drops.is_empty()).then(|| ("indexes".into(), drops.into())));
-        change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
+        change(client, bucket, || client.request("PATCH", &patched).json(&first)).await?;
     }
     let mut rest = difference(&client.get_patiently(&path).await?, saved);
     rest.remove("indexes");
@@ -199,7 +214,7 @@ async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<
     if rest.is_empty() {
         return Ok(());
     }
-    change(client, bucket, || client.request("PATCH", &path).json(&rest)).await
+    change(client, bucket, || client.request("PATCH", &patched).json(&rest)).await
 }
 
 /// Updates the properties. Waits until any transition that blocks the update has ended. If the update starts a

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, NodeArgs, read, send};
 use crate::exit::{Outcome, WrongUsage};
-use crate::output;
+use crate::output::{self, tell};
 use crate::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
@@ -29,8 +29,14 @@ pub(crate) struct WaitArgs {
 }
 
 pub(crate) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
-    let mut wait = Wait { client: args.node.client()?, args: &args, compared_since: None };
+    let mut wait =
+        Wait { client: args.node.client()?, args: &args, compared_since: None, may_stop: true };
     polling::until(Some(args.timeout), async || wait.check().await).await?;
+    if let Some(id) = args.only.as_ref().filter(|_| !wait.may_stop) {
+        tell!(
+            "starling: note: even now, some keys have too few replicas to keep a quorum without {id}"
+        );
+    }
     output::write_line(&match &args.only {
         Some(id) => format!("{id} is ready, and its replicas are equal to the others"),
         None => "all nodes are ready, and their replicas are equal".to_owned(),
@@ -43,6 +49,8 @@ struct Wait<'a> {
     client: Client,
     /// When the nodes were found ready, and told to compare their replicas. Older comparisons don't count.
     compared_since: Option<Instant>,
+    /// Whether the awaited nodes could stop at the last check.
+    may_stop: bool,
 }
 
 impl Wait<'_> {
@@ -52,6 +60,8 @@ impl Wait<'_> {
         let compared_since = self.compared_since.take();
         let cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
+        // Older releases have no verdict, and don't report `may_stop`.
+        self.may_stop = cluster.verdict.is_none() || nodes.iter().all(|node| node.may_stop);
         let clients = nodes.iter().map(|node| self.args.node.client_for(&cluster, node));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         for client in &clients {

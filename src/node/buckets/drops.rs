@@ -330,8 +330,8 @@ impl BucketDrops {
                     "removing bucket {bucket}, which was dropped after this copy was made"
                 ));
                 let removed = async {
-                    if layout.state.features.is_dropped_unasked(bucket) {
-                        replica.set_aside(bucket).await?;
+                    if layout.state.features.is_only_unasked_since(bucket, replica.last_drop()) {
+                        replica.set_aside(&layout, bucket).await?;
                     }
                     replica.remove_records_of(&layout, bucket).await?;
                     anyhow::Ok(HintStore::new(replica).remove_all_of(bucket).await?)
@@ -343,6 +343,7 @@ impl BucketDrops {
             }
             replica.note_drop(drops.finished()).await?;
         }
+        replica.report_set_aside().await;
         serve();
         Ok(())
     }

@@ -265,7 +265,7 @@ impl BucketKinds {
                 Err(TopologyError::NotEmpty(self.not_empty(bucket, &held)))
             }
             Some(_) => Err(silent(bucket, &absent, "")),
-            None if absent.is_empty() => without_the_dead(&layout.state, bucket),
+            None if absent.is_empty() => Ok(Emptiness::Confirmed),
             None => match without_asking(&layout.state, bucket, &absent, consent.as_ref()) {
                 Err(_) if self.layout.is_past(&layout.stamp) => Err(TopologyError::EpochChanged),
                 decided => decided,
@@ -348,25 +348,18 @@ impl BucketKinds {
             format!("until its deleted keys are purged, soon after {at}")
         };
         let advice = drop_advice(bucket);
+        let delay = match self.layout.get().is_some_and(|it| it.state.transition.is_some()) {
+            true => ". Purges and drops wait for the end of the running transition",
+            false => "",
+        };
         format!(
-            "bucket {bucket} is not empty, so exact, documents and group_by can't change {until}{advice}"
+            "bucket {bucket} is not empty, so exact, documents and group_by can't change {until}{advice}{delay}"
         )
     }
 }
 
 fn drop_advice(bucket: &Bucket) -> String {
     format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
-}
-
-/// Decides on a bucket that is empty on all live nodes. The dead nodes of a running transition were not asked, and an
-/// abort would let them return.
-fn without_the_dead(state: &ClusterState, bucket: &Bucket) -> Result<Emptiness, TopologyError> {
-    match state.transition.as_ref().is_some_and(|transition| !transition.dead.is_empty()) {
-        false => Ok(Emptiness::Confirmed),
-        true if state.is_unused(bucket) => Ok(Emptiness::Known),
-        true if state.features.has_documents(bucket) => Err(ChangeError::TransitionRunning.into()),
-        true => Ok(Emptiness::Assumed),
-    }
 }
 
 /// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones. `consent` is set if an
@@ -426,7 +419,7 @@ fn consent_advice(state: &ClusterState, bucket: &Bucket) -> String {
             .into(),
     };
     format!(
-        ". Or use `starling bucket create` with --accept-loss (?accept_loss=true): if that node has keys of the bucket, it \
+        ". Or add --accept-loss (?accept_loss=true) to `starling bucket create` or `backup restore`: if that node has keys of the bucket, it \
          then moves them into a file. {why}"
     )
 }

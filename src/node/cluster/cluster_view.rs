@@ -48,13 +48,12 @@ impl Topology {
         let next = holdings(&transition.tables, &transition.nodes);
         next.difference(&before).for_each(|(node, ..)| count(node, true));
         before.difference(&next).for_each(|(node, ..)| count(node, false));
-        // Include lost nodes: the partition tables still assign vnodes to them.
-        let placed = |nodes: &[ClusterNode]| -> Vec<Member> {
-            nodes
-                .iter()
-                .filter(|node| node.role != Role::Leaving)
-                .map(ClusterNode::member)
-                .collect()
+        // Lost nodes count, and so do leaving ones for as long as the table assigns vnodes to them.
+        let balance = |table: &Table, nodes: &[ClusterNode]| {
+            let counts = |node: &&ClusterNode| {
+                node.role != Role::Leaving || table.vnodes_of(&node.id).next().is_some()
+            };
+            table.balance(&Vec::from_iter(nodes.iter().filter(counts).map(ClusterNode::member)))
         };
         let rate = match self.runtime.settings.streaming.max_bytes_per_second {
             0 => EXPECTED_RATE,
@@ -64,9 +63,9 @@ impl Topology {
         PlanView {
             epoch: state.epoch.get(),
             balance: BalanceView {
-                before: state.main_table().balance(&placed(&state.nodes)),
+                before: balance(state.main_table(), &state.nodes),
                 after: main_table(transition.tables.as_slice(), state.replication_factor)
-                    .map_or(1.0, |table| table.balance(&placed(&transition.nodes))),
+                    .map_or(1.0, |table| balance(table, &transition.nodes)),
             },
             violations: violations(&transition.tables, &members(&transition.nodes), state)
                 .into_iter()

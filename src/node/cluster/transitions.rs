@@ -119,7 +119,7 @@ impl TransitionRounds {
         let proposed = register.propose(|state| {
             // The step follows from the reports, which hold as long as no data has to move anywhere else.
             if !current.has_ring_in(state, &layout)
-                || (step == Step::Finish && !state.features.has_groups_of(&layout.state.features))
+                || (step == Step::Finish && !state.features.keeps_groups_of(&layout.state.features))
             {
                 return Err(ChangeError::EpochChanged);
             }

@@ -45,6 +45,7 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::runtime::recent_reads::RecentReads;
+use starling_protocol::cluster::TransitionId;
 use starling_protocol::cluster::groups::partition_of_exact;
 use starling_protocol::exact::{CopyOffer, DiskTag, MemberId, WantedMembers, WantedVoter};
 use starling_protocol::operation::Acks;
@@ -65,6 +66,8 @@ pub struct Exact {
     /// The groups that wait for an operator to accept a loss, according to the last survey. The value lists the copies
     /// to choose from if none is clearly the best.
     lost: Mutex<BTreeMap<GroupId, Vec<CopyOffer>>>,
+    /// The groups that a transition waits for on this node.
+    awaited: Mutex<(Option<TransitionId>, BTreeSet<GroupId>)>,
     /// The total size of the batches that members are writing.
     writing_bytes: AtomicUsize,
     members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
@@ -87,6 +90,7 @@ impl Exact {
             peers,
             seating: tokio::sync::Mutex::default(),
             lost: Mutex::default(),
+            awaited: Mutex::default(),
             writing_bytes: AtomicUsize::new(0),
             members: Mutex::default(),
             routes: Mutex::default(),

@@ -240,8 +240,10 @@ impl Exact {
     /// Adds the exact buckets to this node's progress in a transition.
     pub fn add_progress(&self, progress: &mut Progress) {
         let Some(layout) = self.layout.get() else { return };
+        let (features, awaited) = (&layout.state.features, self.awaited_groups(&layout));
         for (bucket, trouble) in self.troubles(&layout) {
-            let is_incoming = wanted_members(&layout, &bucket).learners.contains(&self.own_disk());
+            let is_incoming = wanted_members(&layout, &bucket).learners.contains(&self.own_disk())
+                && features.exact(&bucket).is_some_and(|group| awaited.contains(&group.id));
             match trouble {
                 ExactTrouble::Leaving => progress.has_dropped = false,
                 ExactTrouble::Lost | ExactTrouble::NoLeader | ExactTrouble::Joining
@@ -253,6 +255,17 @@ impl Exact {
             }
             progress.waiting_for.push(format!("exact bucket {bucket}: {trouble}"));
         }
+    }
+
+    /// The groups that existed when this node first reported on the running transition. Waiting for later ones too would
+    /// never end while buckets are being created (correctness, section 12, rule 7).
+    fn awaited_groups(&self, layout: &Layout) -> BTreeSet<GroupId> {
+        let (mut awaited, transition) = (self.awaited.lock(), layout.state.transition_id());
+        if awaited.0 != transition {
+            let groups = layout.state.features.exact_buckets().map(|(_, group)| group.id);
+            *awaited = (transition, groups.collect());
+        }
+        awaited.1.clone()
     }
 
     /// If this node does not have its intended role in the group yet, asks the leader for it. If the group has removed

@@ -94,12 +94,12 @@ impl<'a> ReportedGroup<'a> {
     /// Whether a node should hold the bucket, and lacks some of its writes or its vote, or can't tell yet.
     pub fn is_behind(&self, node: &NodeId) -> bool {
         let lags =
-            |own: &&MemberReport| self.reports.values().any(|it| it.lagging.contains(&own.id));
+            |own: &MemberReport| self.reports.values().any(|it| it.lagging.contains(&own.id));
         let is_out = |it: &ExactTrouble| {
             matches!(it, ExactTrouble::Lost | ExactTrouble::NoLeader | ExactTrouble::Joining)
         };
         self.troubles.get(node).is_some_and(is_out)
-            || self.reports.get(node).is_some_and(|own| lags(&own) || self.lacks_vote(node, own))
+            || self.reports.get(node).is_some_and(|own| lags(own) || self.lacks_vote(node, own))
     }
 
     /// Whether the voters are changing, and a replica does not count in every voter set yet. The old voters decide

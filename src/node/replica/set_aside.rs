@@ -7,58 +7,82 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use serde_json::{Map, Value as Json, json};
 
+use crate::layout::Layout;
 use crate::replica::Replica;
 use crate::replica::hints::Hint;
 use crate::replica::holdings::{PAGE, resumed};
 use crate::view::rfc3339;
-use starling_protocol::causality::{Liveness, Record, Resolve, Shown, Version};
-use starling_storage::Space;
+use starling_protocol::causality::{Liveness, Record, Shown, Version};
 use starling_storage::schema::{parse_hint_key, parse_record_key};
+use starling_storage::{FilePart, Space};
 use starling_types::{Bucket, Key, Order};
 
 /// Tells `starling import` that the file is complete.
 const LAST_LINE: &[u8] = b"{\"next\":null}\n";
 
+const NAME_PREFIX: &str = "set-aside-";
+const NAME_SUFFIX: &str = ".ndjson";
+
 impl Replica {
-    /// Writes the bucket's values, from records and from hints, into a file and raises an alarm. Does neither if there
-    /// are no values.
-    pub async fn set_aside(&self, bucket: &Bucket) -> anyhow::Result<()> {
-        let name = format!("set-aside-{bucket}-{}.ndjson", self.runtime.opened.boot.this.number);
-        let file = self.runtime.settings.data_dir.join(&name);
-        let append = async |lines: Bytes| {
-            let appended = self.disk.store.append_to_file(&name, lines).await;
-            appended.with_context(|| format!("can't write {}", file.display()))
+    /// Writes the bucket's values, from records and from hints, into a file. Writes no file if there are none.
+    pub async fn set_aside(&self, layout: &Layout, bucket: &Bucket) -> anyhow::Result<()> {
+        let (settings, store) = (&self.runtime.settings, &self.disk.store);
+        let number = layout.state.features.drops().last_of(bucket).unwrap_or_default();
+        let name = format!("{NAME_PREFIX}{bucket}-{}-{number}{NAME_SUFFIX}", settings.id);
+        // An earlier start has written the file, and may have removed some of the records since.
+        if store.file_names().await?.contains(&name) {
+            return Ok(());
+        }
+        let write = async |part: FilePart| {
+            let file = settings.data_dir.join(&name);
+            store.write_file(&name, part).await.with_context(|| {
+                format!(
+                    "its keys can't be saved in {}; make room there, and start again",
+                    file.display()
+                )
+            })
         };
-        let mut count = 0;
+        // Show the versions as the bucket did when this node last served it.
+        let before = self.runtime.opened.state.as_ref().and_then(|it| it.buckets.get(bucket));
+        let (resolve, mut is_first) = (self.layout.settings_with(bucket, before).resolve, true);
         for (space, mut left) in [
             (Space::Hints, self.hint_ranges_of(bucket).await?),
             (Space::Records, self.ranges_of(bucket).await?),
         ] {
             while !left.is_empty() {
-                let page =
-                    self.disk.store.walk(space, left.clone(), Order::Ascending, PAGE).await?;
+                let page = store.walk(space, left.clone(), Order::Ascending, PAGE).await?;
                 let records = page.entries.into_iter().filter_map(|it| record_of(space, it));
                 let now_ms = self.runtime.shared_ms();
-                let lines: Vec<String> =
-                    records.filter_map(|(key, record)| line_of(&key, &record.at(now_ms))).collect();
+                let lines: String = records
+                    .filter_map(|(key, record)| line_of(&key, record.at(now_ms).shown(resolve)))
+                    .collect();
                 if !lines.is_empty() {
-                    count += lines.len();
-                    append(lines.concat().into()).await?;
+                    let is_first = std::mem::take(&mut is_first);
+                    write(FilePart { bytes: lines.into(), is_first, is_last: false }).await?;
                 }
                 left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
             }
         }
-        if count > 0 {
-            append(Bytes::from_static(LAST_LINE)).await?;
-            self.runtime.metrics.alarm("keys-set-aside");
-            tracing::error!(
-                keys = count,
-                "bucket {bucket} was set up with --accept-loss while this node had keys of it. To keep them, run \
-                 `starling import {bucket} {} --only-missing`",
-                file.display()
-            );
+        if !is_first {
+            write(FilePart { bytes: Bytes::from_static(LAST_LINE), is_first, is_last: true })
+                .await?;
         }
         Ok(())
+    }
+
+    /// Raises an alarm for each file of [`Self::set_aside`] that no operator has removed yet.
+    pub async fn report_set_aside(&self) {
+        let names = self.disk.store.file_names().await.unwrap_or_default();
+        for name in
+            names.iter().filter(|it| it.starts_with(NAME_PREFIX) && it.ends_with(NAME_SUFFIX))
+        {
+            self.runtime.metrics.alarm("keys-set-aside");
+            tracing::error!(
+                "a bucket was set up with --accept-loss while this node had keys of it. `starling import NEW-BUCKET {}` \
+                 puts them into a bucket of their own. Then delete the file",
+                self.runtime.settings.data_dir.join(name).display()
+            );
+        }
     }
 }
 
@@ -72,8 +96,8 @@ fn record_of(space: Space, (key, value): (Bytes, Bytes)) -> Option<(Key, Record)
 }
 
 /// A key's line. `None` if the key has no value.
-fn line_of(key: &Key, record: &Record) -> Option<String> {
-    let mut line = match record.shown(Resolve::Siblings) {
+fn line_of(key: &Key, shown: Shown) -> Option<String> {
+    let mut line = match shown {
         Shown::Nothing { .. } => return None,
         Shown::One(version) => describe(&version),
         Shown::Siblings(versions) => {

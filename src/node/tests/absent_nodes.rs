@@ -164,7 +164,7 @@ async fn a_hint_that_is_the_only_copy_is_set_aside() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_that_returns_after_an_abort_sets_its_keys_aside() {
+async fn a_dead_node_stays_dead_after_an_abort_if_a_bucket_was_set_up_without_it() {
     let mut world = with_a_hidden_key().await;
     write_all(&world, 1, &[path("other", "k")], "v").await;
     world.start_candidate(4, false).await;
@@ -172,8 +172,56 @@ async fn a_dead_node_that_returns_after_an_abort_sets_its_keys_aside() {
     let slow = Duration::from_millis(100);
     (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
     world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
+    let ring = world.state(1).ring_version();
     set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap();
+    assert_eq!(world.state(1).ring_version(), ring, "the copying goes on");
     world.member(1).node.abort().await.unwrap();
+    world.launch(3).await;
+    sleep(Duration::from_secs(120)).await;
+    assert!(!world.serves(3));
+    assert_eq!([1, 2].map(|i| world.count(i, Space::Records)), [1, 1]);
+    world.crash(3);
+    world.wipe(3);
+    world.start_candidate(3, true).await;
+    world.within(120, "it is rebuilt", |world| world.count(3, Space::Records) == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_copy_sets_keys_aside_after_all_nodes_were_asked_again_and_each_start_reports_them()
+ {
+    let mut world = with_a_hidden_key().await;
+    let disk = world.take_disk(3);
+    let copy = disk.crash();
+    world.put_disk(3, disk);
+    set_up(&world, "b", json!({"group_by": "/"}), true).await.unwrap();
+    world.start(&[3]).await;
+    world.settle().await;
+    set_up(&world, "c", json!({"group_by": "/"}), false).await.unwrap();
+    world.crash(3);
+    world.put_disk(3, copy);
+    for _ in 0..2 {
+        world.start(&[3]).await;
+        assert_eq!(set_aside(&world, 3), ["k"]);
+        assert_eq!(world.member(3).node.runtime.metrics.alarms("keys-set-aside"), 1);
+        world.stop(3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_lww_hides_is_not_set_aside() {
+    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
+    let mut world = World::new(3).configure(lazy).started().await;
+    set_up(&world, "b", json!({"resolve": "lww"}), false).await.unwrap();
+    world.settle().await;
+    world.network.isolate(&address(3));
+    for (key, value) in [("k", "old"), ("k", "v"), ("gone", "old")] {
+        world.put(3, &path("b", key), value).level(Level::One).seen_nothing().ok().await;
+    }
+    world.delete(3, &path("b", "gone")).level(Level::One).seen_nothing().ok().await;
+    world.crash(3);
+    world.network.heal_all();
+    world.settle().await;
+    set_up(&world, "b", json!({"group_by": "/"}), true).await.unwrap();
     world.start(&[3]).await;
     assert_eq!(set_aside(&world, 3), ["k"]);
 }
@@ -188,7 +236,7 @@ async fn the_keys_of_a_dropped_bucket_are_not_set_aside() {
     world.settle().await;
     world.crash(3);
     world.settle().await;
-    set_up(&world, "c", json!({"documents": true}), true).await.unwrap();
+    set_up(&world, "b", json!({"documents": true}), true).await.unwrap();
     world.put_disk(3, copy);
     world.start(&[3]).await;
     assert_eq!(world.count(3, Space::Records), 0);

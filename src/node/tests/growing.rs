@@ -79,6 +79,31 @@ async fn buckets_of_each_kind_are_set_up_in_each_phase_of_a_join() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_join_ends_while_exact_buckets_are_created() {
+    let world = joining(3, Release::THIS, &keys(20)).await;
+    let mut created = 0;
+    while world.state(1).transition.is_some() {
+        let exact = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
+        let bucket = path(&format!("new-{created}"), "k").bucket;
+        world.member(2).node.patch_bucket(bucket, exact).await.unwrap();
+        created += 1;
+        assert!(created < 60, "the join has not ended");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_leave_that_goes_on_without_a_dead_node_has_finite_figures() {
+    let mut world = World::new(5).started().await;
+    world.settle().await;
+    write_all(&world, 1, &keys(50), "v").await;
+    let leave = ChangeRequest { leave: [id(5)].into(), ..ChangeRequest::default() };
+    world.change(1, leave).await.unwrap();
+    world.crash(2);
+    let plan = world.change(1, dead(&[2])).await.unwrap();
+    assert!(plan.balance.before.is_finite() && plan.balance.after.is_finite(), "{plan:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_join_copies_a_bucket_that_was_closed_meanwhile() {
     let keys = keys(200);
     let world = joining(3, Release::THIS, &keys).await;

@@ -25,6 +25,10 @@ pub(super) const DROPS: u32 = 23;
 /// Field number: how many drops have finished since the last one that all nodes are known to have carried out.
 const UNASKED: u32 = 47;
 
+/// Field number: the names whose last drop is one of [`Features::drop_unasked`], each with the number of its last real
+/// drop, or 0.
+const REAL_DROPS: u32 = 49;
+
 /// How many dropped buckets the cluster state remembers.
 const MAX_NAMES: usize = 1_000;
 
@@ -124,15 +128,29 @@ impl Features {
             return Err(ChangeError::TooManyUnasked(MAX_NAMES));
         }
         self.set(UNASKED, &(count + 1));
+        let mut real = self.real_drops();
+        real.entry(bucket.clone()).or_insert(self.drops.last_of(bucket).unwrap_or_default());
         self.change_drops(|drops| drops.finish(bucket));
+        real.retain(|name, _| self.drops.last_of(name).is_some());
+        self.set(REAL_DROPS, &real);
         Ok(())
     }
 
-    /// Whether a bucket's last drop is one of [`Self::drop_unasked`] that some node may have missed. Those are the latest
-    /// drops, because any other drop needs all nodes.
-    pub fn is_dropped_unasked(&self, bucket: &Bucket) -> bool {
-        let count = self.get::<usize>(UNASKED).unwrap_or_default() as u64;
-        self.drops.has_dropped_since(bucket, self.drops.finished.saturating_sub(count))
+    fn real_drops(&self) -> BTreeMap<Bucket, u64> {
+        self.get(REAL_DROPS).unwrap_or_default()
+    }
+
+    /// Whether all drops of a bucket after drop `number` are those of [`Self::drop_unasked`], so that nobody has asked for
+    /// the removal of its keys.
+    pub fn is_only_unasked_since(&self, bucket: &Bucket, number: u64) -> bool {
+        self.real_drops().get(bucket).is_some_and(|real| *real <= number)
+    }
+
+    fn note_real_drop(&mut self, bucket: &Bucket) {
+        let mut real = self.real_drops();
+        if real.remove(bucket).is_some() {
+            self.set(REAL_DROPS, &real);
+        }
     }
 
     /// Notes that all nodes have just responded while serving, so all have carried out all drops.
@@ -200,6 +218,7 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
     next.features.reset(bucket);
     next.features.note_use(bucket, false);
     next.features.note_all_asked();
+    next.features.note_real_drop(bucket);
     next.features.change_drops(|drops| {
         let name = drops.names.entry(bucket.clone()).or_default();
         name.revision = name.revision.max(revision).max(ordered).min(MOST_FIRST_REVISION);

@@ -224,6 +224,14 @@ impl Features {
         self.exact.changed_buckets(&other.exact).is_empty()
     }
 
+    /// Whether all groups that were founded in an earlier state are unchanged.
+    pub fn keeps_groups_of(&self, earlier: &Self) -> bool {
+        let mut changed = self.exact.changed_buckets(&earlier.exact).into_iter();
+        changed.all(|it| {
+            earlier.exact(&it).is_none_or(|it| it.generation == 0 && it.founding.is_none())
+        })
+    }
+
     pub(super) fn set_exact(&mut self, bucket: &Bucket, group: Option<ExactGroup>) {
         if group.is_none() {
             self.put((GROUP_ORDERS, |it| &mut it.orders), bucket, None);

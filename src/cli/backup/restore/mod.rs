@@ -59,6 +59,9 @@ pub(crate) struct RestoreArgs {
     /// Leave the properties, indexes and limits of buckets as they are. --only-missing and --prefix do that too
     #[arg(long)]
     keep_properties: bool,
+    /// Create exact, document and grouped buckets although nodes are down, like `starling bucket create --accept-loss`
+    #[arg(long)]
+    accept_loss: bool,
     /// Replace present values without a question or a warning
     #[arg(long)]
     yes: bool,
@@ -226,7 +229,7 @@ impl Restoring<'_> {
              Restore it without --only-missing and --prefix. --keep-properties would put its keys into another kind of bucket"
         );
         site::wait::before_bulk_writes(client, destination, self.args.only_missing).await?;
-        job.properties.apply(client, destination).await?;
+        job.properties.apply(client, destination, self.args.accept_loss).await?;
         if let Some(revision) = self.contents.merged.revisions().get(source) {
             properties::raise_revisions(client, destination, *revision).await?;
         }
