@@ -330,9 +330,7 @@ impl BucketDrops {
                     "removing bucket {bucket}, which was dropped after this copy was made"
                 ));
                 let removed = async {
-                    if layout.state.features.is_only_unasked_since(bucket, replica.last_drop()) {
-                        replica.set_aside(&layout, bucket).await?;
-                    }
+                    replica.set_aside(&layout, bucket).await?;
                     replica.remove_records_of(&layout, bucket).await?;
                     anyhow::Ok(HintStore::new(replica).remove_all_of(bucket).await?)
                 };

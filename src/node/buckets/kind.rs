@@ -265,7 +265,9 @@ impl BucketKinds {
                 Err(TopologyError::NotEmpty(self.not_empty(bucket, &held)))
             }
             Some(_) => Err(silent(bucket, &absent, "")),
-            None if absent.is_empty() => Ok(Emptiness::Confirmed),
+            None if absent.is_empty() && first_dead(&layout.state).is_none() => {
+                Ok(Emptiness::Confirmed)
+            }
             None => match without_asking(&layout.state, bucket, &absent, consent.as_ref()) {
                 Err(_) if self.layout.is_past(&layout.stamp) => Err(TopologyError::EpochChanged),
                 decided => decided,
@@ -362,8 +364,13 @@ fn drop_advice(bucket: &Bucket) -> String {
     format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
 }
 
-/// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones. `consent` is set if an
-/// operator accepts a loss.
+/// A node that the running transition does without. It counts as absent, because an abort lets it return.
+fn first_dead(state: &ClusterState) -> Option<&NodeId> {
+    state.transition.as_ref()?.dead.first()
+}
+
+/// Decides whether a bucket that is empty on all other nodes can change without the `absent` ones and the dead ones.
+/// `consent` is set if an operator accepts a loss.
 fn without_asking(
     state: &ClusterState,
     bucket: &Bucket,
@@ -384,24 +391,29 @@ fn without_asking(
             })
         })
     };
+    let refuse = |advice: &str| match first_dead(state).filter(|_| absent.is_empty()) {
+        Some(dead) => Err(TopologyError::Running(format!(
+            "a transition is running without the data directory of {dead}, which can't confirm that it holds nothing of \
+             bucket {bucket}; try again when the transition has ended{advice}"
+        ))),
+        None => Err(silent(bucket, absent, advice)),
+    };
     if state.features.level() < UNASKED_SINCE || !has_quorums(&|_, _| true) {
-        return Err(silent(bucket, absent, ""));
+        return refuse("");
     }
     match consent {
         _ if state.is_unused(bucket) => Ok(Emptiness::Known),
         // An absent node would no longer know that its records are documents, so it could not set them aside.
-        _ if state.features.has_documents(bucket) => Err(silent(bucket, absent, "")),
+        _ if state.features.has_documents(bucket) => refuse(""),
         Some(incomplete)
             if has_quorums(&|id, vnode| incomplete.get(id).is_some_and(|it| !it.has(vnode))) =>
         {
             Ok(Emptiness::Assumed)
         }
-        Some(_) => Err(silent(
-            bucket,
-            absent,
+        Some(_) => refuse(
             ". Other replicas still lack data, so writes at quorum may be only there, and --accept-loss does not cover those",
-        )),
-        None => Err(silent(bucket, absent, &consent_advice(state, bucket))),
+        ),
+        None => refuse(&consent_advice(state, bucket)),
     }
 }
 

@@ -24,10 +24,13 @@ const NAME_PREFIX: &str = "set-aside-";
 const NAME_SUFFIX: &str = ".ndjson";
 
 impl Replica {
-    /// Writes the bucket's values, from records and from hints, into a file. Writes no file if there are none.
+    /// Writes the bucket's values, from records and from hints, into a file. Writes no file if there are none, or if this
+    /// directory has missed a real drop of the bucket.
     pub async fn set_aside(&self, layout: &Layout, bucket: &Bucket) -> anyhow::Result<()> {
+        let features = &layout.state.features;
+        let Some(past) = features.unasked_since(bucket, self.last_drop()) else { return Ok(()) };
         let (settings, store) = (&self.runtime.settings, &self.disk.store);
-        let number = layout.state.features.drops().last_of(bucket).unwrap_or_default();
+        let number = features.drops().last_of(bucket).unwrap_or_default();
         let name = format!("{NAME_PREFIX}{bucket}-{}-{number}{NAME_SUFFIX}", settings.id);
         // An earlier start has written the file, and may have removed some of the records since.
         if store.file_names().await?.contains(&name) {
@@ -42,9 +45,8 @@ impl Replica {
                 )
             })
         };
-        // Show the versions as the bucket did when this node last served it.
-        let before = self.runtime.opened.state.as_ref().and_then(|it| it.buckets.get(bucket));
-        let (resolve, mut is_first) = (self.layout.settings_with(bucket, before).resolve, true);
+        let resolve = past.resolve.unwrap_or_else(|| settings.bucket(bucket).resolve);
+        let mut is_first = true;
         for (space, mut left) in [
             (Space::Hints, self.hint_ranges_of(bucket).await?),
             (Space::Records, self.ranges_of(bucket).await?),

@@ -164,7 +164,7 @@ async fn a_hint_that_is_the_only_copy_is_set_aside() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_stays_dead_after_an_abort_if_a_bucket_was_set_up_without_it() {
+async fn a_dead_node_counts_as_absent_until_its_transition_ends() {
     let mut world = with_a_hidden_key().await;
     write_all(&world, 1, &[path("other", "k")], "v").await;
     world.start_candidate(4, false).await;
@@ -172,18 +172,53 @@ async fn a_dead_node_stays_dead_after_an_abort_if_a_bucket_was_set_up_without_it
     let slow = Duration::from_millis(100);
     (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
     world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
-    let ring = world.state(1).ring_version();
-    set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap();
-    assert_eq!(world.state(1).ring_version(), ring, "the copying goes on");
+    let refused = set_up(&world, "b", json!({"group_by": "/"}), false).await;
+    assert!(
+        matches!(&refused, Err(TopologyError::Running(why)) if why.contains("--accept-loss")),
+        "{refused:?}"
+    );
+    set_up(&world, "b", json!({"group_by": "/"}), true).await.unwrap();
     world.member(1).node.abort().await.unwrap();
-    world.launch(3).await;
-    sleep(Duration::from_secs(120)).await;
-    assert!(!world.serves(3));
-    assert_eq!([1, 2].map(|i| world.count(i, Space::Records)), [1, 1]);
+    world.start(&[3]).await;
+    assert_eq!(set_aside(&world, 3), ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_declared_only_a_new_bucket_leaves_the_replacement_of_a_dead_node_alone() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    write_all(&world, 1, &[path("other", "k")], "v").await;
+    declared_only(&world).await;
     world.crash(3);
-    world.wipe(3);
-    world.start_candidate(3, true).await;
-    world.within(120, "it is rebuilt", |world| world.count(3, Space::Records) == 1).await;
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    let slow = Duration::from_millis(100);
+    (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
+    world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
+    set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap();
+    let state = world.state(1);
+    assert!(state.transition.is_some() && state.features.drops().finished() == 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn siblings_are_set_aside_although_the_node_has_stored_the_buckets_new_lww() {
+    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
+    let mut world = World::new(3).configure(lazy).started().await;
+    world.settle().await;
+    world.network.isolate(&address(3));
+    for value in ["a", "b"] {
+        world.put(3, &path("b", "k"), value).level(Level::One).seen_nothing().ok().await;
+    }
+    world.settle().await;
+    set_up(&world, "b", json!({"group_by": "/", "resolve": "lww"}), true).await.unwrap();
+    // A serving node stores the new state, and then has to start again.
+    world.network.heal_all();
+    world.settle().await;
+    world.crash(3);
+    world.start(&[3]).await;
+    let file = world.member(3).store.files().into_values().next().unwrap();
+    let line = serde_json::Deserializer::from_slice(&file).into_iter::<Json>().next();
+    assert_eq!(line.unwrap().unwrap()["versions"].as_array().map(Vec::len), Some(2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -247,11 +247,10 @@ impl ClusterState {
         };
         next.former = merged(next.former, self.brought_in_vain(&transition));
         next.former = merged(next.former, self.brought_to_resumed(&transition));
-        next.former = merged(next.former, transition.resumed.clone());
+        next.former = merged(next.former, transition.resumed);
         for node in next.nodes.iter_mut().filter(|node| transition.leaving.contains(&node.id)) {
             node.role = Role::Member;
         }
-        next.keep_final_deaths(&transition);
         Ok(next.without_strangers())
     }
 

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sites::SiteError;
 use super::{BucketProperties, Change, ChangeError, ClusterState, Features};
+use crate::causality::Resolve;
 use crate::exact::MOST_FIRST_REVISION;
 use starling_types::{Bucket, DROPS_SINCE};
 
@@ -25,9 +26,8 @@ pub(super) const DROPS: u32 = 23;
 /// Field number: how many drops have finished since the last one that all nodes are known to have carried out.
 const UNASKED: u32 = 47;
 
-/// Field number: the names whose last drop is one of [`Features::drop_unasked`], each with the number of its last real
-/// drop, or 0.
-const REAL_DROPS: u32 = 49;
+/// Field number: an [`UnaskedName`] for each name whose last drop is one of [`Features::drop_unasked`].
+const UNASKED_NAMES: u32 = 48;
 
 /// How many dropped buckets the cluster state remembers.
 const MAX_NAMES: usize = 1_000;
@@ -50,6 +50,15 @@ struct DroppedName {
     number: u64,
     /// No exact bucket of this name has given out a greater revision.
     revision: u64,
+}
+
+/// The past of a bucket that was set up without some nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnaskedName {
+    /// The number of the name's last real drop, or 0.
+    real_drop: u64,
+    /// The bucket's own `resolve` before it was set up.
+    pub resolve: Option<Resolve>,
 }
 
 impl Drops {
@@ -119,7 +128,11 @@ impl Features {
     /// # Errors
     /// [`ChangeError::Dropping`] while a drop runs, because that drop has the next number.
     /// [`ChangeError::TooManyUnasked`] if those nodes could no longer tell which buckets to remove.
-    pub(super) fn drop_unasked(&mut self, bucket: &Bucket) -> Result<(), ChangeError> {
+    pub(super) fn drop_unasked(
+        &mut self,
+        bucket: &Bucket,
+        resolve: Option<Resolve>,
+    ) -> Result<(), ChangeError> {
         if let Some(running) = self.drops.running() {
             return Err(ChangeError::Dropping(running.clone()));
         }
@@ -128,28 +141,33 @@ impl Features {
             return Err(ChangeError::TooManyUnasked(MAX_NAMES));
         }
         self.set(UNASKED, &(count + 1));
-        let mut real = self.real_drops();
-        real.entry(bucket.clone()).or_insert(self.drops.last_of(bucket).unwrap_or_default());
+        let mut names = self.unasked_names();
+        let real_drop = self.drops.last_of(bucket).unwrap_or_default();
+        let name = names.entry(bucket.clone()).or_insert(UnaskedName { real_drop, resolve });
+        // Nodes may have missed either set-up. Siblings hide no value.
+        if name.resolve != resolve {
+            name.resolve = Some(Resolve::Siblings);
+        }
         self.change_drops(|drops| drops.finish(bucket));
-        real.retain(|name, _| self.drops.last_of(name).is_some());
-        self.set(REAL_DROPS, &real);
+        names.retain(|name, _| self.drops.last_of(name).is_some());
+        self.set(UNASKED_NAMES, &names);
         Ok(())
     }
 
-    fn real_drops(&self) -> BTreeMap<Bucket, u64> {
-        self.get(REAL_DROPS).unwrap_or_default()
+    fn unasked_names(&self) -> BTreeMap<Bucket, UnaskedName> {
+        self.get(UNASKED_NAMES).unwrap_or_default()
     }
 
-    /// Whether all drops of a bucket after drop `number` are those of [`Self::drop_unasked`], so that nobody has asked for
-    /// the removal of its keys.
-    pub fn is_only_unasked_since(&self, bucket: &Bucket, number: u64) -> bool {
-        self.real_drops().get(bucket).is_some_and(|real| *real <= number)
+    /// A bucket's past, if all its drops after drop `number` are those of [`Self::drop_unasked`]. Nobody has asked for the
+    /// removal of its keys then.
+    pub fn unasked_since(&self, bucket: &Bucket, number: u64) -> Option<UnaskedName> {
+        self.unasked_names().remove(bucket).filter(|name| name.real_drop <= number)
     }
 
     fn note_real_drop(&mut self, bucket: &Bucket) {
-        let mut real = self.real_drops();
-        if real.remove(bucket).is_some() {
-            self.set(REAL_DROPS, &real);
+        let mut names = self.unasked_names();
+        if names.remove(bucket).is_some() {
+            self.set(UNASKED_NAMES, &names);
         }
     }
 

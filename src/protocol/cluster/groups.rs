@@ -105,7 +105,7 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
 /// The proof that a bucket is empty (correctness, section 10, rules 2 and 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Emptiness {
-    /// All nodes have confirmed it, except those that were declared dead.
+    /// All nodes have confirmed it.
     Confirmed,
     /// The other nodes have confirmed it, and the absent ones can't have taken a write. Or the bucket is exact, and its
     /// group has confirmed it.
@@ -127,12 +127,12 @@ pub fn regrouped_by(
 ) -> Result<ClusterState, ChangeError> {
     let mut next = regrouped(state, bucket, wanted)?;
     match emptiness {
-        Emptiness::Confirmed => {
-            next.features.note_all_asked();
-            next.make_deaths_final();
-        }
+        Emptiness::Confirmed => next.features.note_all_asked(),
         Emptiness::Known => {}
-        Emptiness::Assumed => next.features.drop_unasked(bucket)?,
+        Emptiness::Assumed => {
+            let resolve = state.buckets.get(bucket).and_then(|own| own.resolve);
+            next.features.drop_unasked(bucket, resolve)?;
+        }
     }
     Ok(next)
 }

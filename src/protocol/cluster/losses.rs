@@ -3,32 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::change::{Change, ChangeError};
-use super::state::{ClusterState, Role, Transition};
+use super::state::{ClusterState, Role};
 use crate::ring::Table;
 use starling_types::{LOST_SOURCES_SINCE, NodeId, PartitionId, VnodeId};
-
-/// Field number: the first epoch of the last transition whose dead nodes stay dead after an abort.
-const FINAL_DEATHS: u32 = 48;
-
-impl ClusterState {
-    /// Keeps the dead nodes of the running transition from returning after an abort. Call this after a decision that
-    /// needs all live nodes (correctness, section 10, rule 9).
-    pub(super) fn make_deaths_final(&mut self) {
-        if let Some(transition) = self.transition.as_ref().filter(|it| !it.dead.is_empty()) {
-            self.features.set(FINAL_DEATHS, &transition.begun);
-        }
-    }
-
-    /// Marks the dead nodes of an aborted transition as lost, if they must not return.
-    pub(super) fn keep_final_deaths(&mut self, aborted: &Transition) {
-        if self.features.get(FINAL_DEATHS) == Some(aborted.begun) {
-            for node in self.nodes.iter_mut().filter(|node| aborted.dead.contains(&node.id)) {
-                node.role = Role::Lost;
-            }
-            self.former.retain(|former| !aborted.dead.contains(&former.node));
-        }
-    }
-}
 
 impl Change {
     /// All nodes whose process will never run again, those lost in a forced recovery included.

@@ -198,13 +198,13 @@ impl Restoring<'_> {
         let has_other_n = planned.restores_properties
             && settled_properties(&self.client, &planned.destination).await?["n"].as_u64()
                 != planned.n;
-        let drop_before = last_drop(&self.client, &planned.destination).await?;
+        let mut drop_before = last_drop(&self.client, &planned.destination).await?;
         // Plan again if a transition or a drop has changed the bucket's properties since the first plan.
         let job = match has_other_n || drop_before > planned.finished_drops {
             true => &self.job(&self.cluster_buckets().await?, &planned.source).await?,
             false => planned,
         };
-        let outcome = self.restore_bucket(job, counts, workspace, bar).await;
+        let outcome = self.restore_bucket(job, &mut drop_before, counts, workspace, bar).await;
         let is_away = outcome.as_ref().is_err_and(|error| error.is::<Unanswered>());
         if !is_away && last_drop(&self.client, &job.destination).await? > drop_before {
             *counts = RestoredKeys::default();
@@ -218,6 +218,7 @@ impl Restoring<'_> {
     async fn restore_bucket(
         &self,
         job: &BucketJob,
+        known_drop: &mut u64,
         counts: &mut RestoredKeys,
         workspace: &mut Workspace,
         bar: &ProgressBar,
@@ -229,7 +230,12 @@ impl Restoring<'_> {
              Restore it without --only-missing and --prefix. --keep-properties would put its keys into another kind of bucket"
         );
         site::wait::before_bulk_writes(client, destination, self.args.only_missing).await?;
-        job.properties.apply(client, destination, self.args.accept_loss).await?;
+        let applied = job.properties.apply(client, destination, self.args.accept_loss).await;
+        // Setting up a bucket without some nodes counts as a drop of it.
+        if self.args.accept_loss && job.properties.needs_empty_bucket() {
+            *known_drop = last_drop(client, destination).await?;
+        }
+        applied?;
         if let Some(revision) = self.contents.merged.revisions().get(source) {
             properties::raise_revisions(client, destination, *revision).await?;
         }
