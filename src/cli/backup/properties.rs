@@ -11,7 +11,7 @@ use starling_client::{Answer, Request};
 use super::documents::BackupPlan;
 use super::indexes::{self, SavedIndexes};
 use super::limits::SavedLimits;
-use crate::client::{Client, json as json_of, read};
+use crate::client::{Client, json as json_of, problem, read};
 use crate::output::tell;
 use crate::pages::send_again;
 use crate::transition::wait_for_transition;
@@ -250,6 +250,10 @@ pub(super) async fn send_between_transitions(
         let answer = send_again(|| Ok(request())).await?;
         if answer.header("starling-error") != Some("transition-running") {
             return Ok(answer);
+        }
+        let refusal = problem(&answer).to_string();
+        if refusal.contains("--accept-loss") {
+            tell!("starling: {refusal}");
         }
         wait_for_transition(client, bucket).await?;
     }

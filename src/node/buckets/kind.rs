@@ -431,8 +431,8 @@ fn consent_advice(state: &ClusterState, bucket: &Bucket) -> String {
             .into(),
     };
     format!(
-        ". Or add --accept-loss (?accept_loss=true) to `starling bucket create` or `backup restore`: if that node has keys of the bucket, it \
-         then moves them into a file. {why}"
+        ". Or add --accept-loss (?accept_loss=true) to `starling bucket create` or `backup restore`: if that node returns with keys of the \
+         bucket, it moves them into a file. {why}"
     )
 }
 

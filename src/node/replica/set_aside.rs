@@ -12,7 +12,7 @@ use crate::replica::Replica;
 use crate::replica::hints::Hint;
 use crate::replica::holdings::{PAGE, resumed};
 use crate::view::rfc3339;
-use starling_protocol::causality::{Liveness, Record, Shown, Version};
+use starling_protocol::causality::{Liveness, Record, Resolve, Shown, Version};
 use starling_storage::schema::{parse_hint_key, parse_record_key};
 use starling_storage::{FilePart, Space};
 use starling_types::{Bucket, Key, Order};
@@ -45,7 +45,13 @@ impl Replica {
                 )
             })
         };
-        let resolve = past.resolve.unwrap_or_else(|| settings.bucket(bucket).resolve);
+        // Leave versions out only if the bucket hid them both here and at its set-up. Either state may be too new.
+        let own = self.runtime.opened.state.as_ref().and_then(|it| it.buckets.get(bucket)?.resolve);
+        let resolve =
+            match [own, past.resolve].map(|it| it.unwrap_or(settings.bucket(bucket).resolve)) {
+                [Resolve::Lww, Resolve::Lww] => Resolve::Lww,
+                _ => Resolve::Siblings,
+            };
         let mut is_first = true;
         for (space, mut left) in [
             (Space::Hints, self.hint_ranges_of(bucket).await?),

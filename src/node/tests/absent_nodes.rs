@@ -201,24 +201,32 @@ async fn with_declared_only_a_new_bucket_leaves_the_replacement_of_a_dead_node_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn siblings_are_set_aside_although_the_node_has_stored_the_buckets_new_lww() {
-    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
-    let mut world = World::new(3).configure(lazy).started().await;
-    world.settle().await;
-    world.network.isolate(&address(3));
-    for value in ["a", "b"] {
-        world.put(3, &path("b", "k"), value).level(Level::One).seen_nothing().ok().await;
+async fn siblings_are_set_aside_although_the_bucket_has_got_lww_meanwhile() {
+    for hears_while_serving in [true, false] {
+        let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
+        let mut world = World::new(3).configure(lazy).started().await;
+        world.settle().await;
+        world.network.isolate(&address(3));
+        for value in ["a", "b"] {
+            world.put(3, &path("b", "k"), value).level(Level::One).seen_nothing().ok().await;
+        }
+        world.settle().await;
+        if !hears_while_serving {
+            set_up(&world, "b", json!({"resolve": "lww"}), false).await.unwrap();
+        }
+        set_up(&world, "b", json!({"group_by": "/", "resolve": "lww"}), true).await.unwrap();
+        if hears_while_serving {
+            // It stores the new state, and then has to start again.
+            world.network.heal_all();
+            world.settle().await;
+        }
+        world.crash(3);
+        world.network.heal_all();
+        world.start(&[3]).await;
+        let file = world.member(3).store.files().into_values().next().unwrap();
+        let line = serde_json::Deserializer::from_slice(&file).into_iter::<Json>().next();
+        assert_eq!(line.unwrap().unwrap()["versions"].as_array().map(Vec::len), Some(2));
     }
-    world.settle().await;
-    set_up(&world, "b", json!({"group_by": "/", "resolve": "lww"}), true).await.unwrap();
-    // A serving node stores the new state, and then has to start again.
-    world.network.heal_all();
-    world.settle().await;
-    world.crash(3);
-    world.start(&[3]).await;
-    let file = world.member(3).store.files().into_values().next().unwrap();
-    let line = serde_json::Deserializer::from_slice(&file).into_iter::<Json>().next();
-    assert_eq!(line.unwrap().unwrap()["versions"].as_array().map(Vec::len), Some(2));
 }
 
 #[tokio::test(start_paused = true)]
