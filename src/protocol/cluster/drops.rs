@@ -158,8 +158,8 @@ impl Features {
         self.get(UNASKED_NAMES).unwrap_or_default()
     }
 
-    /// A bucket's past, if all its drops after drop `number` are those of [`Self::drop_unasked`]. Nobody has asked for the
-    /// removal of its keys then.
+    /// A bucket's past, if all its drops after drop `number` stand for a set-up without some nodes. Nobody has asked for
+    /// the removal of its keys then.
     pub fn unasked_since(&self, bucket: &Bucket, number: u64) -> Option<UnaskedName> {
         self.unasked_names().remove(bucket).filter(|name| name.real_drop <= number)
     }
