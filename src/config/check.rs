@@ -20,6 +20,9 @@ const PLACEHOLDERS: [&str; 1] = ["replace-me: 16 bytes or more"];
 const MIN_BLOCK_CACHE_BYTES: usize = 1 << 20;
 /// With smaller memtables, a file would be written after every few writes.
 const MIN_MEMTABLE_BYTES: usize = 1 << 20;
+/// A single read may need a file of each level, and many of level 0.
+const MIN_OPEN_FILES: u32 = 64;
+const MAX_THREADS: u32 = 256;
 
 /// The minimum `idle_timeout`. Clients keep their idle connections for nearly this long.
 pub(super) const LEAST_IDLE: Duration = Duration::from_secs(75);
@@ -306,6 +309,12 @@ fn limits(settings: &Settings, findings: &mut Findings) {
     }
     if settings.storage.memtable_bytes < MIN_MEMTABLE_BYTES {
         findings.clash("storage.memtable_bytes", "must be 1MiB or more".into());
+    }
+    if settings.storage.max_open_files.is_some_and(|files| files < MIN_OPEN_FILES) {
+        findings.clash("storage.max_open_files", format!("must be {MIN_OPEN_FILES} or more"));
+    }
+    if settings.storage.compaction_threads.is_some_and(|threads| threads > MAX_THREADS) {
+        findings.clash("storage.compaction_threads", format!("must be from 1 to {MAX_THREADS}"));
     }
 }
 

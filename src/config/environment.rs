@@ -8,7 +8,7 @@ use super::value::{Sourced, Table, Value};
 
 /// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
 /// are not valid in variable names.
-pub(super) const KEYS: [&str; 69] = [
+pub(super) const KEYS: [&str; 71] = [
     "id",
     "http",
     "peer",
@@ -55,6 +55,8 @@ pub(super) const KEYS: [&str; 69] = [
     "storage.min_free_bytes",
     "storage.block_cache_bytes",
     "storage.memtable_bytes",
+    "storage.max_open_files",
+    "storage.compaction_threads",
     "membership.probe_period",
     "membership.probe_timeout",
     "membership.suspicion",

@@ -245,10 +245,13 @@ fn streaming(mut section: Section<'_>) -> StreamingSettings {
 }
 
 fn storage(mut section: Section<'_>) -> StorageSettings {
+    let small = |Count(count)| u32::try_from(count).unwrap_or(u32::MAX);
     let storage = StorageSettings {
         min_free_bytes: section.take_or("min_free_bytes", Size(256 * MIB)).0,
         block_cache_bytes: size(&mut section, "block_cache_bytes", 256 * MIB),
         memtable_bytes: size(&mut section, "memtable_bytes", 64 * MIB),
+        max_open_files: section.take("max_open_files").map(small),
+        compaction_threads: section.take("compaction_threads").map(small),
     };
     section.finish();
     storage

@@ -220,6 +220,10 @@ pub struct StorageSettings {
     /// `storage.memtable_bytes`: memory for data not yet written to files. Default 64 MiB, or less
     /// where the node has little memory.
     pub memtable_bytes: usize,
+    /// `storage.max_open_files`: how many data files stay open. By default it follows the limit of the process.
+    pub max_open_files: Option<u32>,
+    /// `storage.compaction_threads`: how many compactions run at once. By default it follows the processors.
+    pub compaction_threads: Option<u32>,
 }
 
 /// `membership.*`: SWIM.

@@ -13,6 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
+use crate::store_limits::StoreLimits;
 use starling_config::Settings;
 use starling_http::Opening;
 use starling_node::{Node, Randomness, StartError};
@@ -109,7 +110,11 @@ pub(super) async fn open_store(
     damaged: Option<u64>,
 ) -> anyhow::Result<Arc<RocksStore>> {
     let dir = settings.data_dir.clone();
+    let limits = StoreLimits::of_this_process(settings);
+    tracing::info!(limits.open_files, limits.compaction_threads, "opening the store");
     let options = RocksOptions {
+        max_open_files: i32::try_from(limits.open_files).unwrap_or(i32::MAX),
+        background_jobs: i32::try_from(limits.background_jobs()).unwrap_or(i32::MAX),
         durability: settings.durability,
         block_cache_bytes: settings.storage.block_cache_bytes,
         memtable_bytes: settings.storage.memtable_bytes,

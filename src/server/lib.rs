@@ -18,6 +18,7 @@ mod samples;
 mod security;
 mod service_manager;
 mod sites;
+mod store_limits;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
