@@ -1,15 +1,22 @@
 //! Restores a bucket's quota and rate limits. They are set after the keys are written. Otherwise the rate limits would
 //! slow the restore, and a bucket that was over its quota could not be restored.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::properties::send_between_transitions;
 use crate::client::{Client, json as json_of};
 use crate::features::LIMITS;
 use crate::output::tell;
 use starling_types::Bucket;
+
+/// How often a share of a restore checks that the limits are still removed.
+const LIFT_EVERY: Duration = Duration::from_secs(1);
 
 /// The limits that a bucket has in a backup.
 #[derive(Debug)]
@@ -47,6 +54,28 @@ impl SavedLimits {
             );
         }
         Ok(())
+    }
+
+    /// Runs `work`, and removes the limits again whenever another share of the restore has ended and set them.
+    pub(super) async fn kept_lifted<T>(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let (ended, mut has_ended) = oneshot::channel::<()>();
+        let working = async {
+            let _ended = ended;
+            work.await
+        };
+        // A running request is not cancelled: it could remove the limits after this share has set them.
+        let lifting = async {
+            while !self.values.is_null() && timeout(LIFT_EVERY, &mut has_ended).await.is_err() {
+                // The limits only slow the keys down, and the next look tries again.
+                drop(self.lift(client, bucket).await);
+            }
+        };
+        tokio::join!(working, lifting).0
     }
 
     /// Gives the bucket exactly these limits.

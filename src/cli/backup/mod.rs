@@ -77,7 +77,8 @@ fn jobs() -> clap::builder::RangedI64ValueParser<u16> {
 
 /// A progress bar that counts bytes. It disappears when it is dropped.
 fn bytes_bar(doing: &'static str, bytes: u64) -> ProgressBar {
-    let template = "{bar:24} {percent:>3} %  {msg} {bytes} of {total_bytes}, {bytes_per_sec}";
+    let template =
+        "{bar:24} {percent:>3} %  {msg} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} to go";
     bar(bytes, template).with_message(doing)
 }
 

@@ -318,3 +318,33 @@ async fn a_backup_leaves_out_a_bucket_that_is_being_dropped() {
         (&json!(3), json!({"buckets": {}}))
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
+    let (old, at_old, target) = start().await;
+    let grouped = json!({"group_by": "/", "limits": {"stored_bytes": 1 << 30}});
+    old.ask(0, with_json("PATCH", "/v1/buckets/orders", &grouped)).await.expect(200);
+    at_old.ends(0, "bucket set locks --exact true").await;
+    at_old.ends(0, "bucket set empty --ttl 1h").await;
+    for bucket in ["locks", "orders"] {
+        fill(&old, bucket, 300, "quorum").await;
+    }
+    let backup = at_old.json(&format!("backup create {target}")).await;
+    let restore = format!("backup restore {target} {}", backup["name"].as_str().unwrap());
+
+    let (_new, shell, _) = start().await;
+    assert!(shell.ends(2, &format!("{restore} --only 4/3")).await.1.contains("1/3, 2/3 and 3/3"));
+    let share = async |number| shell.json(&format!("{restore} --only {number}/3")).await;
+    let results = futures_util::future::join_all([1, 2, 3].map(share)).await;
+    let keys = results.iter().map(|result| result["keys"].as_u64().unwrap());
+    assert!(keys.clone().all(|keys| keys > 50) && keys.sum::<u64>() == 600, "{results:?}");
+    for bucket in ["locks", "orders"] {
+        assert_eq!(contents(&shell, bucket).await, contents(&at_old, bucket).await, "{bucket}");
+    }
+    for (bucket, property) in
+        [("orders", "limits"), ("orders", "group_by"), ("locks", "exact"), ("empty", "ttl")]
+    {
+        let get = format!("bucket get {bucket}");
+        assert_eq!(shell.json(&get).await[property], at_old.json(&get).await[property]);
+    }
+}

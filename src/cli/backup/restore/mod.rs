@@ -4,6 +4,7 @@ mod consent;
 mod jobs;
 mod keys;
 mod outcome;
+mod share;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use self::jobs::BucketJob;
 use self::keys::BucketReading;
 use self::outcome::{Restored, RestoredKeys, report};
+use self::share::Share;
 use super::contents::{BackupContents, BackupDocuments, PartArgs};
 use super::coverage;
 use super::list::introduce;
@@ -68,6 +70,9 @@ pub(crate) struct RestoreArgs {
     /// Write all keys again, even if a part was restored already
     #[arg(long)]
     fresh: bool,
+    /// Restore only this share of the keys, such as 2/3. Run the command once for each share, on any machines
+    #[arg(long, value_name = "K/N", requires = "backup")]
+    only: Option<Share>,
     /// How many requests are sent at once, each with up to 100 keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = super::jobs())]
     jobs: u16,
@@ -109,7 +114,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     }
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let identity = json!([plan.id.to_string(), cluster_id, args.part.bucket, args.new_name]);
-    let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity.to_string())?;
+    let identity = format!("{identity}{}", args.only.map_or_else(String::new, |it| it.to_string()));
+    let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
     let own = BegunRestore {
         backup: backup.name.clone(),
         cluster_id: cluster_id.clone(),
@@ -119,7 +125,9 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
         if args.backup.is_none() && !args.fresh {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
         }
-        let contents = Arc::new(documents.open(&target, &workspace, &args.part, clock).await?);
+        let mut contents = documents.open(&target, &workspace, &args.part, clock).await?;
+        args.only.inspect(|share| share.select(&mut contents));
+        let contents = Arc::new(contents);
         let restoring = Restoring { args: &args, client, contents, limits, clock, keeps_dates };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
@@ -143,7 +151,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let restored = restoring.restore_all(&jobs, &mut workspace).await;
     let lacking = if args.part.without.is_empty() { Vec::new() } else { restoring.lacking() };
     drop(restoring);
-    if restored.failed.is_empty() && !args.is_selective() {
+    if restored.failed.is_empty() && !args.is_selective() && args.only.is_none() {
         workspace.remove_replaced(&own);
     }
     let cleaned = if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() };
@@ -167,7 +175,7 @@ impl Restoring<'_> {
             );
         }
         let partitions = self.contents.buckets.values().map(|it| it.len() as u64).sum();
-        let bar = super::bar(partitions, "{bar:24} {percent:>3} %  {msg}");
+        let bar = super::bar(partitions, "{bar:24} {percent:>3} %  {msg}, {eta} to go");
         let (mut all, mut is_away) = (Restored::default(), false);
         for job in jobs {
             let (bucket, mut counts) = (job.destination.clone(), RestoredKeys::default());
@@ -250,7 +258,11 @@ impl Restoring<'_> {
         if let Some(limits) = &job.properties.limits {
             limits.lift(client, destination).await?;
         }
-        let written = self.write_keys(job, counts, workspace, bar).await;
+        let writing = self.write_keys(job, counts, workspace, bar);
+        let written = match job.properties.limits.as_ref().filter(|_| self.args.only.is_some()) {
+            Some(limits) => limits.kept_lifted(client, destination, writing).await,
+            None => writing.await,
+        };
         // A failed restore must not leave the bucket without limits, if a node still responds.
         let is_away = written.as_ref().is_err_and(|error| error.is::<Unanswered>());
         let limited = match &job.properties.limits {

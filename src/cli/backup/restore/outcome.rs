@@ -75,7 +75,11 @@ pub(super) fn report(
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
     check_doubt(sum(|it| it.in_doubt))?;
-    if keys == 0 && (present == 0 || args.only_missing) {
+    if let Some(share) = args.only {
+        tell!(
+            "starling: this was share {share}. The restore is complete once all shares have ended"
+        );
+    } else if keys == 0 && (present == 0 || args.only_missing) {
         let why = match (present, expired, &args.part.prefix) {
             (1.., ..) => "All its keys have a value in the cluster",
             (0, 1.., _) => "All its keys have expired",
