@@ -142,8 +142,7 @@ impl Node {
         let known = self.replica.trees.known().into_iter().chain(own);
         for vnode in known.collect::<BTreeSet<VnodeId>>() {
             let expected = trees.get(&vnode).map_or(0, Tree::root);
-            let root = self.replica.trees.roots(&[vnode])[0];
-            if root != expected && !self.replica.trees.is_in_doubt(vnode) {
+            if let Some(root) = self.replica.trees.known_root(vnode).filter(|it| *it != expected) {
                 wrong.push(format!("the root of {vnode} is {root:x} in place of {expected:x}"));
             }
         }

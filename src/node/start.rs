@@ -12,7 +12,7 @@
 //!   ▼
 //! roles     drop the vnodes that this node no longer holds, if a crash interrupted the adoption of a state
 //!   ▼
-//! trees     build the hash trees from the digests on disk; use them to check the records of damaged files
+//! trees     check the records of damaged files; without saved hash trees, begin to read them from the digests
 //!   ▼
 //! greet     register this start with the peers; they report whether the directory is an older copy, and whether
 //!           the last stop was clean
@@ -27,7 +27,7 @@
 //!   ▼
 //! rise      a new cluster raises its feature level to what its nodes support
 //!   ▼
-//! serve ──▶ stop: refuse new work, wait for running work, fsync, write the clean-stop marker, close
+//! serve ──▶ stop: refuse new work, wait for running work, save the trees, fsync, write the clean-stop marker, close
 //! ```
 
 use std::sync::atomic::Ordering;
@@ -63,6 +63,7 @@ use crate::replica::Replica;
 use crate::replica::feed::FeedUpkeep;
 use crate::replica::index::IndexUpkeep;
 use crate::replica::sizes::SizeUpkeep;
+use crate::replica::trees::TreeUpkeep;
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::{Instruments, PlantedBug};
 use crate::runtime::opened::Opened;
@@ -77,6 +78,7 @@ use starling_peer::Transport;
 use starling_protocol::cluster::formation::FormationError;
 use starling_protocol::cluster::renewal::NewCluster;
 use starling_protocol::cluster::{ClusterState, StampedState};
+use starling_protocol::merkle::Shape;
 use starling_storage::{Doubtful, Store};
 use starling_telemetry::{Metrics, Tracer};
 use starling_types::{NodeId, Release};
@@ -87,7 +89,7 @@ const DRAIN: Duration = Duration::from_secs(4);
 /// The timeout for fetching a peer's cluster state at startup.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// The timeout for closing the store, and for writing the clean-stop marker.
+/// The timeout for each of the last steps of a stop.
 const CLOSE: Duration = Duration::from_secs(1);
 
 /// A node's dependencies on the outside world.
@@ -248,9 +250,10 @@ impl Node {
         if !self.enter(state).await? {
             return Ok(());
         }
-        self.doubts.drop_indexes().await?;
-        self.replica.trees.load_trees().await?;
+        self.replica.trees.ensure_digests().await?;
+        self.doubts.rebuild_indexes().await?;
         self.doubts.settle().await?;
+        TreeUpkeep::new(&self.replica).read_first().await.map_err(DirectoryError::from)?;
         if self.runtime.opened.recovery.is_some() {
             self.runtime.set_start_reason(RECOVERING);
             if !self.cluster.recovery.complete_recovery().await {
@@ -315,6 +318,7 @@ impl Node {
         self.exact.start();
         self.handoff.start();
         self.repair.start();
+        self.runtime.run(TreeUpkeep::new(&self.replica));
         self.runtime.run(FeedUpkeep::new(&self.replica));
         self.runtime.run(IndexUpkeep::new(&self.replica));
         self.runtime.run(SizeUpkeep::new(&self.replica));
@@ -400,6 +404,10 @@ impl Node {
         match Layout::new(StampedState::new(state), &identity.node, identity.incarnation, None) {
             Ok(layout) => {
                 let layout = Arc::new(layout);
+                let (trees, shape) = (&self.replica.trees, Shape::of(layout.state.partitions));
+                if !trees.load_saved(shape, !self.has_lost_data && self.doubts.are_none()).await {
+                    trees.mark_unread(self.transfer.kept_vnodes(&layout));
+                }
                 // A crash may have interrupted the adoption of this state, so finish dropping the vnodes that this node
                 // no longer holds.
                 let found = self.transfer.find_unkept(&layout).await?;
@@ -475,11 +483,14 @@ impl Node {
         let is_clean = was_serving && is_drained && !self.replica.is_tainted.load(Ordering::SeqCst);
         if is_clean {
             let marked = async {
+                let gate = self.replica.locks.close_gate().await;
+                // Without saved trees, the next start only has more to read.
+                drop(self.replica.trees.save(&gate).await);
                 let is_uncompared = self.replica.uncompared.is_any();
                 self.greetings.past.change(|lineage| lineage.is_uncompared = is_uncompared).await?;
                 self.disk.directory().mark_clean_stop(self.runtime.opened.boot.this.number).await
             };
-            match tokio::time::timeout(CLOSE, marked).await {
+            match tokio::time::timeout(2 * CLOSE, marked).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::error!(%error, "the stop could not be marked as clean"),
                 Err(_) => tracing::error!("marking the stop as clean took too long"),

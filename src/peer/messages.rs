@@ -36,6 +36,7 @@ use starling_protocol::changes::Witness;
 use starling_protocol::cluster::formation::Offer;
 use starling_protocol::cluster::register::{Ask, Ballot};
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StateDelta, StateStamp};
+use starling_protocol::merkle::{LeafIndex, LeafPart};
 use starling_protocol::operation::Mutation;
 use starling_types::{
     BootNumber, Bucket, DataIncarnation, KeyPath, Level, NodeId, OperationId, PurgeNumber,
@@ -293,6 +294,18 @@ pub enum Request {
     FoundWithAll(Box<Offer>),
     /// Asks which buckets without properties have records, from this key of the receiver's store on. Since version 15.
     UsedNames(Bytes),
+    /// Asks which parts of these parts of leaves differ from the sender's. Since version 15.
+    Parts(Vec<(VnodeId, LeafPart, Bytes)>),
+    /// Like [`Request::Keys`]. If parts of a leaf are named, the leaf's other keys are left out. Since version 15.
+    KeysOfParts(Vec<(KeysOfVnode, Vec<LeafPart>)>),
+    /// Like [`Request::Digests`] within one table, but leaves out the leaves that the sender has too. Since version 15.
+    DigestsOfOtherLeaves {
+        vnode: VnodeId,
+        /// Resume after this key.
+        after: Option<KeyPath>,
+        /// The sender's leaves that have keys.
+        leaves: Vec<(LeafIndex, u64)>,
+    },
 }
 
 impl Request {

@@ -11,6 +11,7 @@
 mod checkpoint;
 mod closing;
 mod damage;
+mod ingest;
 mod large_reads;
 mod log_format;
 mod manifest;
@@ -52,8 +53,8 @@ use tokio::time::{Instant, timeout};
 
 use starling_storage::{
     Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
-    FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page, ReadError, ScanLimit, Snapshot,
-    Space, Store, StoreStatistics, Syncing,
+    FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page, Prepared, ReadError, ScanLimit,
+    Snapshot, Space, Store, StoreStatistics, Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
@@ -530,6 +531,22 @@ impl Store for RocksStore {
             let gone = |_| CommitError::Unknown { cause: EngineError::new(&"the writer is gone") };
             outcome.await.map_err(gone)?.outcome
         })
+    }
+
+    fn prepare_sorted(
+        &self,
+        space: Space,
+        entries: Entries,
+    ) -> BoxFuture<'static, Result<Prepared, CommitError>> {
+        let preparing = Arc::clone(&self.inner).prepare_file(space, entries);
+        Box::pin(async { preparing.await.map(Prepared::File) })
+    }
+
+    fn add_prepared(&self, prepared: Prepared) -> BoxFuture<'static, Result<(), CommitError>> {
+        match prepared {
+            Prepared::Batch(batch) => self.commit(batch, Syncing::Always),
+            Prepared::File(file) => Box::pin(Arc::clone(&self.inner).add_file(file)),
+        }
     }
 
     fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {

@@ -20,6 +20,7 @@ use self_cell::self_cell;
 
 use starling_storage::{Broken, EngineError, OpenError, Space};
 
+use super::ingest::{is_prepared_file, remove_prepared_files};
 use super::log_format;
 use super::marker;
 use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
@@ -50,6 +51,8 @@ pub(super) struct Families<'a> {
     empty: Arc<BoundColumnFamily<'a>>,
     /// Held while column families are created, because RocksDB refuses to create one twice.
     creating: Mutex<()>,
+    /// Held while a prepared file is added, and while the files of dropped data are chosen and deleted.
+    adding_files: Mutex<()>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
     /// The number of memtable entries that reads have had to sort. Above `MAX_SORTED`, a read triggers a flush and
@@ -103,6 +106,11 @@ impl Database {
     /// See [`Families::creating`].
     pub(super) fn creating(&self) -> &Mutex<()> {
         self.with_dependent(|_, it| &it.creating)
+    }
+
+    /// See [`Families::adding_files`].
+    pub(super) fn adding_files(&self) -> &Mutex<()> {
+        self.with_dependent(|_, it| &it.adding_files)
     }
 
     /// Creates the column family of a space, unless it is there.
@@ -194,6 +202,7 @@ pub(super) fn open(
             },
         }
     };
+    remove_prepared_files(dir).map_err(|error| io_error(dir, &error))?;
     sync_dir(dir).map_err(|error| io_error(dir, &error))?;
     values.load().map_err(|error| io_error(dir, &error))?;
     let recovery = noted_cut(dir).map_err(|error| io_error(dir, &error))?;
@@ -297,7 +306,7 @@ fn is_of_a_store(name: &str) -> bool {
     let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
     let rest = numbered.iter().find_map(|begin| name.strip_prefix(begin));
     let rest = rest.map(|rest| rest.strip_suffix(".dbtmp").unwrap_or(rest));
-    own.contains(&name) || is_data(name) || rest.is_some_and(is_number)
+    own.contains(&name) || is_data(name) || is_prepared_file(name) || rest.is_some_and(is_number)
 }
 
 /// Whether this is the name of a store file that contains data.
@@ -336,6 +345,7 @@ fn open_with(
             snapshots: Mutex::default(),
             sorted: AtomicU64::default(),
             creating: Mutex::default(),
+            adding_files: Mutex::default(),
             is_held: AtomicBool::new(merging == Merging::Held),
             deleted_ranges: AtomicU64::default(),
             damaged: Arc::default(),

@@ -234,6 +234,18 @@ pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
     family
 }
 
+/// Options of a data file that is written outside the database. Compression takes the largest share of that work.
+pub(super) fn prepared_file(space: Space, shared: &SharedOptions) -> Options {
+    const WINDOW_BITS: i32 = -14;
+    let mut file = family(space, shared);
+    match space {
+        // No compaction may ever rewrite these, so they get Zstandard, at its fastest level.
+        Space::Records => file.set_compression_options(WINDOW_BITS, 1, 0, 0),
+        _ => file.set_compression_per_level(&[DBCompressionType::Lz4]),
+    }
+    file
+}
+
 /// Options of a column family that stays empty. Its memtable is small instead of the default 64 MiB, because RocksDB
 /// recovers from a full disk only once the largest memtable of any family fits in the free space.
 pub(super) fn unused() -> Options {

@@ -60,7 +60,7 @@ fn prepare(database: &Database, space: Space) {
 
 /// Whether earlier memtables are flushed and few files wait for compaction. If not, an extra flush would have to wait,
 /// or could make RocksDB throttle writes.
-fn has_caught_up(database: &Database, family: &impl AsColumnFamilyRef) -> bool {
+pub(super) fn has_caught_up(database: &Database, family: &impl AsColumnFamilyRef) -> bool {
     const MAX_FILES: u64 = 8;
     let db = database.db();
     let waiting = db.property_int_value_cf(family, NUM_IMMUTABLE_MEM_TABLE);

@@ -118,14 +118,7 @@ impl RecordCache {
         {
             // Range deletions drop whole vnodes, often many at once. Clearing all sets is cheaper than searching for
             // their keys.
-            self.sets.iter().for_each(|set| set.lock().begin());
-            let written = write();
-            self.sets.iter().for_each(|set| {
-                let mut set = set.lock();
-                set.clear();
-                set.end();
-            });
-            return written;
+            return self.change_all(write);
         }
         let records = || {
             changes().filter_map(|change| match change {
@@ -146,6 +139,18 @@ impl RecordCache {
             }
             set.end();
         }
+        written
+    }
+
+    /// Runs `write`, which may change any record, and empties the cache.
+    pub(super) fn change_all<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.sets.iter().for_each(|set| set.lock().begin());
+        let written = write();
+        self.sets.iter().for_each(|set| {
+            let mut set = set.lock();
+            set.clear();
+            set.end();
+        });
         written
     }
 

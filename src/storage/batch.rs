@@ -92,6 +92,11 @@ impl Batch {
         &self.changes
     }
 
+    /// The changes, in order.
+    pub fn into_changes(self) -> Vec<BatchEntry> {
+        self.changes
+    }
+
     /// Adds a change.
     #[inline]
     pub fn push(&mut self, change: BatchEntry) {

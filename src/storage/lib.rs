@@ -18,6 +18,7 @@ mod error;
 pub mod frame;
 mod health;
 mod memory;
+mod prepared;
 #[doc(hidden)]
 pub mod priority;
 mod range;
@@ -38,6 +39,7 @@ pub use cursor::StoreCursor;
 pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError};
 pub use health::{Broken, Doubtful, Health, least_free_bytes};
 pub use memory::{CommitFault, MemoryStore};
+pub use prepared::{Prepared, PreparedFile};
 #[doc(hidden)]
 pub use range::PageBuilder;
 pub use range::{Page, ScanLimit};
@@ -393,6 +395,33 @@ pub trait Store: Send + Sync + 'static {
     /// been.
     fn commit(&self, batch: Batch, syncing: Syncing)
     -> BoxFuture<'static, Result<(), CommitError>>;
+
+    /// Prepares entries for [`Store::add_prepared`], and changes nothing. Their keys must be distinct and ascending, and
+    /// there must be at least one. No record among them may be large enough for a value file.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    fn prepare_sorted(
+        &self,
+        space: Space,
+        entries: Entries,
+    ) -> BoxFuture<'static, Result<Prepared, CommitError>> {
+        let mut batch = Batch::with_capacity(entries.len());
+        entries.into_iter().for_each(|(key, value)| batch.put(space, key, value));
+        Box::pin(std::future::ready(Ok(Prepared::Batch(batch))))
+    }
+
+    /// Adds prepared entries atomically and durably. Other commits may have to wait for it. No commit of the same keys
+    /// may be under way, and in `Space::Records` the keys must have no values.
+    ///
+    /// # Errors
+    /// As for [`Store::commit`].
+    fn add_prepared(&self, prepared: Prepared) -> BoxFuture<'static, Result<(), CommitError>> {
+        match prepared {
+            Prepared::Batch(batch) => self.commit(batch, Syncing::Always),
+            Prepared::File(_) => unreachable!("a store that prepares files adds them too"),
+        }
+    }
 
     /// Fsyncs everything committed before this call, whatever `durability` says.
     ///

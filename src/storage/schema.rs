@@ -57,6 +57,10 @@ const PEER_BOOT_PREFIX: &[u8] = b"peer-boot/";
 
 const TAKE_IN_PREFIX: &[u8] = b"take-in/";
 
+const SAVED_TREES_PREFIX: &[u8] = b"saved-trees/";
+
+const UNSWEPT_PREFIX: &[u8] = b"unswept/";
+
 const SEAT_PREFIX: &[u8] = b"seat/";
 
 /// A key in `Space::Meta`.
@@ -111,6 +115,10 @@ pub enum MetaKey {
     /// If present, the cluster state is the result of applying this delta to [`MetaKey::ClusterState`]. From feature
     /// level 4 on.
     StateDelta,
+    /// A part of the hash trees, as a clean stop has saved them. From feature level 4 on.
+    SavedTrees(u32),
+    /// The buckets of which a vnode may have digests without records. From feature level 4 on.
+    Unswept(VnodeId),
 }
 
 impl MetaKey {
@@ -141,6 +149,8 @@ impl MetaKey {
             Self::PullNotes => Bytes::from_static(b"pull-notes"),
             Self::UnreportedLoss => Bytes::from_static(b"unreported-loss"),
             Self::StateDelta => Bytes::from_static(b"cluster-state-delta"),
+            Self::SavedTrees(part) => [SAVED_TREES_PREFIX, &part.to_be_bytes()].concat().into(),
+            Self::Unswept(vnode) => [UNSWEPT_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -172,6 +182,13 @@ impl MetaKey {
                 let group = bytes[SEAT_PREFIX.len()..].try_into().ok()?;
                 Some(Self::Seat(GroupId::new(u64::from_be_bytes(group))))
             }
+            _ if bytes.starts_with(SAVED_TREES_PREFIX) => {
+                let part = bytes[SAVED_TREES_PREFIX.len()..].try_into().ok()?;
+                Some(Self::SavedTrees(u32::from_be_bytes(part)))
+            }
+            _ if bytes.starts_with(UNSWEPT_PREFIX) => {
+                parse_vnode_key(&bytes[UNSWEPT_PREFIX.len()..]).map(Self::Unswept)
+            }
             _ if bytes.starts_with(TAKE_IN_PREFIX) => {
                 parse_vnode_key(&bytes[TAKE_IN_PREFIX.len()..]).map(Self::TakeIn)
             }
@@ -187,6 +204,11 @@ impl MetaKey {
     /// The range of all [`MetaKey::TakeIn`] keys.
     pub fn incoming() -> KeyRange {
         KeyRange::prefix(TAKE_IN_PREFIX)
+    }
+
+    /// The range of all [`MetaKey::Unswept`] keys.
+    pub fn unswept() -> KeyRange {
+        KeyRange::prefix(UNSWEPT_PREFIX)
     }
 
     /// The range of all [`MetaKey::Seat`] keys.
@@ -303,12 +325,16 @@ pub fn tree_key_of(leaf: u32, record_key: &[u8]) -> Bytes {
 /// # Errors
 /// [`ForeignKey`] if the bytes are not a tree key.
 pub fn parse_tree_key(bytes: &[u8]) -> Result<(VnodeId, u32, KeyPath), ForeignKey> {
-    let parsed = bytes.split_first_chunk::<VNODE_PREFIX_BYTES>().and_then(|(vnode, rest)| {
-        let (leaf, path) = rest.split_first_chunk::<4>()?;
-        let vnode = parse_vnode_key(vnode)?;
-        Some((vnode, u32::from_be_bytes(*leaf), KeyPath::from_bytes(path)?))
+    let parsed = split_tree_key(bytes).and_then(|(leaf, path)| {
+        Some((parse_vnode_key(&bytes[..VNODE_PREFIX_BYTES])?, leaf, KeyPath::from_bytes(path)?))
     });
     parsed.ok_or_else(|| ForeignKey(Bytes::copy_from_slice(bytes)))
+}
+
+/// The leaf and the encoded path in a [`tree_key`]; `None` if the bytes are too short.
+pub fn split_tree_key(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (leaf, path) = bytes.get(VNODE_PREFIX_BYTES..)?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*leaf), path))
 }
 
 /// All digests of one leaf, in `Space::Trees`.
@@ -497,6 +523,8 @@ mod tests {
             MetaKey::PullNotes,
             MetaKey::UnreportedLoss,
             MetaKey::StateDelta,
+            MetaKey::SavedTrees(1),
+            MetaKey::Unswept(vnode(3, 9)),
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -109,6 +109,10 @@ pub const MANY_BUCKETS_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, a node that wants to join announces itself to a few nodes, which the others ask.
 pub const FIRST_VOTERS_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, a node saves its hash trees, drops large buckets by ranges, and stores how far it has copied a
+/// vnode. Replicas narrow their comparisons down to the leaves and parts that differ.
+pub const LARGE_NODES_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];

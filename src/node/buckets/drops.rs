@@ -30,6 +30,9 @@ use starling_protocol::operation::OperationError;
 use starling_storage::{KeyRange, ScanLimit, Space};
 use starling_types::{Bucket, NodeId};
 
+/// The name of the task that removes a bucket from this node.
+pub const REMOVAL_TASK: &str = "drop-removal";
+
 /// How long a request waits for the end of a drop.
 const REQUEST_WAITS: Duration = Duration::from_secs(5);
 
@@ -225,10 +228,16 @@ impl BucketDrops {
 
     /// Removes the bucket's records. Confirms the drop once the bucket has no writes in flight and no hints. Until
     /// then, returns `RoundOutcome::Waiting` with the reason.
-    async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<RoundOutcome> {
+    async fn empty(
+        &self,
+        layout: &Arc<Layout>,
+        bucket: &Bucket,
+        report: &Report,
+    ) -> anyhow::Result<RoundOutcome> {
         let CoreParts { runtime, replica, .. } = &self.parts;
         let has = |bug| runtime.instruments.has(bug);
-        replica.remove_records_of(layout, bucket).await?;
+        let progress = |done, all| report.progress(&format!("removing bucket {bucket}"), done, all);
+        replica.remove_records_of(layout, bucket, progress).await?;
         if has(PlantedBug::HintsDeletedAside) {
             HintStore::new(replica).remove_all_of(bucket).await?;
         }
@@ -326,12 +335,15 @@ impl BucketDrops {
                 buckets => buckets.ok_or(StartError::ForgottenDrops)?,
             };
             for bucket in buckets {
-                runtime.set_start_reason(&format!(
-                    "removing bucket {bucket}, which was dropped after this copy was made"
-                ));
+                let reason =
+                    format!("removing bucket {bucket}, which was dropped after this copy was made");
+                runtime.set_start_reason(&reason);
+                let progress = |done, all| {
+                    runtime.set_start_reason(&format!("{reason}: {} %", 100 * done / all))
+                };
                 let removed = async {
                     replica.set_aside(&layout, bucket).await?;
-                    replica.remove_records_of(&layout, bucket).await?;
+                    replica.remove_records_of(&layout, bucket, progress).await?;
                     anyhow::Ok(HintStore::new(replica).remove_all_of(bucket).await?)
                 };
                 match removed.await.with_context(|| format!("bucket {bucket}")) {
@@ -371,7 +383,7 @@ struct Emptying {
 }
 
 impl Recurring for Emptying {
-    const NAME: &'static str = "drop-removal";
+    const NAME: &'static str = REMOVAL_TASK;
     const LOW_PRIORITY: bool = false;
 
     async fn due(&mut self) {
@@ -389,9 +401,8 @@ impl Recurring for Emptying {
         let Some(bucket) = layout.state.features.drops().running() else {
             return RoundOutcome::Done;
         };
-        report.at(format!("bucket {bucket}"));
         let outcome;
-        (outcome, self.pause) = match self.drops.empty(&layout, bucket).await {
+        (outcome, self.pause) = match self.drops.empty(&layout, bucket, report).await {
             Ok(RoundOutcome::Done) => (RoundOutcome::Done, Duration::ZERO),
             Ok(waiting) => (waiting, LOOK_EVERY),
             Err(_) if self.drops.parts.layout.is_past(&layout.stamp) => {

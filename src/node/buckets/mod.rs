@@ -18,6 +18,7 @@ mod views;
 use std::sync::Arc;
 
 use self::drops::BucketDrops;
+pub use self::drops::REMOVAL_TASK;
 use self::exact_founding::GroupFounder;
 use self::kind::BucketKinds;
 pub use self::properties::EditTerms;

@@ -213,12 +213,8 @@ impl Epochs {
             self.past.end_for_drop();
             return Ok(());
         }
-        let found = match self.replica.trees.are_loaded() {
-            true => BTreeSet::new(),
-            false => self.transfer.find_unkept(&layout).await?,
-        };
         let gate = self.replica.locks.close_gate().await;
-        self.transfer.work_out_roles(&layout, found, Some(&present)).await?;
+        self.transfer.work_out_roles(&layout, BTreeSet::new(), Some(&present)).await?;
         let replica = &self.replica;
         let is_new_ring = !layout.has_ring_of(&present);
         replica.past_roots.keep(&layout, is_new_ring, &replica.vnodes, &replica.trees);

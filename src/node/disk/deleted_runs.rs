@@ -98,6 +98,11 @@ impl Written {
         Self { keys: keys.into(), has_ranges }
     }
 
+    /// A write of any keys.
+    pub fn anything() -> Self {
+        Self { keys: Arc::new([]), has_ranges: true }
+    }
+
     pub fn is_nothing(&self) -> bool {
         self.keys.is_empty() && !self.has_ranges
     }

@@ -25,7 +25,7 @@ use self::skipping::{Skipped, Skipping};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_storage::{
-    Batch, BoxFuture, CommitError, Health, Space, Store, Syncing, least_free_bytes,
+    Batch, BoxFuture, CommitError, Health, Prepared, Space, Store, Syncing, least_free_bytes,
 };
 
 /// How often the disk is checked. The floor must exceed the bytes written between two checks.
@@ -57,6 +57,8 @@ pub struct Disk {
     condition: Mutex<Condition>,
     deleted_runs: Arc<DeletedRuns>,
     failed_batches: AtomicU64,
+    /// The number of failed batches before the last fsync of [`Disk::settle_failures`].
+    settled_failures: AtomicU64,
 }
 
 impl Disk {
@@ -68,6 +70,7 @@ impl Disk {
             condition,
             deleted_runs: Arc::default(),
             failed_batches: AtomicU64::new(0),
+            settled_failures: AtomicU64::new(0),
         }
     }
 
@@ -109,8 +112,22 @@ impl Disk {
         if written.is_nothing() || self.runtime.instruments.has(PlantedBug::DeletedRunKept) {
             return self.store.commit(batch, syncing);
         }
+        self.write(written, || self.store.commit(batch, syncing))
+    }
+
+    /// Like [`Store::add_prepared`], and reports a failure.
+    pub async fn add_prepared(&self, prepared: Prepared) -> Result<(), CommitError> {
+        let added = self.write(Written::anything(), || self.store.add_prepared(prepared));
+        added.await.inspect_err(|error| self.note_failed(error))
+    }
+
+    fn write(
+        &self,
+        written: Written,
+        queue: impl FnOnce() -> BoxFuture<'static, Result<(), CommitError>>,
+    ) -> BoxFuture<'static, Result<(), CommitError>> {
         self.deleted_runs.begin(&written);
-        let (queued, runs) = (self.store.commit(batch, syncing), Arc::clone(&self.deleted_runs));
+        let (queued, runs) = (queue(), Arc::clone(&self.deleted_runs));
         Box::pin(async move {
             let outcome = queued.await;
             // A batch with an unknown outcome could become visible at any time. Leave its keys pending, so that their
@@ -139,6 +156,16 @@ impl Disk {
     /// How many batches have failed since the start.
     pub fn failed_batches(&self) -> u64 {
         self.failed_batches.load(Ordering::SeqCst)
+    }
+
+    /// Fsyncs if a batch has failed, so that it is either visible or lost for good. Returns how many have failed before.
+    pub async fn settle_failures(&self) -> Result<u64, CommitError> {
+        let failures = self.failed_batches();
+        if failures > self.settled_failures.load(Ordering::SeqCst) {
+            self.commit(Batch::default(), Syncing::Always).await?;
+            self.settled_failures.fetch_max(failures, Ordering::SeqCst);
+        }
+        Ok(failures)
     }
 
     /// Checks the disk: regularly, and after a failed write.

@@ -1,24 +1,36 @@
 //! Copies a group's state to a member that can't catch up from the log.
 //!
 //! The receiver reads a snapshot of the leader's store page by page, into a second copy. Its present state and log stay
-//! until the copy is complete, so it can still vote, and a crash only makes the copy start again.
+//! until the copy is complete, so it can still vote. After a crash, a new member goes on with the same snapshot if the
+//! sender still has it. Otherwise the copy starts again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::running::RunningMember;
 use super::seats::Seat;
+use super::stored::{decode, encode};
 use super::{Exact, peer_with};
 use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
 use starling_protocol::exact::{MemberId, StateHead};
 use starling_storage::schema::CopyKeys;
 use starling_storage::{Batch, Snapshot, Space, Syncing};
+use starling_types::LARGE_NODES_SINCE;
 
-/// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it.
+/// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it. It
+/// waits longer by the time that the copy has taken, up to the second limit.
 const PATIENCE: Duration = Duration::from_secs(10);
+const MOST_PATIENCE: Duration = Duration::from_secs(600);
+
+/// The name under which operators see a long copy.
+pub const COPY_TASK: &str = "exact-copy";
+
+/// About how many bytes the rows of a key have, beside its name and its value.
+const BYTES_BESIDE_A_VALUE: u64 = 150;
 
 /// The minimum timeout for fetching a page. It is extended if `max_value_bytes` is large.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,20 +51,37 @@ struct CopySource {
     snapshot: Option<(u64, CopyKeys, Arc<dyn Snapshot>)>,
     /// The receiver needs the entries after this index.
     index: u64,
+    begun: Instant,
     progressed: Instant,
+}
+
+impl CopySource {
+    fn new(snapshot: Option<(u64, CopyKeys, Arc<dyn Snapshot>)>, index: u64) -> Self {
+        Self { snapshot, index, begun: Instant::now(), progressed: Instant::now() }
+    }
+}
+
+/// How far an unfinished copy has got. It is stored with each page.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CopyProgress {
+    from: MemberId,
+    next: CopyCursor,
+    bytes: u64,
 }
 
 impl CopySources {
     /// Forgets the receivers that have made no progress lately.
     pub fn forget_idle(&mut self) {
-        self.0.retain(|_, source| source.progressed.elapsed() < PATIENCE);
+        self.0.retain(|_, source| {
+            let took = source.progressed - source.begun;
+            source.progressed.elapsed() < (PATIENCE + took).min(MOST_PATIENCE)
+        });
     }
 
     /// The index after which the log is still needed. `matched` returns a member's match index.
     pub fn needed_after(&mut self, matched: impl Fn(MemberId) -> u64) -> u64 {
         for (id, source) in self.0.iter_mut().filter(|(id, source)| matched(**id) > source.index) {
-            *source =
-                CopySource { snapshot: None, index: matched(*id), progressed: Instant::now() };
+            *source = CopySource::new(None, matched(*id));
         }
         self.0.values().map(|source| source.index).min().unwrap_or(u64::MAX)
     }
@@ -86,7 +115,7 @@ impl Exact {
                 self.disk.store.snapshot_without_records().ok()?,
             ));
             let index = view.head.applied.index;
-            sources.0.insert(to, CopySource { snapshot, index, progressed: Instant::now() });
+            sources.0.insert(to, CopySource::new(snapshot, index));
         }
         let (number, keys, snapshot) = {
             let mut sources = member.sources.lock();
@@ -144,28 +173,56 @@ impl Exact {
         drop(self.disk.queue(batch, Syncing::Later));
     }
 
+    pub(super) async fn copy_progress(&self, keys: CopyKeys) -> Option<CopyProgress> {
+        decode(&self.disk.store.get(Space::Exact, keys.progress()).await.ok()??).ok()
+    }
+
     async fn copy_rows(
         &self,
         member: &RunningMember,
-        from: MemberId,
+        leader: MemberId,
         keys: CopyKeys,
     ) -> Option<()> {
-        let (mut cursor, mut batch) = (None, Batch::new());
-        // An earlier copy may have ended halfway.
-        keys.delete(&mut batch);
+        let (mut batch, mut report) = (Batch::new(), None);
+        let (from, mut cursor, mut bytes) = match self.copy_progress(keys).await {
+            Some(CopyProgress { from, next, bytes }) => (from, Some(next), bytes),
+            None => {
+                // An earlier copy may have ended halfway.
+                keys.delete(&mut batch);
+                (leader, None, 0)
+            }
+        };
         loop {
             self.disk.refuse_writes().ok()?;
             let ask = ExactAsk::Copy(member.id, cursor);
             let ExactAnswer::Rows(rows, next) = self.fetch_page(member, from, ask).await? else {
                 return None;
             };
-            rows.into_iter()
-                .for_each(|(row, value)| batch.put(Space::Exact, keys.key(&[&row]), value));
+            for (row, value) in rows {
+                bytes += (row.len() + value.len()) as u64;
+                batch.put(Space::Exact, keys.key(&[&row]), value);
+            }
+            match next.clone().filter(|_| self.layout.level() >= LARGE_NODES_SINCE) {
+                Some(next) => batch.put(
+                    Space::Exact,
+                    keys.progress(),
+                    encode(&CopyProgress { from, next, bytes }),
+                ),
+                None => batch.delete(Space::Exact, keys.progress()),
+            }
             self.disk.commit(std::mem::take(&mut batch), Syncing::Later).await.ok()?;
             if next.is_none() {
                 return Some(());
             }
             cursor = next;
+            // The head tells the size. It comes before the values.
+            if let Ok(Some(head)) = self.state_copy(keys.group, keys.copy).head().await {
+                let running =
+                    report.get_or_insert_with(|| self.runtime.reports.add_running(COPY_TASK));
+                let total = head.bytes + head.keys * BYTES_BESIDE_A_VALUE;
+                let work = format!("copying exact bucket {}", member.bucket);
+                running.report.progress(&work, bytes as usize, total as usize);
+            }
         }
     }
 

@@ -35,6 +35,7 @@ use std::sync::atomic::AtomicUsize;
 
 use parking_lot::Mutex;
 
+pub use self::copying::COPY_TASK;
 use self::routing::GroupRoute;
 use self::running::RunningMember;
 pub use self::stored::{ExactStoreError, StoredBucket};

@@ -234,7 +234,9 @@ impl Exact {
             *seat = founder;
         }
         let spare = self.state_copy(group.id, seat.copy + 1);
-        if spare.has_rows().await != Ok(false) {
+        // A member without a state is sure to need its unfinished copy.
+        let goes_on = !has_state && self.copy_progress(spare.keys).await.is_some();
+        if !goes_on && spare.has_rows().await != Ok(false) {
             self.discard(spare.keys);
         }
         self.state_copy(group.id, seat.copy).log().await

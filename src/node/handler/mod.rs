@@ -364,6 +364,7 @@ impl Node {
         match request {
             receiver @ (Request::Page { .. }
             | Request::Digests { .. }
+            | Request::DigestsOfOtherLeaves { .. }
             | Request::Husks { .. }
             | Request::Fetch { .. }
             | Request::Lacks { .. }

@@ -8,16 +8,23 @@ use super::copies::Copies;
 use super::groups::ReportedGroup;
 use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, UnreadyIndex};
 use super::{Overview, ReportedStatus, clocks};
+use crate::buckets::REMOVAL_TASK;
+use crate::exact::COPY_TASK;
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
-use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
-use starling_peer::messages::{BuildReport, Refusal, StartStage, Status};
+use crate::replica::trees::TREE_TASK;
+use crate::transfer::REFILL_TASK;
+use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
+use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Task};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
 use starling_types::{Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
 
 /// Replicas are reported if they were not compared for this long, or for three repair intervals if that is longer.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
+
+/// Work is reported once it has run for this many seconds.
+const LONG_WORK_SECONDS: f64 = 3.0;
 
 /// A node whose status is at most this old is certainly running.
 const FRESH: Duration = Duration::from_secs(3);
@@ -147,6 +154,23 @@ impl Look<'_> {
             self.statuses().flat_map(|(_, status)| &status.lost).copied().collect();
         let most = self.statuses().map(|(_, status)| status.lost_keys).max();
         most.unwrap_or_default().max(named.len() as u64)
+    }
+
+    /// The work of each node that takes the longer the more data there is, with its progress.
+    fn long_work(&self) -> Vec<(NodeId, String)> {
+        let is_long = |task: &&Task| {
+            [TREE_TASK, REMOVAL_TASK, REFILL_TASK, COPY_TASK].contains(&&*task.name)
+                && runs_long(task)
+        };
+        let of_node = self.statuses().flat_map(|(id, status)| {
+            status
+                .tasks
+                .iter()
+                .filter(is_long)
+                .filter_map(|it| Some((id.clone(), it.detail.clone()?)))
+        });
+        // Older releases report other details than a progress.
+        of_node.filter(|(_, detail)| detail.contains(" %")).collect()
     }
 
     /// Nodes that are receiving missing copies: they have lost data, or replace a node that is gone.
@@ -333,6 +357,7 @@ impl Overview {
             candidates,
             suspects: suspects.map(|peer| peer.id.clone()).collect(),
             catching_up: look.catching_up(),
+            long_work: look.long_work(),
             open: look.those(|status| status.is_open),
             at_odds: look.at_odds(),
             certificates: look.certificates(self.runtime.clock.wall_ms()),
@@ -402,9 +427,11 @@ impl Overview {
     /// Pairs of nodes whose comparison is overdue.
     fn uncompared(&self, look: &Look<'_>) -> Vec<(NodeId, NodeId)> {
         let long = LONG_UNCOMPARED.max(3 * self.runtime.settings.repair.interval);
+        let preparing = look
+            .those(|status| status.tasks.iter().any(|it| it.name == TREE_TASK && runs_long(it)));
         let is_long_up = |id: &NodeId| {
             let peer = look.layout.peer(id).filter(|_| !look.is_down(id));
-            peer.is_some_and(|peer| self.in_its_state(peer) > long)
+            peer.is_some_and(|peer| self.in_its_state(peer) > long) && !preparing.contains(id)
         };
         let mut found: Vec<(NodeId, NodeId)> = Vec::new();
         for (id, status) in look.statuses().filter(|(id, _)| is_long_up(id)) {
@@ -418,4 +445,8 @@ impl Overview {
         }
         found
     }
+}
+
+fn runs_long(task: &Task) -> bool {
+    task.state == TaskState::Running.to_string() && task.since >= LONG_WORK_SECONDS
 }

@@ -1,6 +1,6 @@
 //! Answers a peer that compares its hash trees with this node's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,11 +12,12 @@ use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, unpacked};
 use crate::repair::parcel::Leaf;
 use crate::replica::merge::{Merged, Records};
 use crate::replica::reading::warm;
+use crate::replica::tree_entry::leaf_of;
 use starling_peer::messages::{Answer, KeysAnswer, KeysOfVnode, Refusal, Reply, Request};
 use starling_protocol::cluster::StateStamp;
-use starling_protocol::merkle::{Comparison, compare, differing};
+use starling_protocol::merkle::{Comparison, LeafPart, compare, differing};
 use starling_storage::Syncing;
-use starling_types::{KeyPath, NodeId, VnodeId};
+use starling_types::{NodeId, VnodeId};
 
 /// The number of records in the first prefetch. Each further prefetch doubles it. So small records are read in large
 /// batches, while a response that fills up with large records wastes few reads.
@@ -38,14 +39,14 @@ impl Repair {
                     self.replica.trees.with(vnode, self.layout.shape(), |tree| tree.branches())
                 };
                 let places = lists.iter().map(|(vnode, theirs)| {
-                    self.layout.owned(*vnode)?;
+                    self.refuse_uncomparable(*vnode)?;
                     differing(&mine(*vnode), &unpacked(theirs)).ok_or(Refusal::Malformed)
                 });
                 Ok(Answer::Differing(places.collect::<Result<_, _>>()?))
             }
             Request::Leaves(lists) => {
                 let places = lists.iter().map(|(vnode, branch, theirs)| {
-                    self.layout.owned(*vnode)?;
+                    self.refuse_uncomparable(*vnode)?;
                     let mine = self
                         .replica
                         .trees
@@ -55,7 +56,11 @@ impl Repair {
                 });
                 Ok(Answer::Differing(places.collect::<Result<_, _>>()?))
             }
-            Request::Keys(lists) => self.answer_keys(lists).await,
+            Request::Parts(parts) => self.answer_parts(parts).await,
+            Request::Keys(lists) => {
+                self.answer_keys(lists.into_iter().map(|list| (list, Vec::new())).collect()).await
+            }
+            Request::KeysOfParts(lists) => self.answer_keys(lists).await,
             Request::Deliver(parts) => self.answer_deliver(at, parts, from, deadline).await,
             Request::Push { vnode, records } => {
                 self.replica.answer_push(at, vnode, records, from, deadline).await
@@ -73,54 +78,70 @@ impl Repair {
         }
         let shared = layout.shared_vnodes(from);
         let now = Instant::now();
-        let mine = self.replica.trees.roots(&shared);
-        let places = differing(&mine, &unpacked(theirs)).ok_or(Refusal::Malformed)?;
-        // Equal roots prove nothing if the local tree may be wrong.
-        let is_proven = |(place, vnode): &(u32, &VnodeId)| {
-            places.binary_search(place).is_err() && !self.replica.trees.is_in_doubt(**vnode)
-        };
-        let equal: Vec<VnodeId> =
-            (0..).zip(&shared).filter(is_proven).map(|(_, vnode)| *vnode).collect();
+        let (trees, theirs) = (&self.replica.trees, unpacked(theirs));
+        if theirs.len() != shared.len() {
+            return Err(Refusal::Malformed);
+        }
+        let (mut places, mut equal) = (Vec::new(), Vec::new());
+        for ((place, vnode), root) in (0..).zip(shared).zip(theirs) {
+            if !trees.is_ready(vnode) || trees.roots(&[vnode]) != [root] {
+                places.push(place);
+            } else if trees.known_root(vnode).is_some() {
+                // Equal roots prove nothing if the local tree may be wrong.
+                equal.push(vnode);
+            }
+        }
         self.proofs.proven(from, &equal, now);
         Ok(Answer::Differing(vec![places]))
     }
 
-    /// Compares a peer's key list with the local one. Returns the keys that this node needs, and the records that the
+    pub(super) fn refuse_uncomparable(&self, vnode: VnodeId) -> Result<(), Refusal> {
+        self.layout.owned(vnode).and_then(|()| self.replica.trees.refuse_unready(vnode))
+    }
+
+    /// Compares a peer's key lists with the local ones. Returns the keys that this node needs, and the records that the
     /// peer may lack, as many as fit into one response.
-    async fn answer_keys(self: &Arc<Self>, lists: Vec<KeysOfVnode>) -> Reply {
-        let lists: Vec<Result<KeysOfVnode, Refusal>> =
-            lists.into_iter().map(|list| self.layout.owned(list.vnode).map(|()| list)).collect();
-        let of_list = |list: &KeysOfVnode| -> Vec<Leaf> {
-            list.leaves.iter().map(|leaf| (list.vnode, *leaf)).collect()
-        };
-        let leaves: Vec<Leaf> = lists.iter().flatten().flat_map(of_list).collect();
-        let mut all =
-            self.replica.trees.entries_of(&leaves, usize::MAX).await.ok().map(Vec::into_iter);
-        let mut compared: Vec<Result<(VnodeId, Comparison), Refusal>> = Vec::new();
-        for list in lists {
-            let mine = match (&list, &mut all) {
-                (Err(refusal), _) => Err(refusal.clone()),
-                (Ok(list), Some(all)) => Ok(all.take(list.leaves.len()).collect()),
-                // Some vnode can't be read, so each is read by itself.
-                (Ok(list), None) => {
-                    let read = self.replica.trees.entries_of(&of_list(list), usize::MAX).await;
-                    read.map_err(|_| Refusal::StoreFailed)
+    async fn answer_keys(self: &Arc<Self>, lists: Vec<(KeysOfVnode, Vec<LeafPart>)>) -> Reply {
+        let (mut answers, mut bytes) = (Vec::with_capacity(lists.len()), 0);
+        for (list, parts) in lists {
+            let vnode = list.vnode;
+            answers.push(match self.compare_list(list, &parts).await {
+                Ok((comparison, is_whole)) => {
+                    let answer = self.send_some(vnode, comparison, &mut bytes).await;
+                    Ok(KeysAnswer { has_more: answer.has_more || !is_whole, ..answer })
                 }
-            };
-            compared.push(list.and_then(|list| {
-                let mine: Vec<Vec<(KeyPath, u64)>> = mine?;
-                Ok((list.vnode, compare(&mine.concat(), &list.entries)))
-            }));
-        }
-        let mut bytes = 0;
-        let mut answers = Vec::with_capacity(compared.len());
-        for compared in compared {
-            answers.push(match compared {
-                Ok((vnode, comparison)) => Ok(self.send_some(vnode, comparison, &mut bytes).await),
                 Err(refusal) => Err(refusal),
             });
         }
         Ok(Answer::Keys(answers))
+    }
+
+    /// Compares the leaves of a list, and returns whether it has got to the last one. It stops once this node has many
+    /// more keys than the peer, which may have none.
+    async fn compare_list(
+        &self,
+        KeysOfVnode { vnode, leaves, entries: mut theirs }: KeysOfVnode,
+        parts: &[LeafPart],
+    ) -> Result<(Comparison, bool), Refusal> {
+        self.refuse_uncomparable(vnode)?;
+        let leaves: Vec<Leaf> = leaves.into_iter().map(|leaf| (vnode, leaf)).collect();
+        let (mut left, mut mine) = (&leaves[..], Vec::new());
+        while !left.is_empty() && mine.len() < theirs.len() + KEYS_AT_ONCE {
+            let read = self.replica.trees.entries_of(left, KEYS_AT_ONCE).await;
+            let read = read.map_err(|_| Refusal::StoreFailed)?;
+            let count = read.len();
+            for ((_, leaf), mut entries) in left.iter().zip(read) {
+                let named: Vec<&LeafPart> = parts.iter().filter(|it| it.leaf == *leaf).collect();
+                entries.retain(|(path, _)| named.is_empty() || named.iter().any(|it| it.has(path)));
+                mine.append(&mut entries);
+            }
+            left = &left[count..];
+        }
+        let (unread, shape) = (BTreeSet::from_iter(left), self.layout.shape());
+        theirs.retain(|(path, _)| {
+            left.is_empty() || !unread.contains(&(vnode, leaf_of(shape, path)))
+        });
+        Ok((compare(&mine, &theirs), left.is_empty()))
     }
 
     /// The answer for one vnode. `bytes` counts the records of all vnodes in the message.

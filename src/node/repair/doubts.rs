@@ -5,6 +5,7 @@
 //! quarantine until another replica's record has been merged. Damaged indexes are rebuilt from the records.
 //! If both were damaged, or the vnodes' own metadata was, the vnodes are marked as incomplete.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,7 +13,7 @@ use bytes::Bytes;
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
-use crate::layout::{CurrentLayout, Place};
+use crate::layout::{CurrentLayout, Layout, Place};
 use crate::parts::CoreParts;
 use crate::repair::indexed::read_page;
 use crate::replica::Replica;
@@ -21,16 +22,22 @@ use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
 use starling_peer::messages::Refusal;
-use starling_storage::schema::{MetaKey, parse_record_key, parse_tree_key, vnode_key, vnode_range};
+use starling_storage::schema::{
+    dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
+};
 use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
 use starling_types::{KeyPath, VnodeId};
 
 /// Whether a range may hold keys of a vnode. In the spaces of vnodes and records, the vnode's key is a prefix of each
 /// key.
 fn concerns(doubt: &Doubtful, vnode: VnodeId) -> bool {
-    let vnode = vnode_key(vnode);
-    let begin_of = |key: &Bytes| key.slice(..key.len().min(vnode.len()));
-    (begin_of(&doubt.first)..=begin_of(&doubt.last)).contains(&vnode)
+    has_prefix(doubt, &vnode_key(vnode))
+}
+
+/// Whether a range may hold keys with this prefix.
+fn has_prefix(doubt: &Doubtful, prefix: &Bytes) -> bool {
+    let begin_of = |key: &Bytes| key.slice(..key.len().min(prefix.len()));
+    (begin_of(&doubt.first)..=begin_of(&doubt.last)).contains(prefix)
 }
 
 pub struct Doubts {
@@ -58,32 +65,49 @@ impl Doubts {
         self.ranges.is_empty()
     }
 
-    /// Drops all indexes if any of them may be damaged, so that loading the trees rebuilds them. Call this
-    /// before the trees are loaded.
-    pub async fn drop_indexes(&self) -> Result<(), DirectoryError> {
-        const BEHIND_ALL: &[u8] = &[0xff];
-        if !self.has_doubtful_indexes() {
+    /// Rebuilds the indexes of the vnodes in which they may be damaged. Call this before the trees are read. After a
+    /// crash, the store reports the same ranges again.
+    pub async fn rebuild_indexes(&self) -> Result<(), DirectoryError> {
+        let mut vnodes = if self.are_none() { BTreeSet::new() } else { self.replica.trees.known() };
+        vnodes.retain(|vnode| self.has_doubtful_indexes(*vnode));
+        if vnodes.is_empty() {
             return Ok(());
         }
-        tracing::warn!("the indexes of the records were damaged; they are being rebuilt");
+        tracing::warn!(
+            vnodes = vnodes.len(),
+            "the indexes of the records were damaged; they are being rebuilt"
+        );
         let mut batch = Batch::default();
-        for space in [Space::Trees, Space::Deletes] {
-            batch.delete_range(space, Bytes::new(), BEHIND_ALL);
+        for vnode in &vnodes {
+            batch.delete_prefix(Space::Trees, vnode_key(*vnode));
+            batch.delete_prefix(Space::Deletes, vnode_key(*vnode));
+            batch.delete_prefix(Space::Deletes, dated_prefix(*vnode));
         }
-        batch.delete(Space::Meta, MetaKey::Trees);
-        Ok(self.disk.commit(batch, Syncing::Always).await?)
+        self.disk.commit(batch, Syncing::Later).await?;
+        for (done, vnode) in vnodes.iter().enumerate() {
+            let reason = format!("rebuilding damaged hash trees: {} %", 100 * done / vnodes.len());
+            self.runtime.set_start_reason(&reason);
+            self.replica.trees.make_digests(vnode_range(*vnode)).await?;
+        }
+        Ok(self.disk.store.sync().await?)
     }
 
-    fn has_doubtful_indexes(&self) -> bool {
-        let is_index = |doubt: &Doubtful| matches!(doubt.space, Space::Trees | Space::Deletes);
-        self.ranges.iter().any(is_index)
+    fn has_doubtful_indexes(&self, vnode: VnodeId) -> bool {
+        self.ranges.iter().any(|doubt| match doubt.space {
+            Space::Trees => concerns(doubt, vnode),
+            Space::Deletes => concerns(doubt, vnode) || has_prefix(doubt, &dated_prefix(vnode)),
+            _ => false,
+        })
     }
 
     /// Checks the doubtful ranges, and quarantines keys or marks vnodes as incomplete. Call this once the
-    /// trees are loaded, before the node serves.
+    /// indexes are rebuilt, before the node serves.
     pub async fn settle(&self) -> Result<(), CommitError> {
         let layout = self.layout.get().expect("the layout is set before doubts are checked");
-        let has_indexes = !self.has_doubtful_indexes();
+        // The digests of an unswept vnode don't show which records it has lost.
+        let has_indexes = |vnode: &VnodeId| {
+            !self.has_doubtful_indexes(*vnode) && !self.replica.trees.is_unswept(*vnode)
+        };
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
@@ -92,11 +116,12 @@ impl Doubts {
                 let coming = layout.next_vnodes().into_iter();
                 let coming =
                     coming.filter(|vnode| layout.is_incoming(*vnode) && concerns(doubt, *vnode));
-                let shared = coming.filter(|vnode| layout.replicas_of(*vnode).places() > 1);
-                self.replica.vnodes.mark_incomplete(shared).await?;
+                self.mark_shared(&layout, coming.collect()).await?;
             }
             match doubt.space {
-                Space::Records if has_indexes => {
+                Space::Records => {
+                    let (of_it, unindexed): (Vec<_>, Vec<_>) = of_it.partition(has_indexes);
+                    self.mark_shared(&layout, unindexed).await?;
                     self.runtime.set_start_reason(
                         "comparing the records of a damaged data file with their digests",
                     );
@@ -109,9 +134,8 @@ impl Doubts {
                         }
                     }
                 }
-                Space::Records | Space::Vnodes | Space::Quarantine => {
-                    let shared = of_it.filter(|vnode| layout.replicas_of(*vnode).places() > 1);
-                    self.replica.vnodes.mark_incomplete(shared).await?;
+                Space::Vnodes | Space::Quarantine => {
+                    self.mark_shared(&layout, of_it.collect()).await?
                 }
                 Space::Hints => {
                     tracing::error!("some hints are lost; anti-entropy will repair the replicas");
@@ -124,6 +148,12 @@ impl Doubts {
             }
         }
         Ok(())
+    }
+
+    /// Marks those of the vnodes as incomplete that have other replicas.
+    async fn mark_shared(&self, layout: &Layout, vnodes: Vec<VnodeId>) -> Result<(), CommitError> {
+        let shared = vnodes.into_iter().filter(|vnode| layout.replicas_of(*vnode).places() > 1);
+        self.replica.vnodes.mark_incomplete(shared).await
     }
 
     /// Whether the store may forget which ranges are doubtful.

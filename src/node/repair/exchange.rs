@@ -6,6 +6,7 @@
 //!   roots of all shared vnodes    ─────────▶   which differ              equal: one round trip
 //!   branches of those             ─────────▶   which differ
 //!   leaves of those               ─────────▶   which differ
+//!   parts of large leaves         ─────────▶   which differ              repeated until they are small
 //!   (key, digest) of those        ─────────▶   what it wants; records that differ or are missing
 //!   merges; then the records that the peer wants  ─▶  merges; returns merged records that differ
 //! ```
@@ -102,10 +103,8 @@ impl Repair {
     async fn compare_with_all(self: &Arc<Self>, report: &Report) -> Option<String> {
         let mut failure = None;
         let layout = self.layout.get().expect("only a serving node compares");
-        for vnode in self.replica.trees.in_doubt() {
-            if let Err(error) = self.replica.remake_tree(vnode).await {
-                tracing::error!(%vnode, %error, "a hash tree could not be rebuilt");
-            }
+        if let Err(error) = self.replica.read_doubted_trees().await {
+            tracing::error!(%error, "a hash tree could not be rebuilt");
         }
         for peer in layout.others().filter(|peer| peer.is_up() && self.proofs.is_due(&peer.id)) {
             if *self.runtime.phase.borrow() != Phase::Serving {
@@ -152,6 +151,8 @@ impl Repair {
         if shared.is_empty() {
             return Ok(());
         }
+        // Check this before the roots are taken. The end of the work on the trees asks for a new comparison.
+        let ready: Vec<bool> = shared.iter().map(|it| self.replica.trees.is_ready(*it)).collect();
         let begun = Instant::now();
         let roots = packed(&self.replica.trees.roots(&shared));
         let mut exchange = Exchange::new(self, &layout, peer);
@@ -160,7 +161,7 @@ impl Repair {
         let places: BTreeSet<u32> = places.into_iter().collect();
         let of = |is_different: bool| -> Vec<VnodeId> {
             let wanted = (0..).zip(&shared).filter(|(at, _)| places.contains(at) == is_different);
-            wanted.map(|(_, vnode)| *vnode).collect()
+            wanted.filter(|(at, _)| ready[*at as usize]).map(|(_, vnode)| *vnode).collect()
         };
         let (differ, equal) = (of(true), of(false));
         self.proofs.proven(&peer.id, &equal, begun);
@@ -168,6 +169,11 @@ impl Repair {
         for vnodes in differ.chunks(VNODES_AT_ONCE) {
             match exchange.vnodes(vnodes).await {
                 Ok(done) => self.proofs.proven(&peer.id, &done, begun),
+                // The peer's trees become ready in this order, so it would refuse the later ones too.
+                Err(error @ PeerFailure::Refused(Refusal::Later)) => {
+                    failure = failure.or(Some(error));
+                    break;
+                }
                 Err(error) => failure = Some(error),
             }
             if exchange.has_yielded {
@@ -245,6 +251,8 @@ impl<'a> Exchange<'a> {
         let mut failure = None;
         let (repair, at, peer) = (self.repair, self.at, self.peer);
         while !left.is_empty() {
+            // A drop may have begun meanwhile.
+            left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
             let is_quiet = !self.pace.are_clients_served();
             let (parcels, of_vnodes) =
                 if is_quiet { (PARCELS_TOGETHER, VNODES_IN_A_PARCEL) } else { (1, 1) };
@@ -342,7 +350,7 @@ pub(super) async fn call(
 }
 
 /// Encodes hashes for a message.
-fn packed(hashes: &[u64]) -> Bytes {
+pub(super) fn packed(hashes: &[u64]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(8 * hashes.len());
     hashes.iter().for_each(|hash| bytes.put_u64(*hash));
     bytes.freeze()

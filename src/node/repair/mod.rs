@@ -5,6 +5,7 @@ mod answers;
 mod doubts;
 mod exchange;
 mod indexed;
+mod narrowing;
 mod parcel;
 mod proofs;
 mod purge;

@@ -15,11 +15,12 @@ use crate::repair::Repair;
 use crate::repair::exchange::{
     CALL_TIMEOUT, Failure, KEYS_AT_ONCE, LEAVES_AT_ONCE, Moved, RECORD_BYTES, call, path_bytes,
 };
+use crate::repair::narrowing::ListedPart;
 use crate::replica::merge::Records;
 use crate::replica::reading::warm;
 use starling_peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
-use starling_protocol::merkle::LeafIndex;
+use starling_protocol::merkle::{LeafIndex, LeafPart};
 use starling_storage::Syncing;
 use starling_types::{KeyPath, VnodeId};
 
@@ -34,10 +35,10 @@ const PUSHES: u32 = 3;
 pub type Leaf = (VnodeId, LeafIndex);
 
 pub struct Parcel<'a> {
-    repair: &'a Arc<Repair>,
+    pub(super) repair: &'a Arc<Repair>,
     at: StateStamp,
     peer: &'a Arc<Peer>,
-    moved: Moved,
+    pub(super) moved: Moved,
     /// Why these vnodes were not made equal.
     failed: BTreeMap<VnodeId, Failure>,
     /// Vnodes for which the peer accepts no records.
@@ -69,9 +70,10 @@ impl<'a> Parcel<'a> {
         let mut rounds = 0;
         while !left.is_empty() {
             let most = left.len().min(LEAVES_AT_ONCE);
-            let (count, lists) = self.list(&left.make_contiguous()[..most]).await;
+            let (count, listed) = self.list(&left.make_contiguous()[..most]).await;
             left.drain(..count);
-            let again = self.exchange_leaves(lists).await?;
+            let differing = self.narrow(listed).await?;
+            let again = self.exchange_leaves(lists_of(differing)).await?;
             rounds += usize::from(!again.is_empty());
             if rounds <= ROUNDS * vnodes.len() {
                 left.extend(again);
@@ -85,7 +87,7 @@ impl<'a> Parcel<'a> {
     }
 
     /// Lists this node's keys leaf by leaf, until they fill a message. Also returns how many leaves were read.
-    async fn list(&mut self, leaves: &[Leaf]) -> (usize, Vec<KeysOfVnode>) {
+    async fn list(&mut self, leaves: &[Leaf]) -> (usize, Vec<ListedPart>) {
         let first = leaves[0].0;
         let of_first = leaves.iter().take_while(|(vnode, _)| *vnode == first).count();
         let mut read = self.repair.replica.trees.entries_of(leaves, KEYS_AT_ONCE).await;
@@ -97,35 +99,37 @@ impl<'a> Parcel<'a> {
             self.fail(first, PeerFailure::Refused(Refusal::StoreFailed));
             return (of_first, Vec::new());
         };
-        let mut lists: Vec<KeysOfVnode> = Vec::new();
-        let count = read.len();
-        for ((vnode, leaf), entries) in leaves.iter().zip(read) {
-            match lists.last_mut() {
-                Some(list) if list.vnode == *vnode => {
-                    list.leaves.push(*leaf);
-                    list.entries.extend(entries);
-                }
-                _ => lists.push(KeysOfVnode { vnode: *vnode, leaves: vec![*leaf], entries }),
-            }
-        }
-        (count, lists)
+        let whole = |((vnode, leaf), entries): (&Leaf, _)| ListedPart {
+            vnode: *vnode,
+            part: LeafPart::whole(*leaf),
+            entries,
+        };
+        (read.len(), leaves.iter().zip(read).map(whole).collect())
+    }
+
+    pub(super) async fn call(&self, request: Request) -> Result<Answer, Failure> {
+        call(self.repair, &self.at, self.peer, request).await
     }
 
     /// Exchanges the differences in the leaves of one message. Returns the leaves that still differ, starting with
     /// those that got no space in the response.
     async fn exchange_leaves(
         &mut self,
-        mut lists: Vec<KeysOfVnode>,
+        mut lists: Vec<(KeysOfVnode, Vec<LeafPart>)>,
     ) -> Result<VecDeque<Leaf>, Failure> {
-        lists.retain(|list| !self.failed.contains_key(&list.vnode));
+        lists.retain(|(list, _)| !self.failed.contains_key(&list.vnode));
         if lists.is_empty() {
             return Ok(VecDeque::new());
         }
-        let entries = lists.iter().flat_map(|list| &list.entries);
+        let entries = lists.iter().flat_map(|(list, _)| &list.entries);
         self.moved.bytes += entries.map(|(path, _)| path_bytes(path) + 8).sum::<u64>();
         let asked: Vec<(VnodeId, Vec<LeafIndex>)> =
-            lists.iter().map(|list| (list.vnode, list.leaves.clone())).collect();
-        let answers = match call(self.repair, &self.at, self.peer, Request::Keys(lists)).await? {
+            lists.iter().map(|(list, _)| (list.vnode, list.leaves.clone())).collect();
+        let request = match lists.iter().all(|(_, parts)| parts.is_empty()) {
+            true => Request::Keys(lists.into_iter().map(|(list, _)| list).collect()),
+            false => Request::KeysOfParts(lists),
+        };
+        let answers = match self.call(request).await? {
             Answer::Keys(answers) if answers.len() == asked.len() => answers,
             _ => return Err(PeerFailure::WrongAnswer),
         };
@@ -222,7 +226,7 @@ impl<'a> Parcel<'a> {
             }
             let sent: Vec<(VnodeId, Records)> = std::mem::take(&mut batch).into_iter().collect();
             let request = Request::Deliver(sent.clone());
-            let answers = match call(self.repair, &self.at, self.peer, request).await? {
+            let answers = match self.call(request).await? {
                 Answer::Delivered(answers) if answers.len() == sent.len() => answers,
                 _ => return Err(PeerFailure::WrongAnswer),
             };
@@ -250,6 +254,24 @@ impl<'a> Parcel<'a> {
         });
         Ok(())
     }
+}
+
+/// Gathers sorted parts into one list for each vnode. A list names the parts that are no whole leaves.
+fn lists_of(parts: Vec<ListedPart>) -> Vec<(KeysOfVnode, Vec<LeafPart>)> {
+    let mut lists: Vec<(KeysOfVnode, Vec<LeafPart>)> = Vec::new();
+    for ListedPart { vnode, part, mut entries } in parts {
+        if lists.last().is_none_or(|(list, _)| list.vnode != vnode) {
+            lists
+                .push((KeysOfVnode { vnode, leaves: Vec::new(), entries: Vec::new() }, Vec::new()));
+        }
+        let (list, named) = lists.last_mut().expect("one was just added");
+        if list.leaves.last() != Some(&part.leaf) {
+            list.leaves.push(part.leaf);
+        }
+        list.entries.append(&mut entries);
+        named.extend((part != LeafPart::whole(part.leaf)).then_some(part));
+    }
+    lists
 }
 
 /// Pairs the differing records in the peer's response with their keys.

@@ -155,7 +155,9 @@ impl Repair {
                 None => break,
             }
         }
-        self.drop_orphans(vnode, &mut found, pace).await?;
+        if !self.replica.trees.is_unswept(vnode) {
+            self.drop_orphans(vnode, &mut found, pace).await?;
+        }
         Ok(found)
     }
 

@@ -332,7 +332,7 @@ impl Replica {
         if self.quarantine.has(place) {
             stored.health = Health::Quarantined;
         }
-        if terms.verify {
+        if terms.verify && !self.trees.may_have_leftovers(place) {
             let indexed =
                 Box::pin(self.trees.tree_entry_in_indexes(place, Some(stored.tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;

@@ -4,21 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 
 use crate::layout::{Layout, Place};
 use crate::replica::holdings::{PAGE, resumed};
+use crate::replica::holds::HELD;
 use crate::replica::{Disposal, Replica};
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::Summary;
 use starling_protocol::cluster::ClusterState;
-use starling_storage::schema::parse_record_key;
-use starling_storage::{CommitError, Space};
-use starling_types::{ActorId, Bucket, Order, VnodeId};
+use starling_storage::schema::{bucket_range, parse_record_key};
+use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space};
+use starling_types::{ActorId, Bucket, LARGE_NODES_SINCE, Order, VnodeId};
 
 /// How many records one batch removes. Keys share locks, so writes to other buckets may have to wait for the batch.
 const REMOVED_TOGETHER: usize = 256;
+
+/// The sweep passes this many entries of the store in the time in which one record is removed by its key.
+const SWEPT_FOR_EACH_REMOVED: u64 = 200;
 
 impl Replica {
     /// The number of the last drop that this directory has carried out.
@@ -58,23 +62,77 @@ impl Replica {
     }
 
     /// Removes all records of a bucket from all tables, and its keys from the quarantine. No record of the bucket may be
-    /// written meanwhile.
+    /// written meanwhile. Calls `progress` with the numbers of finished vnodes and of all.
     pub async fn remove_records_of(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         bucket: &Bucket,
+        progress: impl Fn(usize, usize),
     ) -> anyhow::Result<()> {
         let mut left = self.ranges_of(bucket).await?;
+        let (all, mut removed) = (left.len(), 0);
+        let limit = ScanLimit { bytes: self.runtime.instruments.page_bytes(PAGE.bytes), ..PAGE };
         while !left.is_empty() {
+            progress(all - left.len(), all);
+            let expected = removed * left.len() / (all - left.len()).max(1);
+            if self.prefers_ranges(layout, bucket, expected) {
+                self.remove_ranges(layout, bucket, left).await?;
+                break;
+            }
             let page =
-                self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await?;
+                self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, limit).await?;
             let places = self.raise_floors_above(&page.entries).await?;
             self.remove(layout, &places).await?;
+            removed += places.len();
             left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
         }
         let mut quarantined = self.quarantine.places();
         quarantined.retain(|place| place.path.bucket == *bucket);
         self.remove(layout, &quarantined).await
+    }
+
+    /// Whether this many records of a bucket are better removed by ranges. The sweep then reads all digests of the node.
+    fn prefers_ranges(&self, layout: &Layout, bucket: &Bucket, records: usize) -> bool {
+        let features = &layout.state.features;
+        // The end of a drop removes these rows as a whole.
+        let keeps_rows = !features.is_dropping(bucket)
+            && (features.feed(bucket).is_some() || !features.indexes(bucket).is_empty());
+        features.level() >= LARGE_NODES_SINCE
+            && !keeps_rows
+            && records as u64 * SWEPT_FOR_EACH_REMOVED > self.disk.store.statistics().estimated_keys
+    }
+
+    /// Removes the records in some ranges of a bucket without reading them (correctness, section 14, rule 9).
+    async fn remove_ranges(
+        self: &Arc<Self>,
+        layout: &Arc<Layout>,
+        bucket: &Bucket,
+        ranges: Vec<KeyRange>,
+    ) -> anyhow::Result<()> {
+        let (mut vnodes, mut batch) = (Vec::new(), Batch::default());
+        for range in ranges {
+            let page = self.disk.store.scan(Space::Records, range, ScanLimit::ONE).await?;
+            let Some((key, _)) = page.entries.first() else { continue };
+            let (vnode, _) = parse_record_key(key)?;
+            for space in [Space::Records, Space::Deletes] {
+                batch.delete_prefix(space, bucket_range(vnode, bucket).start);
+            }
+            vnodes.push(vnode);
+        }
+        if !self.runtime.instruments.has(PlantedBug::ActorKeptAfterRangeDrop) {
+            self.vnodes.retire_for_good(&vnodes).await?;
+        }
+        let (replica, layout, bucket) = (Arc::clone(self), Arc::clone(layout), bucket.clone());
+        let removing = async move {
+            let _removal = replica.holds.removal().context(HELD)?;
+            // A step of a purge could otherwise write a record back.
+            let _gate = replica.locks.close_gate().await;
+            replica.layout.with_ring_of(&layout)?;
+            let removed = replica.trees.commit_without_digests(batch, &bucket, &vnodes).await;
+            replica.sizes.forget_bucket(&bucket);
+            Ok(removed?)
+        };
+        self.runtime.tasks.in_foreground(removing).await
     }
 
     async fn remove(
@@ -103,7 +161,7 @@ impl Replica {
                     *floor = record.context().max_counter(minter.actor).max(*floor);
                 }
                 // The dots of a damaged record are unknown, so no floor is safe. Retire the actor instead.
-                Err(_) => self.vnodes.retire_for_good(vnode).await?,
+                Err(_) => self.vnodes.retire_for_good(&[vnode]).await?,
             }
         }
         if !self.runtime.instruments.has(PlantedBug::FloorNotRaised) {

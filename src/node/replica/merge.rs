@@ -82,7 +82,7 @@ impl Replica {
         self.layout.refuse_stale(at).and(Err(Refusal::NoReplica))
     }
 
-    fn received(&self, carried: Carried) -> Result<Received, Refusal> {
+    pub(super) fn received(&self, carried: Carried) -> Result<Received, Refusal> {
         let mut received = Received::decode(carried)?;
         if self.runtime.instruments.has(PlantedBug::ExpiredDropped)
             && received.record.expires_between(0, self.runtime.shared_ms())
@@ -93,7 +93,7 @@ impl Replica {
     }
 
     /// Moves this node's clock past the stamps of received records.
-    fn observe(&self, edits: &[Arriving], from: &NodeId) {
+    pub(super) fn observe(&self, edits: &[Arriving], from: &NodeId) {
         let records =
             edits.iter().filter_map(|(place, it)| Some((place, &*it.as_ref().ok()?.record)));
         for (place, drift) in self.runtime.observe(records) {

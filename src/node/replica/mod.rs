@@ -1,5 +1,6 @@
 //! This node's own records, with their indexes and hints: `reading` reads them, `change` changes them.
 
+pub mod bulk;
 mod census;
 mod change;
 mod damaged;
@@ -107,9 +108,11 @@ impl Replica {
         disk: &Arc<Disk>,
     ) -> Result<Self, DirectoryError> {
         let (directory, opened) = (disk.directory(), &runtime.opened);
+        let trees = Trees::new(runtime, layout, disk);
+        trees.load_unswept().await?;
         Ok(Self {
             vnodes: Vnodes::load(disk, opened.boot.this.number, opened.actor_era).await?,
-            trees: Trees::new(runtime, layout, disk),
+            trees,
             quarantine: Quarantine::load(directory).await?,
             hints: Hints::load(runtime, layout, disk).await?,
             feeds: Feeds::load(runtime, disk).await?,

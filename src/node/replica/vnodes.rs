@@ -202,13 +202,17 @@ impl Vnodes {
         })
     }
 
-    /// Retires the actor on disk too, fsynced: some of the vnode's history is about to be dropped.
-    pub async fn retire_for_good(&self, vnode: VnodeId) -> Result<(), CommitError> {
-        if self.current(vnode).is_none() {
-            return Ok(());
+    /// Retires actors on disk too, fsynced: some history of their vnodes is about to be dropped.
+    pub async fn retire_for_good(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
+        let _changing = self.changing.lock().await;
+        let minting = vnodes.iter().filter(|vnode| self.current(**vnode).is_some());
+        let retired: Vec<(VnodeId, Meta)> =
+            minting.map(|it| (*it, Meta { actor: None, floor: 0, ..self.meta(*it) })).collect();
+        if !retired.is_empty() {
+            self.persist(&retired).await?;
         }
-        let changing = self.changing.lock().await;
-        self.change(&changing, vnode, |meta| (meta.actor, meta.floor) = (None, 0)).await
+        retired.iter().for_each(|(vnode, _)| _ = self.retire(*vnode));
+        Ok(())
     }
 
     /// Retires the actors of all vnodes, and returns how many there were. The caller has persisted

@@ -273,6 +273,26 @@ pub enum PlantedBug {
     RejoinRemovesNew,
     /// A node that has lost its only copy of pulled records starts no copy.
     LossUnreported,
+    /// A start uses the saved hash trees of an earlier stop, although records have changed since.
+    OldSavedTreesUsed,
+    /// A hash tree is compared before its digests are read.
+    UnreadTreeCompared,
+    /// A hash tree loses the changes that were made while its digests were read.
+    ChangesDuringReadLost,
+    /// A vnode keeps its actor although a range of its records was dropped unread.
+    ActorKeptAfterRangeDrop,
+    /// A restart forgets that a dropped bucket has left its digests behind.
+    SweepForgottenAtRestart,
+    /// The sweep after a drop also removes the digests of the bucket's new records.
+    NewDigestsSwept,
+    /// A comparison looks only at the first differing part of a leaf.
+    FirstPartOnly,
+    /// An old replica lists no leaf in which the new replica has any key.
+    FilledLeavesSkipped,
+    /// A file of a bulk copy replaces a record that has arrived while the file was written.
+    BulkOverwrites,
+    /// A file of a bulk copy is added although its records were read under another purge number.
+    BulkIgnoresPurge,
 }
 
 impl PlantedBug {
@@ -443,7 +463,7 @@ pub struct Instruments {
     /// Context tokens are minimal: they omit all optional superseded versions.
     pub has_least_tokens: bool,
     /// Lists read few records at once, and skip short runs of deleted keys. Exact buckets keep short logs, and are copied
-    /// in small pages.
+    /// in small pages. Vnodes are handled as large ones are: slowly, in many pages, and by ranges.
     pub has_short_lists: bool,
     /// Buckets with a change feed keep deletions only for `gc_grace`.
     pub purges_early: bool,
@@ -536,6 +556,33 @@ impl Instruments {
     /// How many keys a page for another site has.
     pub(crate) const fn site_page(&self, usual: usize) -> usize {
         if self.is_short() { 4 } else { usual }
+    }
+
+    /// Whether a node serves before it has read any hash tree.
+    pub(crate) const fn reads_trees_late(&self) -> bool {
+        self.is_short()
+    }
+
+    /// Imitates the time that the digests of a large vnode take.
+    pub(crate) async fn delay_tree(&self) {
+        if self.is_short() {
+            Box::pin(tokio::time::sleep(Duration::from_millis(10))).await;
+        }
+    }
+
+    /// The most keys of a leaf that a comparison lists without splitting the leaf.
+    pub(crate) const fn listed_keys(&self, usual: usize) -> usize {
+        if self.is_short() { 0 } else { usual }
+    }
+
+    /// The size of a page of records that are dropped or copied.
+    pub(crate) const fn page_bytes(&self, usual: usize) -> usize {
+        if self.is_short() { 256 } else { usual }
+    }
+
+    /// The size from which received records are stored as a file.
+    pub(crate) const fn least_file_bytes(&self, usual: usize) -> usize {
+        if self.is_short() { 1 } else { usual }
     }
 
     /// How much of an exact bucket is copied at once.

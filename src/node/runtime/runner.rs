@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::runtime::Runtime;
-use crate::view::{TaskState, TaskView};
+use crate::view::{TaskState, TaskView, span};
 
 /// How long work rests after one of its rounds has panicked.
 const AFTER_PANIC: Duration = Duration::from_secs(10);
@@ -59,13 +59,14 @@ struct Status {
     since: Instant,
     /// The current step of the running round.
     at: Option<String>,
+    /// When the running round first reported its progress, and how much was done then.
+    first_progress: Option<(Instant, usize)>,
 }
 
 impl Report {
     fn new(name: &'static str) -> Self {
-        let status =
-            Status { name, outcome: Some(RoundOutcome::Done), since: Instant::now(), at: None };
-        Self(Arc::new(Mutex::new(status)))
+        let (outcome, since) = (Some(RoundOutcome::Done), Instant::now());
+        Self(Arc::new(Mutex::new(Status { name, outcome, since, at: None, first_progress: None })))
     }
 
     /// Reports what the present round is doing.
@@ -73,9 +74,22 @@ impl Report {
         self.0.lock().at = Some(text.into());
     }
 
+    /// Reports how much of its work the present round has done, and estimates the remaining time. `work` completes the
+    /// sentence "The node is ...".
+    pub fn progress(&self, work: &str, done: usize, total: usize) {
+        let mut status = self.0.lock();
+        let (since, before) = *status.first_progress.get_or_insert((Instant::now(), done));
+        let pace = since.elapsed().as_secs_f64() / done.saturating_sub(before) as f64;
+        let left = Some(pace * total.saturating_sub(done) as f64)
+            .filter(|it| it.is_normal() && *it >= 1.0);
+        let left = left.map_or_else(String::new, |it| format!(", about {} to go", span(it as u64)));
+        status.at = Some(format!("{work}: {} %{left}", (100 * done / total.max(1)).min(99)));
+    }
+
     fn begin(&self) {
         let mut status = self.0.lock();
         (status.outcome, status.since, status.at) = (None, Instant::now(), None);
+        status.first_progress = None;
     }
 
     fn end(&self, outcome: RoundOutcome) {
@@ -107,9 +121,28 @@ impl Reports {
         report
     }
 
+    /// Lists work that runs once, for as long as the result exists.
+    pub fn add_running(&self, name: &'static str) -> RunningReport<'_> {
+        let report = self.add(name);
+        report.begin();
+        RunningReport { reports: self, report }
+    }
+
     /// The status of each task for operators, in the order in which the tasks were started.
     pub fn view(&self) -> Vec<TaskView> {
         self.0.lock().iter().map(Report::view).collect()
+    }
+}
+
+/// See [`Reports::add_running`].
+pub struct RunningReport<'a> {
+    reports: &'a Reports,
+    pub report: Report,
+}
+
+impl Drop for RunningReport<'_> {
+    fn drop(&mut self) {
+        self.reports.0.lock().retain(|other| !Arc::ptr_eq(&other.0, &self.report.0));
     }
 }
 

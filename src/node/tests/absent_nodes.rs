@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
+use super::repair::without_hints;
 use super::topology::{join, write_all};
 use super::world::{World, address, id, path};
 use crate::operation::{ChangeRequest, ClusterPatch, Service, TopologyError};
@@ -50,8 +51,7 @@ fn set_aside(world: &World, i: usize) -> Vec<String> {
 
 /// Three nodes. Only node 3 has a key of bucket `b`, and it is down.
 async fn with_a_hidden_key() -> World {
-    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
-    let mut world = World::new(3).configure(lazy).started().await;
+    let mut world = without_hints().await;
     world.settle().await;
     world.network.isolate(&address(3));
     world.put(3, &path("b", "k"), "v").level(Level::One).ok().await;
@@ -167,11 +167,7 @@ async fn a_hint_that_is_the_only_copy_is_set_aside() {
 async fn a_dead_node_counts_as_absent_until_its_transition_ends() {
     let mut world = with_a_hidden_key().await;
     write_all(&world, 1, &[path("other", "k")], "v").await;
-    world.start_candidate(4, false).await;
-    world.settle().await;
-    let slow = Duration::from_millis(100);
-    (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
-    world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
+    replace_slowly(&mut world).await;
     let refused = set_up(&world, "b", json!({"group_by": "/"}), false).await;
     assert!(
         matches!(&refused, Err(TopologyError::Running(why)) if why.contains("--accept-loss")),
@@ -190,11 +186,7 @@ async fn with_declared_only_a_new_bucket_leaves_the_replacement_of_a_dead_node_a
     write_all(&world, 1, &[path("other", "k")], "v").await;
     declared_only(&world).await;
     world.crash(3);
-    world.start_candidate(4, false).await;
-    world.settle().await;
-    let slow = Duration::from_millis(100);
-    (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
-    world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
+    replace_slowly(&mut world).await;
     set_up(&world, "b", json!({"group_by": "/"}), false).await.unwrap();
     let state = world.state(1);
     assert!(state.transition.is_some() && state.features.drops().finished() == 0);
@@ -203,8 +195,7 @@ async fn with_declared_only_a_new_bucket_leaves_the_replacement_of_a_dead_node_a
 #[tokio::test(start_paused = true)]
 async fn siblings_are_set_aside_although_the_bucket_has_got_lww_meanwhile() {
     for hears_while_serving in [true, false] {
-        let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
-        let mut world = World::new(3).configure(lazy).started().await;
+        let mut world = without_hints().await;
         world.settle().await;
         world.network.isolate(&address(3));
         for value in ["a", "b"] {
@@ -252,8 +243,7 @@ async fn an_older_copy_sets_keys_aside_after_all_nodes_were_asked_again_and_each
 
 #[tokio::test(start_paused = true)]
 async fn a_value_that_lww_hides_is_not_set_aside() {
-    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
-    let mut world = World::new(3).configure(lazy).started().await;
+    let mut world = without_hints().await;
     set_up(&world, "b", json!({"resolve": "lww"}), false).await.unwrap();
     world.settle().await;
     world.network.isolate(&address(3));
@@ -350,8 +340,8 @@ async fn consent_does_not_cover_a_bucket_with_keys_or_an_older_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn consent_does_not_cover_a_quorum_write_that_a_restored_replica_has_forgotten() {
-    let lazy = |settings: &mut starling_config::Settings| settings.hints.max_bytes = 0;
-    let (mut world, key) = (World::new(5).configure(lazy).started().await, path("b", "k"));
+    let world = World::new(5).configure(|settings| settings.hints.max_bytes = 0);
+    let (mut world, key) = (world.started().await, path("b", "k"));
     world.settle().await;
     let replicas = world.member(1).node.place_of(&key).unwrap().1;
     let mut replicas = (1..=5).filter(|i| replicas.contains(&id(*i)));
@@ -384,4 +374,13 @@ async fn a_bucket_that_was_left_closed_opens_while_other_buckets_are_created() {
         sleep(Duration::from_secs(5)).await;
     }
     world.put(1, &key, "v").ok().await;
+}
+
+/// Begins a slow transition in which node 4 takes the place of the dead node 3.
+async fn replace_slowly(world: &mut World) {
+    world.start_candidate(4, false).await;
+    world.settle().await;
+    let slow = Duration::from_millis(100);
+    (1..=2).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
+    world.change(1, ChangeRequest { dead: [id(3)].into(), ..join(4) }).await.unwrap();
 }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::lists::{all_of, page};
 use super::new_clusters::{launch_copies, named, wait_until_merged};
 use super::topology::{join, three_and_a_candidate, write_all};
-use super::world::{World, address, id, keys, path, values_of};
+use super::world::{World, address, assert_finds, id, keys, path, values_of};
 use crate::layout::Place;
 use crate::operation::{
     BucketChange, BucketPatch, ChangeRequest, ClusterPatch, ListError, OperationError, Service,
@@ -61,14 +61,6 @@ async fn stay_empty(world: &World, nodes: &[usize]) -> bool {
     sleep(Duration::from_secs(130)).await;
     let spaces = [Space::Records, Space::Hints, Space::Trees, Space::Deletes, Space::Exact];
     nodes.iter().all(|i| spaces.iter().all(|space| world.count(*i, *space) == 0))
-}
-
-/// Asserts that a scenario passes, and that it fails with each of these bugs.
-async fn assert_finds(bugs: &[PlantedBug], ends_well: impl AsyncFn(Option<PlantedBug>) -> bool) {
-    assert!(ends_well(None).await);
-    for bug in bugs {
-        assert!(!ends_well(Some(*bug)).await, "{bug:?} was not found");
-    }
 }
 
 #[tokio::test(start_paused = true)]

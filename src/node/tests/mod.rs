@@ -24,6 +24,7 @@ mod handoff;
 mod holds;
 mod indexes;
 mod key_groups;
+mod large_nodes;
 mod late_handler;
 mod lists;
 mod many_buckets;

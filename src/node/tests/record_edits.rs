@@ -58,7 +58,7 @@ async fn a_failed_batch_is_reported_and_leaves_a_correct_tree_for_any_edit() {
         assert_eq!(node.wrong_trees().await, Vec::<String>::new());
         // A write of vnode metadata.
         member.store.fail_next_commit(fault);
-        assert!(node.replica.vnodes.retire_for_good(place.vnode).await.is_err());
+        assert!(node.replica.vnodes.retire_for_good(&[place.vnode]).await.is_err());
         told += 1;
         assert_eq!(member.metrics.alarms("failed-batch"), told);
     }

@@ -18,7 +18,7 @@ use starling_storage::{Batch, CommitFault, Space, Store, Syncing};
 use starling_types::{Bucket, KeyPath, Level, PartitionCount, VnodeId};
 
 /// Three nodes that keep no hints.
-async fn without_hints() -> World {
+pub(super) async fn without_hints() -> World {
     World::new(3).configure(|settings| settings.hints.max_bytes = 0).started().await
 }
 
@@ -178,9 +178,10 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     batch.delete(Space::Records, place.key().clone());
     change.add_to(&mut batch, &place, node.layout.shape(), node.runtime.time());
     member.store.commit(batch, Syncing::Always).await.expect("a store in memory");
+    node.replica.trees.doubt(vnode);
     let remaking = tokio::spawn({
         let node = Arc::clone(&node);
-        async move { node.replica.remake_tree(vnode).await }
+        async move { node.replica.read_doubted_trees().await }
     });
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert_eq!(node.replica.trees.known_root(vnode), None, "the rebuild has not finished");
@@ -189,27 +190,6 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     remaking.await.expect("it does not panic").expect("readable");
     assert_eq!(node.wrong_trees().await, Vec::<String>::new());
     assert_eq!(node.replica.trees.known_root(vnode), Some(0));
-}
-
-/// The vnode is dropped after the rebuild of its hash tree has read the digests. The rebuilt tree is out of date,
-/// so its root must stay unknown.
-#[tokio::test(start_paused = true)]
-async fn a_tree_that_is_dropped_during_its_rebuild_is_in_doubt() {
-    let world = without_hints().await;
-    let key = path("b", "k");
-    world.put(1, &key, "v").level(Level::All).ok().await;
-    let node = Arc::clone(&world.member(1).node);
-    let (vnode, _) = node.place_of(&key).expect("it serves");
-    let guard = node.replica.locks.lock(Place::new(vnode, key).key()).await;
-    let remaking = tokio::spawn({
-        let node = Arc::clone(&node);
-        async move { node.replica.remake_tree(vnode).await }
-    });
-    tokio::time::sleep(Duration::from_millis(10)).await;
-    node.replica.trees.forget(vnode);
-    drop(guard);
-    remaking.await.expect("it does not panic").expect("readable");
-    assert_eq!(node.replica.trees.known_root(vnode), None);
 }
 
 #[tokio::test(start_paused = true)]

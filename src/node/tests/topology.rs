@@ -10,7 +10,6 @@ use crate::Phase;
 use crate::layout::Place;
 use crate::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
 use crate::replica::tree_entry::encode_digest;
-use crate::replica::trees::Trees;
 use starling_peer::messages::{Answer, Carried, Recovery, Refusal};
 use starling_protocol::cluster::{Change, ClusterState, StampedState, TransitionPhase};
 use starling_storage::schema::{parse_tree_key, record_key};
@@ -152,20 +151,6 @@ async fn a_stored_recovery_is_not_undone_by_an_earlier_state() {
     assert_eq!(node.cluster.epochs.answer_keep(&late).await.err(), Some(Refusal::NotServing));
     assert_eq!(node.cluster.epochs.answer_learn(late).await.err(), Some(Refusal::NotServing));
     assert_eq!(world.state(1).epoch, present.epoch);
-}
-
-/// Loading may have read the vnode's digests before the drop, so the loaded tree can't be trusted.
-#[tokio::test(start_paused = true)]
-async fn a_vnode_dropped_while_the_trees_load_has_no_known_root() {
-    let world = World::new(1).started().await;
-    let node = &world.member(1).node;
-    let (vnode, _) = node.place_of(&path("b", "key")).expect("it serves");
-    let trees = Trees::new(&node.runtime, &node.layout, &node.disk);
-    trees.forget(vnode);
-    trees.load(&*world.member(1).store, node.layout.shape()).await.expect("a store in memory");
-    assert_eq!(trees.known_root(vnode), None);
-    trees.forget(vnode);
-    assert_eq!(trees.known_root(vnode), Some(0), "nothing is there now");
 }
 
 /// Deleted keys are counted per vnode, so dropping a vnode needs no recount of the others.

@@ -60,6 +60,8 @@ pub(super) struct World {
     joiners: BTreeMap<usize, bool>,
     /// The bug of nodes that start from now on.
     pub(super) bug: Option<PlantedBug>,
+    /// See [`Instruments::has_short_lists`].
+    pub(super) acts_large: bool,
     /// Maps a node to the index of its address, if that differs from the node's number.
     pub(super) places: BTreeMap<usize, usize>,
     pub(super) sites: Option<Arc<dyn SiteTransport>>,
@@ -111,6 +113,7 @@ impl World {
             doubts: BTreeMap::new(),
             joiners: BTreeMap::new(),
             bug: None,
+            acts_large: false,
             places: BTreeMap::new(),
             sites: None,
         }
@@ -295,7 +298,11 @@ impl World {
             admin: super::access::admin_file(i, settings.auth),
             process: process.clone(),
             release: self.release,
-            instruments: Instruments { bug: self.bug, ..Instruments::default() },
+            instruments: Instruments {
+                bug: self.bug,
+                has_short_lists: self.acts_large,
+                ..Instruments::default()
+            },
             has_lost_data: false,
             doubts: self.doubts.remove(&i).unwrap_or_default(),
             rebuild: self.to_rebuild.remove(&i),
@@ -469,6 +476,17 @@ pub(super) async fn needs_rule(bug: PlantedBug, holds: impl AsyncFn(World) -> bo
         let world = World { bug, ..World::new(3) }.started().await;
         world.settle().await;
         assert_eq!(holds(world).await, bug.is_none(), "{bug:?}");
+    }
+}
+
+/// Asserts that a scenario passes, and that it fails with each of these bugs.
+pub(super) async fn assert_finds(
+    bugs: &[PlantedBug],
+    ends_well: impl AsyncFn(Option<PlantedBug>) -> bool,
+) {
+    assert!(ends_well(None).await);
+    for bug in bugs {
+        assert!(!ends_well(Some(*bug)).await, "{bug:?} was not found");
     }
 }
 

@@ -66,6 +66,9 @@ impl Handover {
         if self.is_slow_to_release() {
             return Some(next());
         }
+        if !former.iter().all(|(vnode, _)| self.replica.trees.is_ready(*vnode)) {
+            return Some("its hash trees".into());
+        }
         // First drop the vnodes whose roots match on all replicas. Comparing the other vnodes is slow, and the match
         // could become outdated meanwhile.
         let everywhere = self.held_by_all(&layout, &former).await;
@@ -76,7 +79,7 @@ impl Handover {
         }
         let mut open = None;
         for (number, chunk) in former.chunks(DROPPED_TOGETHER).enumerate() {
-            report.at(format!("{} of {} vnodes", number * DROPPED_TOGETHER, former.len()));
+            report.progress("handing vnodes over", number * DROPPED_TOGETHER, former.len());
             let mut brought = Vec::new();
             for (vnode, bucket) in chunk {
                 if self.runtime.phase.borrow().is_over()
@@ -212,7 +215,7 @@ impl Handover {
         // Retire the actor. The records show which dots it has minted. Without them, it could mint the same dots again
         // if the keys move back here.
         if !self.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
-            self.replica.vnodes.retire_for_good(vnode).await?;
+            self.replica.vnodes.retire_for_good(&[vnode]).await?;
         }
         let mut cursor = self.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
         while let Some(entries) = cursor.next_page(PAGE).await? {
@@ -253,7 +256,8 @@ impl Handover {
             Pace::new(&self.runtime, self.runtime.settings.streaming.max_bytes_per_second);
         let mut after = None;
         loop {
-            let (entries, next) = self.source.digests_after(vnode, after).await?;
+            let (entries, next) =
+                self.source.digests_in(vnode, vec![vnode_range(vnode)], after).await?;
             let mut by_vnode: BTreeMap<VnodeId, Vec<(KeyPath, u64)>> = BTreeMap::new();
             for (path, digest) in entries {
                 if bucket.is_none_or(|bucket| path.bucket == *bucket) {

@@ -14,10 +14,12 @@ use crate::layout::Peer;
 use starling_protocol::cluster::TransitionId;
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, ScanLimit, Space, Store, frame};
-use starling_types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
+use starling_types::{DataIncarnation, KeyPath, NodeId, ReplicationFactor, VnodeId};
 
 /// The format of a [`TakenIn`].
 const FORMAT: u8 = 2;
+/// The format of a [`TakenIn`] that is followed by its `copied_to`. From feature level 4 on.
+const FORMAT_WITH_CURSOR: u8 = 3;
 /// The old format, without a recovery number. Such entries are ignored, so their vnodes are received again.
 const FORMAT_WITHOUT_RECOVERY: u8 = 1;
 
@@ -34,6 +36,9 @@ pub struct TakenIn {
     pub has_bulk: bool,
     /// The old replicas with which the vnode has been reconciled.
     pub passed: BTreeSet<Passed>,
+    /// The source table and the last key of an unfinished bulk copy. Lower tables are done.
+    #[serde(skip)]
+    pub copied_to: Option<(ReplicationFactor, KeyPath)>,
 }
 
 /// Identifies an old replica by its table, node and data directory.
@@ -54,13 +59,25 @@ impl Passed {
 impl TakenIn {
     /// Nothing has been received yet.
     pub const fn new(by: TransitionId) -> Self {
-        Self { by, has_bulk: false, passed: BTreeSet::new() }
+        Self { by, has_bulk: false, passed: BTreeSet::new(), copied_to: None }
+    }
+
+    fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
+        if value.first() == Some(&FORMAT) {
+            return frame::decode(value, FORMAT);
+        }
+        let (taken, copied_to): (Self, _) = frame::decode(value, FORMAT_WITH_CURSOR)?;
+        Ok(Self { copied_to: Some(copied_to), ..taken })
     }
 }
 
 /// Adds a vnode's progress to a batch.
 pub fn put(batch: &mut Batch, vnode: VnodeId, taken: &TakenIn) {
-    batch.put(Space::Meta, MetaKey::TakeIn(vnode), frame::encode(FORMAT, taken));
+    let value = match &taken.copied_to {
+        Some(cursor) => frame::encode(FORMAT_WITH_CURSOR, &(taken, cursor)),
+        None => frame::encode(FORMAT, taken),
+    };
+    batch.put(Space::Meta, MetaKey::TakeIn(vnode), value);
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +108,7 @@ impl Incoming {
                     continue;
                 }
                 if let Some(MetaKey::TakeIn(vnode)) = MetaKey::from_bytes(key) {
-                    incoming.set(vnode, frame::decode(value, FORMAT)?);
+                    incoming.set(vnode, TakenIn::decode(value)?);
                 }
             }
         }

@@ -13,6 +13,8 @@ mod refill;
 pub mod roles;
 mod source;
 
+pub use self::refill::REFILL_TASK;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;

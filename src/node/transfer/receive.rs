@@ -7,27 +7,29 @@
 //!
 //! A vnode is received from its current replicas. If a bucket's n changes, the bucket's keys come from the vnodes of
 //! its old *table* (the vnodes of one replication factor). Each vnode's progress is on disk and belongs to one
-//! transition. After a crash, `reconcile` finishes the bulk copy by fetching only the missing records. Records are
-//! merged, never overwritten.
+//! transition. After a crash, the bulk copy goes on at its stored key. Below feature level 4, `reconcile` finishes it by
+//! fetching the missing records. Records are merged, never overwritten.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::layout::{Layout, Peer};
 use crate::peers::calls::PeerFailure;
+use crate::replica::bulk::Bulk;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::Report;
 use crate::transfer::epochs::{EpochRounds, EpochWork};
 use crate::transfer::incoming::TakenIn;
+use crate::transfer::roles::is_resumed;
 use crate::transfer::{Transfer, incoming};
 use starling_peer::messages::{Answer, Carried, Progress, Refusal, Request};
 use starling_protocol::cluster::Moves;
 use starling_protocol::cluster::{TransitionId, TransitionPhase};
 use starling_storage::{Batch, Syncing};
-use starling_types::{KeyPath, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, ReplicationFactor, VnodeId};
 
 /// How many vnodes are received at once. While clients are being served, only one is received at a time.
 const VNODES_TOGETHER: usize = 4;
@@ -38,6 +40,10 @@ const RESTS: u32 = 8;
 
 /// The size limit of a page of records.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// The records for one file take at most this part of `max_in_flight_bytes`, and at most [`LARGEST_FILE`].
+const FILES_IN_MEMORY: usize = 2 * VNODES_TOGETHER;
+const LARGEST_FILE: usize = 128 << 20;
 
 /// The range of page sizes while clients are being served.
 const PAGE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 64 << 10..=256 << 10;
@@ -93,7 +99,13 @@ impl Transfer {
             done += together.len();
             let mut pace = self.receiving_pace();
             let mut failure = None;
-            let taken = together.iter().map(|job| self.receive(&layout, job));
+            // A task for each vnode lets a larger machine use more processors.
+            let taken = together.iter().cloned().map(|job| {
+                let (transfer, layout) = (Arc::clone(self), Arc::clone(&layout));
+                self.runtime
+                    .tasks
+                    .in_background(async move { transfer.receive(&layout, &job).await })
+            });
             for (job, taken) in together.iter().zip(futures_util::future::join_all(taken).await) {
                 if let Err(why) = &taken {
                     tracing::debug!(vnode = %job.vnode, %why, "a vnode can't be received yet");
@@ -166,17 +178,23 @@ impl Transfer {
         if self.incoming.get(job.vnode, by).has_bulk {
             return Ok(());
         }
-        let is_first_try =
-            self.incoming.touch(job.vnode) || !self.disposal.holds_records(job.vnode).await?;
+        // Copying everything is cheaper than comparing digests, unless much of the vnode may be here already.
+        let by_pages = self.incoming.touch(job.vnode)
+            || (has_cursors(layout) && !is_resumed(layout, job.vnode))
+            || !self.disposal.holds_records(job.vnode).await?;
         for table in &job.from {
             // A vnode that this node already holds needs no bulk copy.
             if *table == job.vnode.table && job.is_retained {
                 continue;
             }
-            self.take_bulk_of(layout, job, *table, is_first_try).await?;
+            let after = match self.incoming.get(job.vnode, by).copied_to {
+                Some((later, _)) if later > *table => continue,
+                Some((same, after)) if same == *table => Some(after),
+                _ => None,
+            };
+            self.take_bulk_of(layout, job, *table, by_pages, after).await?;
         }
-        let mut taken = self.incoming.get(job.vnode, by);
-        taken.has_bulk = true;
+        let taken = TakenIn { has_bulk: true, copied_to: None, ..self.incoming.get(job.vnode, by) };
         self.keep_taken(layout, [(job.vnode, taken)].into()).await
     }
 
@@ -185,7 +203,8 @@ impl Transfer {
         layout: &Arc<Layout>,
         job: &Job,
         table: ReplicationFactor,
-        is_first_try: bool,
+        by_pages: bool,
+        mut after: Option<KeyPath>,
     ) -> anyhow::Result<()> {
         let mut holders = self.old_holders(layout, job.vnode, table);
         if holders.is_empty() {
@@ -196,11 +215,10 @@ impl Transfer {
         let first = job.vnode.partition.index() % holders.len();
         holders.rotate_left(first);
         holders.sort_by_key(|peer| !Arc::ptr_eq(peer, layout.this()));
-        let (mut failure, mut after) = (None, None);
+        let mut failure = None;
         for peer in holders.iter().filter(|peer| peer.is_up()) {
-            // On the first try, copy everything without comparing digests. The vnode holds only recent client writes at
-            // this point, so a comparison would save little. The next replica goes on where one has failed.
-            let taken = match is_first_try {
+            // The next replica goes on where one has failed.
+            let taken = match by_pages {
                 true => self.take_pages(layout, job.vnode, (table, peer), &mut after).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,
             };
@@ -226,11 +244,20 @@ impl Transfer {
         if incoming.is_empty() {
             return Ok(());
         }
+        // This fsync covers all earlier commits, including the received records.
+        self.commit_taken(layout, incoming, Syncing::Always).await
+    }
+
+    async fn commit_taken(
+        &self,
+        layout: &Layout,
+        incoming: BTreeMap<VnodeId, TakenIn>,
+        syncing: Syncing,
+    ) -> anyhow::Result<()> {
         self.layout.with_ring_of(layout)?;
         let mut batch = Batch::default();
         incoming.iter().for_each(|(vnode, taken)| incoming::put(&mut batch, *vnode, taken));
-        // This fsync covers all earlier commits, including the received records.
-        self.disk.commit(batch, Syncing::Always).await?;
+        self.disk.commit(batch, syncing).await?;
         incoming.into_iter().for_each(|(vnode, taken)| self.incoming.set(vnode, taken));
         Ok(())
     }
@@ -255,13 +282,19 @@ impl Transfer {
     ) -> anyhow::Result<()> {
         let source = VnodeId { table, ..vnode };
         let mut pace = self.receiving_pace();
+        let page_bytes = |usual| self.runtime.instruments.page_bytes(usual);
+        let mut bulk = Bulk::begin(layout, vnode);
+        let file_bytes =
+            (self.runtime.settings.max_in_flight_bytes / FILES_IN_MEMORY).min(LARGEST_FILE);
+        // `after` moves only once the records before it are stored.
+        let mut fetched = after.clone();
         loop {
             let to = Some(vnode.table);
-            let max_bytes = match self.is_beside_clients(&pace) {
+            let max_bytes = page_bytes(match self.is_beside_clients(&pace) {
                 true => pace.piece(PAGE_BYTES_BESIDE_CLIENTS),
                 false => PAGE_BYTES,
-            } as u32;
-            let request = Request::Page { vnode: source, after: after.clone(), max_bytes, to };
+            }) as u32;
+            let request = Request::Page { vnode: source, after: fetched.clone(), max_bytes, to };
             let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
@@ -271,13 +304,39 @@ impl Transfer {
                     continue;
                 }
             }
-            let (records, next) = page.carried();
+            let (mut records, next) = page.carried();
+            fetched = next;
+            if let Some(bulk) = &mut bulk {
+                let bytes = bytes_of(&records);
+                records = self.replica.gather(bulk, layout, records, &peer.id);
+                pace.rest(bytes - bytes_of(&records)).await;
+                if fetched.is_none() || bulk.memory_bytes() >= page_bytes(file_bytes) {
+                    let (stored, left) = self.replica.store_bulk(bulk, layout).await;
+                    self.incoming.moved(stored);
+                    records.extend(left);
+                }
+            }
             self.take_records(layout, vnode, records, peer, &mut pace).await?;
-            match next {
-                Some(next) => *after = Some(next),
-                None => return Ok(()),
+            let Some(last) = fetched.clone() else { return Ok(()) };
+            if bulk.as_ref().is_none_or(|bulk| bulk.memory_bytes() == 0) {
+                *after = Some(last.clone());
+                self.keep_cursor(layout, vnode, (table, last)).await?;
             }
         }
+    }
+
+    /// Stores how far a bulk copy has got. This needs no fsync: the records before it are earlier in the log.
+    async fn keep_cursor(
+        &self,
+        layout: &Layout,
+        vnode: VnodeId,
+        cursor: (ReplicationFactor, KeyPath),
+    ) -> anyhow::Result<()> {
+        let Some(by) = layout.state.transition_id().filter(|_| has_cursors(layout)) else {
+            return Ok(());
+        };
+        let taken = TakenIn { copied_to: Some(cursor), ..self.incoming.get(vnode, by) };
+        self.commit_taken(layout, [(vnode, taken)].into(), Syncing::Later).await
     }
 
     /// Whether clients are being served, or were while the last vnodes were received.
@@ -291,23 +350,21 @@ impl Transfer {
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
-        mut records: Vec<(KeyPath, Carried)>,
+        records: Vec<(KeyPath, Carried)>,
         peer: &Arc<Peer>,
         pace: &mut Pace,
     ) -> anyhow::Result<()> {
-        loop {
-            let bytes = pace.piece(PIECE_BYTES_BESIDE_CLIENTS);
-            let rest = match self.is_beside_clients(pace) {
-                true => records.split_off(end_of_piece(&records, bytes)),
-                false => Vec::new(),
+        let mut records = VecDeque::from(records);
+        while !records.is_empty() {
+            let bytes = match self.is_beside_clients(pace) {
+                true => pace.piece(PIECE_BYTES_BESIDE_CLIENTS),
+                false => PAGE_BYTES,
             };
-            let bytes = self.take_piece(layout, vnode, records, peer).await?;
+            let piece = records.drain(..end_of_piece(&records, bytes)).collect();
+            let bytes = self.take_piece(layout, vnode, piece, peer).await?;
             pace.rest(bytes).await;
-            if rest.is_empty() {
-                return Ok(());
-            }
-            records = rest;
         }
+        Ok(())
     }
 
     /// Merges records in one batch. Returns their size in bytes.
@@ -318,7 +375,7 @@ impl Transfer {
         records: Vec<(KeyPath, Carried)>,
         peer: &Arc<Peer>,
     ) -> anyhow::Result<u64> {
-        let bytes = records.iter().map(|(_, carried)| carried.record.len() as u64).sum();
+        let bytes = bytes_of(&records);
         self.incoming.moved(bytes);
         let transition = layout.state.transition.as_ref();
         // The bulk copy needs no fsync here, because no read relies on it yet. It is fsynced before it is recorded as
@@ -388,8 +445,16 @@ impl Transfer {
     }
 }
 
+fn bytes_of(records: &[(KeyPath, Carried)]) -> u64 {
+    records.iter().map(|(_, carried)| carried.record.len() as u64).sum()
+}
+
+fn has_cursors(layout: &Layout) -> bool {
+    layout.state.features.level() >= LARGE_NODES_SINCE
+}
+
 /// The number of leading records needed to reach `bytes`; at least one, unless `records` is empty.
-fn end_of_piece(records: &[(KeyPath, Carried)], bytes: usize) -> usize {
+fn end_of_piece(records: &VecDeque<(KeyPath, Carried)>, bytes: usize) -> usize {
     let mut before = 0;
     let is_within = |(_, carried): &&(KeyPath, Carried)| {
         let is_within = before < bytes;

@@ -2,7 +2,8 @@
 //! 7, rule 12).
 //!
 //! 1. Compare the hash tree roots of many vnodes in one message. Equal roots mean equal records.
-//! 2. Where roots differ, compare digests page by page. Fetch and merge the records that are missing or different.
+//! 2. Where roots differ, compare the digests of the differing leaves, page by page. Fetch and merge the records that
+//!    are missing or different.
 //! 3. Fetch all husks, because hash trees do not include them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use crate::transfer::incoming::{Passed, TakenIn};
 use crate::transfer::receive::Job;
 use starling_peer::messages::{Answer, Carried, Request};
 use starling_protocol::cluster::{TransitionId, TransitionPhase};
-use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, NodeId, ReplicationFactor, VnodeId};
 
 /// How many vnodes' roots are compared in one message.
 const ROOTS_AT_ONCE: usize = 64;
@@ -177,10 +178,16 @@ impl Transfer {
         let source = VnodeId { table, ..vnode };
         let mut pace = self.receiving_pace();
         let mut after: Option<KeyPath> = None;
+        anyhow::ensure!(self.replica.trees.is_ready(vnode), "this node's hash trees");
         let mut root = self.replica.trees.known_root(vnode);
+        let can_skip = table == vnode.table && layout.state.features.level() >= LARGE_NODES_SINCE;
         loop {
-            let (to, root) = (vnode.table, root.take());
-            let request = Request::Digests { vnode: source, to, after, root };
+            let request = match can_skip.then(|| self.replica.trees.known_leaves(vnode)).flatten() {
+                Some(leaves) => Request::DigestsOfOtherLeaves { vnode, after, leaves },
+                None => {
+                    Request::Digests { vnode: source, to: vnode.table, after, root: root.take() }
+                }
+            };
             let Answer::Digests(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };

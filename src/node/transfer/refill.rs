@@ -20,6 +20,9 @@ use starling_protocol::cluster::Role;
 use starling_storage::Syncing;
 use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 
+/// The name of the task.
+pub const REFILL_TASK: &str = "mending";
+
 /// The delay before a failed repair is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
@@ -67,7 +70,7 @@ struct RefillRounds {
 }
 
 impl Recurring for RefillRounds {
-    const NAME: &'static str = "mending";
+    const NAME: &'static str = REFILL_TASK;
     const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
@@ -129,11 +132,11 @@ impl Refill {
             );
         }
         let mut left = None;
-        for vnode in incomplete {
+        for (done, vnode) in incomplete.iter().copied().enumerate() {
             if *self.runtime.phase.borrow() != Phase::Serving {
                 break;
             }
-            report.at(format!("vnode {vnode}"));
+            report.progress("fetching the records that it may lack", done, incomplete.len());
             match self.refill_vnode(vnode, read).await {
                 Ok(records) => tracing::info!(%vnode, records, "the vnode is complete again"),
                 Err(why) => {

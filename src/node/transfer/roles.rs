@@ -10,7 +10,7 @@ use starling_protocol::cluster::Former;
 use starling_protocol::cluster::Moves;
 use starling_storage::CommitError;
 use starling_storage::ReadError;
-use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
+use starling_storage::schema::{MetaKey, begin_with_vnode, parse_vnode_key, vnode_range};
 use starling_storage::{Batch, KeyRange, Space, Syncing};
 use starling_types::{Bucket, VnodeId};
 
@@ -29,7 +29,7 @@ impl Transfer {
     /// `close_gate`.
     ///
     /// To find vnodes to drop, this checks the previous layout `before` and the in-memory state, but does not scan the
-    /// disk. Until the trees are loaded, pass the result of [`Transfer::find_unkept`] as `found`.
+    /// disk. At a start, pass the result of [`Transfer::find_unkept`] as `found`.
     pub async fn work_out_roles(
         &self,
         layout: &Layout,
@@ -62,15 +62,14 @@ impl Transfer {
         }
         let comes: Vec<Bucket> = Moves::of(&layout.state).buckets_now();
         let fresh = self.to_begin(layout, &comes);
-        let mut emptied = BTreeSet::new();
+        let mut has_emptied = false;
         for (vnode, taken) in &fresh {
             incoming::put(&mut batch, *vnode, taken);
             for bucket in comes.iter().filter(|_| own.contains(vnode)) {
                 if layout.state.next_factor_of(bucket) == vnode.table {
                     let partitions = layout.state.partitions;
-                    if self.disposal.empty_of(&mut batch, *vnode, bucket, partitions).await? {
-                        emptied.insert(*vnode);
-                    }
+                    has_emptied |=
+                        self.disposal.empty_of(&mut batch, *vnode, bucket, partitions).await?;
                 }
             }
         }
@@ -78,20 +77,16 @@ impl Transfer {
         self.replica.feeds.adopt(&mut batch, layout, before, &begun);
         // Skip the fsync if the batch only records transfer progress. The fsync of a vnode's first record covers its
         // progress too. If a crash comes earlier, the progress is simply written again.
-        let syncing = match dropped.is_empty() && emptied.is_empty() {
+        let syncing = match dropped.is_empty() && !has_emptied {
             true => Syncing::Later,
             false => Syncing::Always,
         };
         if !batch.is_empty() {
             self.disposal.commit_drops(batch, &dropped, syncing).await?;
         }
-        for vnode in emptied {
-            self.replica.trees.recount_deleted(vnode, &*self.disk.store).await?;
-        }
         self.incoming.keep(transition);
         for (vnode, taken) in fresh {
-            let is_resumed = kept.contains(&vnode) && !own.contains(&vnode);
-            match is_resumed {
+            match kept.contains(&vnode) && !own.contains(&vnode) {
                 true => self.incoming.set(vnode, taken),
                 false => self.incoming.begin_empty(vnode, taken),
             }
@@ -118,18 +113,15 @@ impl Transfer {
 
     /// The vnodes whose data stays here in a layout: this node holds them, is receiving them, or has yet to hand them
     /// over.
-    fn kept_vnodes(&self, layout: &Layout) -> BTreeSet<VnodeId> {
+    pub fn kept_vnodes(&self, layout: &Layout) -> BTreeSet<VnodeId> {
         let me = layout.this();
         let transition = layout.state.transition_id();
-        let resumed = layout.state.transition.as_ref().map_or(&[][..], |t| &t.resumed[..]);
         let is_of_me = |former: &&Former| {
             former.node == me.id && former.incarnation == me.incarnation && former.bucket.is_none()
         };
-        let has = |list: &[Former], vnode: VnodeId| {
-            list.iter().filter(is_of_me).any(|former| former.has(vnode))
+        let is_being_received = |vnode: &VnodeId| {
+            self.incoming.begun_by(*vnode) == transition || is_resumed(layout, *vnode)
         };
-        let is_being_received =
-            |vnode: &VnodeId| self.incoming.begun_by(*vnode) == transition || has(resumed, *vnode);
         let mut kept: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         kept.extend(layout.next_vnodes().into_iter().filter(is_being_received));
         let former = layout.state.former.iter().filter(is_of_me);
@@ -140,20 +132,32 @@ impl Transfer {
         kept
     }
 
-    /// Scans the disk for vnodes that this node has records of, but should not keep in this layout.
+    /// Scans the disk for vnodes that this node has records or digests of, but should not keep in this layout.
     pub async fn find_unkept(&self, layout: &Layout) -> Result<BTreeSet<VnodeId>, RolesError> {
         let kept = self.kept_vnodes(layout);
         let mut found = BTreeSet::new();
-        let mut cursor = self.disk.store.cursor(Space::Records, KeyRange::all());
-        while let Some((key, _)) = cursor.next_entry().await? {
-            let Ok((vnode, _)) = parse_record_key(&key) else { continue };
-            if !kept.contains(&vnode) {
-                found.insert(vnode);
+        for space in [Space::Records, Space::Trees] {
+            let mut cursor = self.disk.store.cursor(space, KeyRange::all());
+            while let Some((key, _)) = cursor.next_entry().await? {
+                let Some(vnode) = parse_vnode_key(begin_with_vnode(&key)) else { continue };
+                if !kept.contains(&vnode) {
+                    found.insert(vnode);
+                }
+                cursor.skip_to(behind(end_of_run(&kept, vnode)));
             }
-            cursor.skip_to(behind(end_of_run(&kept, vnode)));
         }
         Ok(found)
     }
+}
+
+/// Whether this node receives a vnode that it still has from an earlier layout.
+pub(super) fn is_resumed(layout: &Layout, vnode: VnodeId) -> bool {
+    let (me, transition) = (layout.this(), layout.state.transition.as_ref());
+    transition.into_iter().flat_map(|transition| &transition.resumed).any(|former| {
+        (&former.node, former.incarnation) == (&me.id, me.incarnation)
+            && former.bucket.is_none()
+            && former.has(vnode)
+    })
 }
 
 /// Follows consecutive partitions from `first` for as long as they are in `set`, and returns the last one. Returns

@@ -1,6 +1,7 @@
 //! The sending side of a vnode transfer. Also responds to a former holder that is about to drop a vnode, and asks which
 //! records this node still lacks (correctness, section 7, rules 11, 12 and 15).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::layout::{Layout, Place};
@@ -12,14 +13,18 @@ use starling_peer::messages::{
     Answer, DigestPage, Page, PurgeAnswer, Refusal, Reply, Request, SameRoot,
 };
 use starling_protocol::causality::{DecodeError, Summary};
+use starling_protocol::merkle::LeafIndex;
 use starling_storage::schema::{
-    parse_record_key, parse_tree_key, record_key, tree_key, vnode_range,
+    leaf_range, parse_record_key, parse_tree_key, record_key, tree_key, vnode_range,
 };
-use starling_storage::{ReadError, ScanLimit, Space};
-use starling_types::{KeyPath, ReplicationFactor, VnodeId};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_types::{KeyPath, Order, ReplicationFactor, VnodeId};
 
 /// How many digests one message has.
 const DIGESTS: ScanLimit = ScanLimit { entries: 8_192, bytes: 1 << 20 };
+
+/// The most ranges of digests that one page reads. Each range costs a sort of the memtable.
+const MOST_RANGES: usize = 64;
 
 /// The limit of one scan over deleted records, for a page of husks.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
@@ -44,9 +49,14 @@ impl Source {
                 self.answer_page(vnode, after, max_bytes, to).await
             }
             Request::Digests { vnode, to, after, root } => {
-                self.refuse_as_source(vnode)?;
-                let page = self.digests(vnode, to, root, after).await;
-                page.map(Answer::Digests).map_err(|_| Refusal::StoreFailed)
+                let is_same = || root.is_some() && root == self.replica.trees.known_root(vnode);
+                self.digests(vnode, to, after, || {
+                    if is_same() { Vec::new() } else { vec![vnode_range(vnode)] }
+                })
+                .await
+            }
+            Request::DigestsOfOtherLeaves { vnode, after, leaves } => {
+                self.digests(vnode, vnode.table, after, || self.ranges_unlike(vnode, leaves)).await
             }
             Request::Husks { vnode, to, after } => {
                 self.refuse_as_source(vnode)?;
@@ -58,6 +68,7 @@ impl Source {
             }
             Request::Lacks { vnode, entries } => {
                 self.layout.owned(vnode)?;
+                self.replica.trees.refuse_unready(vnode)?;
                 let lacking = self.lacking(vnode, entries).await;
                 lacking.map(Answer::Lacks).map_err(|_| Refusal::StoreFailed)
             }
@@ -109,25 +120,39 @@ impl Source {
         is_at_home && layout.state.next_factor_of(&path.bucket) == to
     }
 
-    /// A page of digests, of the keys whose replication factor will be `to`. Empty if the receiver's hash tree `root`
-    /// equals this vnode's root, because both then have the same records.
+    /// A page of digests, of the keys whose replication factor will be `to`. `ranges` chooses the ranges of
+    /// `Space::Trees` in which the receiver may differ.
     async fn digests(
         &self,
         vnode: VnodeId,
         to: ReplicationFactor,
-        root: Option<u64>,
         after: Option<KeyPath>,
-    ) -> Result<DigestPage, ReadError> {
+        ranges: impl FnOnce() -> Vec<KeyRange>,
+    ) -> Reply {
+        self.refuse_as_source(vnode)?;
+        self.replica.trees.refuse_unready(vnode)?;
         let (purge, promised) =
             (self.replica.vnodes.purge_number(vnode), self.replica.vnodes.promised_purge(vnode));
-        if root.is_some() && root == self.replica.trees.known_root(vnode) {
-            return Ok(DigestPage { entries: Vec::new(), next: None, purge, promised });
-        }
-        let (entries, next) = self.digests_after(vnode, after).await?;
+        let page = self.digests_in(vnode, ranges(), after).await;
+        let (mut entries, next) = page.map_err(|_| Refusal::StoreFailed)?;
         let layout = self.layout.get().expect("only a node in a layout is asked");
-        let entries =
-            entries.into_iter().filter(|(path, _)| self.goes_to(&layout, vnode, path, to));
-        Ok(DigestPage { entries: entries.collect(), next, purge, promised })
+        entries.retain(|(path, _)| self.goes_to(&layout, vnode, path, to));
+        Ok(Answer::Digests(DigestPage { entries, next, purge, promised }))
+    }
+
+    /// Ranges of `Space::Trees` that cover all leaves that are not among `theirs`.
+    fn ranges_unlike(&self, vnode: VnodeId, theirs: Vec<(LeafIndex, u64)>) -> Vec<KeyRange> {
+        let Some(mut mine) = self.replica.trees.known_leaves(vnode) else {
+            return vec![vnode_range(vnode)];
+        };
+        let theirs = BTreeMap::from_iter(theirs);
+        let skips_filled = self.runtime.instruments.has(PlantedBug::FilledLeavesSkipped);
+        mine.retain(|(leaf, hash)| theirs.get(leaf).is_none_or(|it| it != hash && !skips_filled));
+        let ranges = mine.chunks(mine.len().div_ceil(MOST_RANGES).max(1)).map(|leaves| KeyRange {
+            start: leaf_range(vnode, leaves[0].0.0).start,
+            end: leaf_range(vnode, leaves[leaves.len() - 1].0.0).end,
+        });
+        ranges.collect()
     }
 
     /// Confirms that the vnode's hash tree has `root` now, or had it at the start of this or an earlier epoch.
@@ -151,19 +176,22 @@ impl Source {
         Some(SameRoot { purge, promised, may_have_husks })
     }
 
-    /// A page of a vnode's digests in the order of its leaves, and the key after which the next page begins.
-    pub(super) async fn digests_after(
+    /// A page of the digests in some ranges of a vnode, and the key after which the next page begins.
+    pub(super) async fn digests_in(
         &self,
         vnode: VnodeId,
+        mut ranges: Vec<KeyRange>,
         after: Option<KeyPath>,
     ) -> Result<(Vec<(KeyPath, u64)>, Option<KeyPath>), ReadError> {
-        let shape = self.layout.shape();
-        let mut range = vnode_range(vnode);
         if let Some(after) = after {
-            let key = tree_key(vnode, leaf_of(shape, &after).0, &after);
-            range = range.resume_behind(&key);
+            let key = tree_key(vnode, leaf_of(self.layout.shape(), &after).0, &after);
+            ranges = ranges.iter().map(|range| range.resume_behind(&key)).collect();
         }
-        let page = self.disk.store.scan(Space::Trees, range, DIGESTS).await?;
+        ranges.retain(|range| !range.is_empty());
+        if ranges.is_empty() {
+            return Ok((Vec::new(), None));
+        }
+        let page = self.disk.store.walk(Space::Trees, ranges, Order::Ascending, DIGESTS).await?;
         let mut entries = Vec::with_capacity(page.entries.len());
         let mut last = None;
         for (key, value) in &page.entries {

@@ -72,6 +72,9 @@ impl Request {
             | Self::AcceptDelta(_)
             | Self::Candidates
             | Self::UsedNames(_)
+            | Self::Parts(_)
+            | Self::KeysOfParts(_)
+            | Self::DigestsOfOtherLeaves { .. }
             | Self::Progress
             | Self::Upgrade(_)
             | Self::Mint(_)

@@ -150,7 +150,10 @@ impl Versioned for Request {
             | Self::Announce(_)
             | Self::Candidates
             | Self::FoundWithAll(_)
-            | Self::UsedNames(_) => 15,
+            | Self::UsedNames(_)
+            | Self::Parts(_)
+            | Self::KeysOfParts(_)
+            | Self::DigestsOfOtherLeaves { .. } => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,

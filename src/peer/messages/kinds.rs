@@ -17,12 +17,15 @@ impl Request {
             Self::Roots(_) => ("roots", Lane::Background),
             Self::Branches(_) => ("branches", Lane::Background),
             Self::Leaves(_) => ("leaves", Lane::Background),
-            Self::Keys(_) => ("keys", Lane::Background),
+            Self::Parts(_) => ("parts", Lane::Background),
+            Self::Keys(_) | Self::KeysOfParts(_) => ("keys", Lane::Background),
             Self::Deliver(_) => ("deliver", Lane::Background),
             Self::Push { .. } => ("push", Lane::Background),
             Self::Purge { .. } => ("purge", Lane::Data),
             Self::AcceptLoss => ("accept-loss", Lane::Data),
-            Self::Digests { .. } => ("digests", Lane::Background),
+            Self::Digests { .. } | Self::DigestsOfOtherLeaves { .. } => {
+                ("digests", Lane::Background)
+            }
             Self::Husks { .. } => ("husks", Lane::Background),
             Self::Fetch { .. } => ("fetch", Lane::Background),
             Self::Lacks { .. } => ("lacks", Lane::Background),

@@ -2,7 +2,7 @@
 //! section 4.7; Merkle, *A Digital Signature Based on a Conventional Encryption Function*, 1987).
 //!
 //! ```text
-//! root ─ branches ─ leaves ─ (key, digest) lists ─ records
+//! root ─ branches ─ leaves ─ parts of large leaves ─ (key, digest) lists ─ records
 //! ```
 //!
 //! A leaf is the XOR of the hashes of its (key, digest) pairs, so updating a record takes one XOR. Branches and the
@@ -10,9 +10,11 @@
 //! bits: two different vnodes compare equal with a probability of about 2^-64.
 
 mod lists;
+mod parts;
 mod shape;
 mod tree;
 
 pub use lists::{Comparison, compare};
+pub use parts::{LeafPart, PARTS};
 pub use shape::{LeafIndex, Shape};
 pub use tree::{Tree, change_hash, differing, entry_hash};

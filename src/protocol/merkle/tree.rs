@@ -82,6 +82,16 @@ impl Tree {
         })
     }
 
+    /// The leaves that have keys, in ascending order.
+    pub fn filled_leaves(&self) -> impl Iterator<Item = (LeafIndex, u64)> {
+        let branches = (0..).zip(&self.branches);
+        let leaves = branches.flat_map(move |(at, branch)| {
+            let leaves = (0..).zip(branch.leaves.iter().flatten());
+            leaves.map(move |(within, hash)| (self.leaf_index(at, within), *hash))
+        });
+        leaves.filter(|(_, hash)| *hash != 0)
+    }
+
     /// One leaf.
     ///
     /// # Panics

@@ -357,3 +357,18 @@ async fn foreign_files_in_the_directory_are_ignored_and_kept() {
         others.into()
     );
 }
+
+#[tokio::test]
+async fn a_kill_keeps_added_files_and_leaves_no_prepared_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), Durability::Os);
+    let prepare =
+        |key: &'static str| store.prepare_sorted(Space::Records, vec![(key.into(), "v".into())]);
+    store.add_prepared(prepare("added").await.unwrap()).await.unwrap();
+    let _waiting = prepare("prepared").await.unwrap();
+    let copy = copy_of(dir.path());
+    let is_prepared = |path: &PathBuf| path.extension().is_some_and(|it| it == "incoming");
+    assert!(sizes(copy.path()).keys().any(is_prepared));
+    assert_eq!(keys(&open(copy.path(), Durability::Os)).await, ["added"]);
+    assert!(!sizes(copy.path()).keys().any(is_prepared));
+}

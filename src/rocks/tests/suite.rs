@@ -184,6 +184,19 @@ async fn many_keys_are_read_in_their_order_until_there_is_enough(store: Arc<dyn 
     assert!(closed.iter().all(|found| *found == Err(ReadError::Closed)) && !closed.is_empty());
 }
 
+async fn prepared_entries_appear_only_when_they_are_added(store: Arc<dyn Store>) {
+    put(&*store, &[("b", "own")]).await;
+    let entries = || ["a", "c"].map(|key| (Bytes::from(key), Bytes::from("new"))).to_vec();
+    drop(store.prepare_sorted(Space::Records, entries()).await.unwrap());
+    let prepared = store.prepare_sorted(Space::Records, entries()).await.unwrap();
+    assert_eq!(get(&*store, "a").await, None);
+    store.add_prepared(prepared).await.unwrap();
+    assert_eq!(get(&*store, "a").await.as_deref(), Some("new"));
+    put(&*store, &[("c", "later")]).await;
+    assert_eq!(keys(&*store).await, ["a", "b", "c"]);
+    assert_eq!(get(&*store, "c").await.as_deref(), Some("later"));
+}
+
 async fn warming_changes_nothing(store: Arc<dyn Store>) {
     put(&*store, &[("a", "1")]).await;
     store.warm(Space::Records, vec!["b".into(), "a".into(), "a".into()]).await;
@@ -332,6 +345,7 @@ suite! {
     whole_ranges_are_read_until_there_is_enough
     many_keys_are_read_in_their_order_until_there_is_enough
     warming_changes_nothing
+    prepared_entries_appear_only_when_they_are_added
     a_commit_with_a_deferred_fsync_is_visible_at_once
     concurrent_commits_all_resolve_and_are_visible_when_they_do
     commits_apply_in_the_order_of_the_calls

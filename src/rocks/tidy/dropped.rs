@@ -89,7 +89,8 @@ fn delete_files(database: &Database, stop: &Stop) -> Result<(), rocksdb::Error> 
     }
     for space in SPACES {
         // Concurrent writes into a gap are safe: they stay in level 0 while compactions are disabled, and files of
-        // level 0 are never deleted here.
+        // level 0 are never deleted here. A prepared file may go to any level, so it has to wait.
+        let _no_new_files = database.adding_files().lock();
         for (first, last) in parts_to_delete(database, space)? {
             database.db().delete_file_in_range_cf(database.family(space), first, last)?;
         }

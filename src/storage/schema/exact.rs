@@ -32,6 +32,7 @@ const PREFIX_BYTES: usize = 12;
 /// | `Exact` | `i` | the declarations of the indexes, and their progress |
 /// | `Exact` | `i`, index (8), `k`, key | the key's positions in the index |
 /// | `Exact` | `i`, index (8), `p`, position | the key at this position |
+/// | `Exact` | `p` | how far an unfinished copy has got; from feature level 4 on |
 /// | `Log` | `h` | term, vote, and where the log begins |
 /// | `Log` | `l`, index (8) | an entry |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +71,11 @@ impl CopyKeys {
     /// All keys of all copies of a group.
     pub fn of_group(group: GroupId) -> KeyRange {
         KeyRange::new(Self { group, copy: 0 }.key(&[]), Self { group, copy: u32::MAX }.key(&[]))
+    }
+
+    /// The key of an unfinished copy's progress in `Space::Exact`.
+    pub fn progress(self) -> Bytes {
+        self.key(&[b"p"])
     }
 
     /// The key of the state's head in `Space::Exact`, and of the log's head in `Space::Log`.

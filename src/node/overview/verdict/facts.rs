@@ -60,6 +60,8 @@ pub struct Facts {
     pub suspects: Vec<NodeId>,
     /// Live nodes for which other nodes keep hints.
     pub catching_up: Vec<NodeId>,
+    /// Nodes with long background work, and its progress.
+    pub long_work: Vec<(NodeId, String)>,
     /// Nodes that accept unauthenticated requests from other machines.
     pub open: Vec<NodeId>,
     /// A node, and another one that rejects its context tokens.

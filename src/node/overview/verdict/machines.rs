@@ -110,3 +110,18 @@ pub fn limits_differ(facts: &Facts) -> Option<Finding> {
 fn nodes_of<T>(all: &[(NodeId, T)]) -> Vec<NodeId> {
     all.iter().map(|(node, _)| node.clone()).collect()
 }
+
+pub fn long_work(facts: &Facts) -> Option<Finding> {
+    let ((id, work), others) = facts.long_work.split_first()?;
+    let mut others: Vec<&NodeId> = others.iter().map(|(it, _)| it).filter(|it| *it != id).collect();
+    others.dedup();
+    let also = match others.len() {
+        0 => String::new(),
+        count => format!(" {} {} busy too.", list(&others, "and"), are(count)),
+    };
+    let why = "Requests are still served. Comparisons of replicas may wait for this work.";
+    let finding =
+        Finding::new(Severity::Info, "long-work", facts.data(), format!("{id} is {work}.{also}"));
+    let command = Some("starling cluster status --tasks".into());
+    Some(finding.because(why).advise("Details", "Each node lists its own work.", command))
+}

@@ -91,6 +91,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     sites::not_pulled,
     sites::wrong_clock,
     indexes::building,
+    machines::long_work,
     topology::candidate,
     topology::suspect,
     topology::catching_up,

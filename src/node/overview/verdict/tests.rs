@@ -358,6 +358,10 @@ fn transient_situations_have_low_severity() {
     check(&Facts { suspects: ids([4]), ..well(5) }, Severity::Info, "suspect", sentence);
     let sentence = "All data is safe. node-4 is catching up, nothing to do.";
     check(&Facts { catching_up: ids([4]), ..well(5) }, Severity::Info, "catching-up", sentence);
+    let work = "reading its hash trees: 31 %, about 40 s to go";
+    let long_work = ids([2, 4, 4]).into_iter().map(|id| (id, work.to_owned())).collect();
+    let sentence = format!("All data is safe. node-2 is {work}. node-4 is busy too.");
+    check(&Facts { long_work, ..well(5) }, Severity::Info, "long-work", &sentence);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+pub(super) use crate::view::span;
+
 /// The maximum number of names in a list. A longer list shows its first names, and counts the rest.
 const MAX_NAMES: usize = 4;
 
@@ -28,16 +30,6 @@ pub const fn are(count: usize) -> &'static str {
 /// A number with its noun.
 pub fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// A time, in the one unit that fits best.
-pub fn span(seconds: u64) -> String {
-    match seconds {
-        0..=119 => format!("{seconds} s"),
-        120..=7_199 => format!("{} min", seconds / 60),
-        7_200..=172_799 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 /// Like `span`, for a duration that may be under two seconds.

@@ -37,8 +37,6 @@ pub struct IndexUpkeep {
     seen: Option<StateStamp>,
     /// When work is left: how long to wait before the next round.
     again_after: Option<Duration>,
-    /// The number of failed batches at this task's last fsync.
-    settled_failures: u64,
     /// The number of sweep requests that have been served.
     sweeps_done: u64,
     /// The running sweep: the number of requests when it began, and its next row.
@@ -93,14 +91,7 @@ impl Recurring for IndexUpkeep {
 impl IndexUpkeep {
     pub fn new(replica: &Arc<Replica>) -> Self {
         let replica = Arc::clone(replica);
-        Self {
-            replica,
-            seen: None,
-            again_after: None,
-            settled_failures: 0,
-            sweeps_done: 0,
-            sweep: None,
-        }
+        Self { replica, seen: None, again_after: None, sweeps_done: 0, sweep: None }
     }
 
     fn count_builds(&self) {
@@ -122,12 +113,7 @@ impl IndexUpkeep {
         if is_damaged {
             replica.empty_indexes().await?;
         }
-        // After an fsync, a failed batch is either visible or lost for good.
-        let failures = replica.disk.failed_batches();
-        if failures != self.settled_failures {
-            replica.disk.commit(Batch::default(), Syncing::Always).await?;
-            self.settled_failures = failures;
-        }
+        let failures = replica.disk.settle_failures().await?;
         let work = IndexWork {
             replica,
             layout,

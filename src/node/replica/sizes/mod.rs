@@ -126,6 +126,16 @@ impl Sizes {
         }
     }
 
+    /// Has a bucket measured again, after its records were removed unread.
+    pub(super) fn forget_bucket(&self, bucket: &Bucket) {
+        let mut table = self.table.lock();
+        if table.buckets.contains_key(bucket) {
+            table.unmeasured.insert(bucket.clone());
+            table.scan = None;
+            self.forgotten.notify_one();
+        }
+    }
+
     /// Has a vnode measured again. Call this when its records change by an unknown amount.
     pub(super) fn forget(&self, vnode: VnodeId) {
         if !self.is_used.load(Ordering::SeqCst) {

@@ -1,0 +1,155 @@
+//! The index entries of records on disk: digests, and the entries of deleted and dated records.
+
+use bytes::Bytes;
+
+use super::{PAGE, Trees};
+use crate::disk::directory::DirectoryError;
+use crate::layout::Place;
+use crate::replica::locks::KeyGuard;
+use crate::replica::tree_entry::{Deleted, TreeEntry, TreeEntryChange, decode_digest};
+use starling_protocol::causality::Summary;
+use starling_protocol::merkle::LeafIndex;
+use starling_storage::schema::{
+    dated_key, dated_of, leaf_range, parse_noted_key, parse_record_key, parse_tree_key,
+};
+use starling_storage::{Batch, KeyRange, ReadError, Space, Syncing};
+use starling_types::{KeyPath, VnodeId};
+
+impl Trees {
+    /// Lists the keys and digests of each leaf. Stops after the leaf that brings the total to `enough` keys.
+    pub async fn entries_of(
+        &self,
+        leaves: &[(VnodeId, LeafIndex)],
+        enough: usize,
+    ) -> Result<Vec<Vec<(KeyPath, u64)>>, ReadError> {
+        let ranges = leaves.iter().map(|(vnode, leaf)| leaf_range(*vnode, leaf.0)).collect();
+        let read = self.disk.store.scan_each(Space::Trees, ranges, enough).await?;
+        let digested = |vnode: VnodeId, (key, value): &(Bytes, Bytes)| {
+            let Ok((_, _, path)) = parse_tree_key(key) else { return None };
+            let digest = decode_digest(key, value);
+            if digest.is_none() {
+                self.doubt(vnode);
+            }
+            Some((path, digest?))
+        };
+        let listed = leaves.iter().zip(&read).map(|((vnode, _), entries)| {
+            entries.iter().filter_map(|entry| digested(*vnode, entry)).collect()
+        });
+        Ok(listed.collect())
+    }
+
+    /// The stored digests of some records; `None` for a missing or damaged one. Reads them all in one call, because
+    /// `Space::Trees` is tuned for writes and separate lookups are slow.
+    pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
+        let shape = self.layout.shape();
+        let ranges = places.iter().map(|place| KeyRange::only(place.tree_key(shape))).collect();
+        let read = self.disk.store.scan_each(Space::Trees, ranges, usize::MAX).await?;
+        let digest_of = |entries: &Vec<(Bytes, Bytes)>| {
+            entries.first().and_then(|(key, value)| decode_digest(key, value))
+        };
+        Ok(read.iter().map(digest_of).collect())
+    }
+
+    /// Computes all digests, if the directory has none: an older release wrote it.
+    pub async fn ensure_digests(&self) -> Result<(), DirectoryError> {
+        let directory = self.disk.directory();
+        if !directory.has_trees().await? {
+            self.make_digests(KeyRange::all()).await?;
+            directory.note_trees().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the index entries of the records in a range. No record may change meanwhile.
+    pub async fn make_digests(&self, records: KeyRange) -> Result<(), DirectoryError> {
+        let shape = self.layout.shape();
+        let mut cursor = self.disk.store.cursor(Space::Records, records);
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            let mut batch = Batch::default();
+            for (key, stored) in &entries {
+                let (Ok((vnode, path)), Ok(summary)) =
+                    (parse_record_key(key), Summary::from_stored_bytes(stored))
+                else {
+                    continue;
+                };
+                let change =
+                    TreeEntryChange { before: TreeEntry::Absent, after: TreeEntry::of(&summary) };
+                change.add_to(&mut batch, &Place::new(vnode, path), shape, self.runtime.time());
+            }
+            if !batch.is_empty() {
+                self.disk.commit(batch, Syncing::AsConfigured).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the date in a deletion's index entry if the date is implausible.
+    pub async fn replace_date(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
+        let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
+        let Some(Ok(deleted)) = stored.map(|value| Deleted::decode(&value)) else { return };
+        let since_ms = self.runtime.time().counts_from(deleted.since_ms);
+        if since_ms == deleted.since_ms {
+            return;
+        }
+        let mut batch = Batch::default();
+        batch.put(Space::Deletes, entry, Deleted { since_ms, ..deleted }.encode());
+        // If a power cut loses this, it is done again.
+        if let Err(error) = self.disk.commit(batch, Syncing::Later).await {
+            tracing::warn!(key = ?place.path, %error, "could not correct the date of a deletion");
+        }
+    }
+
+    /// The tree entry of a key according to the indexes. `record` is the entry computed from the record, or `None` if
+    /// the record is damaged.
+    pub async fn tree_entry_in_indexes(
+        &self,
+        place: &Place,
+        record: Option<TreeEntry>,
+    ) -> Result<TreeEntry, ReadError> {
+        let key = place.tree_key(self.layout.shape());
+        let deleted = self.disk.store.get(Space::Deletes, place.key().clone()).await?;
+        let deleted = deleted.and_then(|value| Deleted::decode(&value).ok());
+        let stored = self.disk.store.get(Space::Trees, key.clone()).await?;
+        let digest = stored.as_ref().and_then(|value| decode_digest(&key, value));
+        if stored.is_some() && digest.is_none() {
+            // The stored digest is damaged, so it can't be taken out of the in-memory tree. Have the tree rebuilt.
+            self.doubt(place.vnode);
+        }
+        Ok(match (digest, deleted) {
+            (Some(digest), None) => match self.date_in_indexes(place, digest, record).await? {
+                Some(from_ms) => TreeEntry::Dated(digest, from_ms),
+                None => TreeEntry::Live(digest),
+            },
+            (Some(digest), Some(_)) => TreeEntry::Tombstones(digest),
+            (None, Some(deleted)) => TreeEntry::Husk(deleted.digest),
+            (None, None) => TreeEntry::Absent,
+        })
+    }
+
+    /// The date under which a key's record is indexed, if any.
+    async fn date_in_indexes(
+        &self,
+        place: &Place,
+        digest: u64,
+        record: Option<TreeEntry>,
+    ) -> Result<Option<u64>, ReadError> {
+        let record = record.filter(|record| record.in_tree() == Some(digest));
+        if let Some(TreeEntry::Dated(_, from_ms)) = record {
+            let key = dated_key(from_ms, place.key());
+            let noted = self.disk.store.get(Space::Deletes, key).await?;
+            return Ok(noted.map(|_| from_ms));
+        }
+        if record.is_some() {
+            return Ok(None);
+        }
+        // Damage: the indexes describe a different record. Its date is unknown, so scan for it.
+        let mut cursor = self.disk.store.cursor(Space::Deletes, dated_of(place.vnode));
+        while let Some(entries) = cursor.next_page(PAGE).await? {
+            let mut noted = entries.iter().filter_map(|(key, _)| parse_noted_key(key).ok());
+            if let Some(noted) = noted.find(|noted| noted.path == place.path) {
+                return Ok(Some(noted.from_ms));
+            }
+        }
+        Ok(None)
+    }
+}
