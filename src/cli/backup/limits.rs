@@ -32,10 +32,20 @@ impl SavedLimits {
     /// Removes the bucket's limits for the duration of the restore. If the token lacks that right but the limits
     /// already equal the backup's, leaves them in force instead of failing.
     pub(super) async fn lift(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+        if self.remove(client, bucket).await? && !self.values.is_null() {
+            tell!(
+                "starling: {bucket} has no limits until its keys are restored. If this command stops, run it again"
+            );
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::lift`], but silently. Returns whether it has removed any limits.
+    pub(super) async fn remove(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
         let path = format!("/v1/buckets/{bucket}");
         let present: Value = client.get_patiently(&path).await?;
         if present["limits"].is_null() {
-            return Ok(());
+            return Ok(false);
         }
         let mut body = json!({"limits": null});
         if self.is_declared_only {
@@ -44,16 +54,11 @@ impl SavedLimits {
         let request = || client.request("PATCH", &path).json(&body);
         let response = send_between_transitions(client, bucket, request).await?;
         if response.status == StatusCode::FORBIDDEN && present["limits"] == self.values {
-            return Ok(());
+            return Ok(false);
         }
         json_of(&response)
             .context("its limits can't be removed (--keep-properties restores only its keys)")?;
-        if !self.values.is_null() {
-            tell!(
-                "starling: {bucket} has no limits until its keys are restored. If this command stops, run it again"
-            );
-        }
-        Ok(())
+        Ok(true)
     }
 
     /// Runs `work`, and removes the limits again whenever another share of the restore has ended and set them.
@@ -71,8 +76,8 @@ impl SavedLimits {
         // A running request is not cancelled: it could remove the limits after this share has set them.
         let lifting = async {
             while !self.values.is_null() && timeout(LIFT_EVERY, &mut has_ended).await.is_err() {
-                // The limits only slow the keys down, and the next look tries again.
-                drop(self.lift(client, bucket).await);
+                // The next look tries again.
+                drop(self.remove(client, bucket).await);
             }
         };
         tokio::join!(working, lifting).0

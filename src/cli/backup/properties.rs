@@ -2,6 +2,7 @@
 //! and limits are restored by their own modules.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use http::StatusCode;
@@ -162,7 +163,15 @@ impl PropertyChange {
         let (method, body) = match &self.step {
             None => return Ok(()),
             Some(PropertyStep::Set(saved)) => {
-                return set(client, bucket, saved, accepts_loss).await;
+                let setting = || set(client, bucket, saved, accepts_loss);
+                return match setting().await {
+                    // Another share of the restore may have just set the same properties, and written its first keys.
+                    Err(error) if error.is::<OtherKind>() => {
+                        tokio::time::sleep(SPREADS_WITHIN).await;
+                        setting().await
+                    }
+                    outcome => outcome,
+                };
             }
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
             Some(PropertyStep::Reset { declares: true }) => {
@@ -185,6 +194,16 @@ impl PropertyChange {
         change(client, bucket, request).await
     }
 }
+
+/// The time in which all nodes usually learn of new properties.
+const SPREADS_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused name with \
+     --as. Or, unless sites share it, stop its clients, run `starling bucket drop {0} --yes`, and restore again"
+)]
+struct OtherKind(Bucket);
 
 async fn set(
     client: &Client,
@@ -225,11 +244,7 @@ async fn change(
     request: impl Fn() -> Request,
 ) -> anyhow::Result<()> {
     let answer = send_between_transitions(client, bucket, request).await?;
-    ensure!(
-        answer.header("starling-error") != Some("bucket-not-empty"),
-        "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused \
-         name with --as. Or, unless sites share it, stop its clients, run `starling bucket drop {bucket} --yes`, and restore again"
-    );
+    ensure!(answer.header("starling-error") != Some("bucket-not-empty"), OtherKind(bucket.clone()));
     let wanted = json_of(&answer)
         .context("its properties can't be set (--keep-properties restores only its keys)")?;
     if answer.status == StatusCode::ACCEPTED {

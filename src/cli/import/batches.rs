@@ -8,10 +8,14 @@ use super::place::Place;
 use super::reading::FoundEntry;
 use super::write::Write;
 use crate::node_clock::NodeClock;
+use starling_api::batch::{MOST_META_NAMES, MOST_OPERATIONS};
 use starling_types::Key;
 
-/// The maximum number of entries in a batch.
-const MAX_ENTRIES: u64 = 100;
+/// A batch has this many entries, unless they are large.
+const ENTRIES: u64 = 100;
+
+/// Small entries fill a batch up to this size, because a node takes them faster then.
+const FILLED_BYTES: usize = 512 << 10;
 
 /// The maximum size of a request. A larger entry is sent alone.
 const MAX_BYTES: usize = 4 << 20;
@@ -27,6 +31,8 @@ pub(super) struct Batch {
     pub(super) last: Option<Place>,
     /// About how many bytes its request has.
     pub(super) sent_bytes: usize,
+    /// At least as many as the names of metadata in its request.
+    pub(super) meta_names: usize,
     /// How many batches must finish before this one starts, because they may write the same keys.
     pub(super) after: u64,
     /// The writes of each key, in their order.
@@ -41,8 +47,18 @@ impl Batch {
 
     fn has_room(&self, found: &FoundEntry) -> bool {
         let sent_bytes = self.sent_bytes + found.sent_bytes;
-        self.entries == 0 || (self.entries < MAX_ENTRIES && sent_bytes <= MAX_BYTES)
+        match self.entries {
+            0 => true,
+            _ if self.meta_names + meta_names(found) > MOST_META_NAMES => false,
+            1..ENTRIES => sent_bytes <= MAX_BYTES,
+            more => more < MOST_OPERATIONS as u64 && sent_bytes <= FILLED_BYTES,
+        }
     }
+}
+
+/// The most names of metadata that a write of the entry has. One may be added for its date.
+fn meta_names(found: &FoundEntry) -> usize {
+    found.entry.all_versions().iter().map(|version| version.meta.len()).max().unwrap_or(0) + 1
 }
 
 pub(super) struct Batches {
@@ -59,6 +75,8 @@ pub(super) struct Batches {
     /// For each key, the index of the latest unfinished batch that writes it.
     latest: HashMap<Key, u64>,
     clock: NodeClock,
+    /// See [`super::Destination::fills_batches`].
+    pub(super) is_filling: bool,
 }
 
 impl Batches {
@@ -79,10 +97,11 @@ impl Batches {
             ended,
             latest: HashMap::new(),
             clock,
+            is_filling: false,
         }
     }
 
-    /// Builds the next batch from the available entries. Waits only for the first entry.
+    /// Builds the next batch from the available entries. Waits only for the first entry, unless it fills batches.
     pub(super) async fn next(&mut self) -> Option<anyhow::Result<Batch>> {
         let mut next = match self.left_over.take() {
             None => self.found.recv().await,
@@ -105,7 +124,10 @@ impl Batches {
                     break;
                 }
             }
-            next = self.found.try_recv().ok();
+            next = match self.is_filling {
+                true => self.found.recv().await,
+                false => self.found.try_recv().ok(),
+            };
         }
         self.made += 1;
         Some(Ok(batch))
@@ -115,6 +137,7 @@ impl Batches {
         batch.entries += 1;
         batch.last = Some(found.place);
         batch.sent_bytes += found.sent_bytes;
+        batch.meta_names += meta_names(&found);
         self.read += 1;
         if self.read <= self.done {
             return Ok(());
@@ -167,6 +190,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_small_entries_fill_a_batch_beyond_a_hundred() {
+        let keys: Vec<String> = (0..1_200).map(|key| key.to_string()).collect();
+        for (sent_bytes, most) in [(100, 1_000), (1 << 10, 512), (20 << 10, 100)] {
+            let entries: Vec<_> = keys.iter().map(|key| (key.as_str(), sent_bytes)).collect();
+            assert_eq!(gather(&entries, 0).await[0].0, most);
+        }
+    }
+
+    #[test]
+    fn a_batch_keeps_to_the_limit_on_names_of_metadata() {
+        let meta = (0..1_000).map(|name| (name.to_string(), String::new())).collect();
+        let found = FoundEntry::of_backup(Entry { meta, ..Entry::default() }, 1);
+        let has_room =
+            |meta_names| Batch { entries: 1, meta_names, ..Batch::default() }.has_room(&found);
+        assert_eq!([98_999, 99_000].map(has_room), [true, false]);
+    }
+
+    #[tokio::test]
     async fn a_batch_waits_for_the_last_one_that_writes_one_of_its_keys() {
         let large = MAX_BYTES;
         let entries = [("a", large), ("b", large), ("a", large), ("c", large), ("a", 1), ("b", 1)];
@@ -177,7 +218,7 @@ mod tests {
     #[tokio::test]
     async fn batches_have_a_bounded_size_and_each_key_once() {
         let keys: Vec<String> = (0..250).map(|number| (number / 2).to_string()).collect();
-        let entries: Vec<(&str, usize)> = keys.iter().map(|key| (&**key, 1)).collect();
+        let entries: Vec<(&str, usize)> = keys.iter().map(|key| (&**key, 10 << 10)).collect();
         assert_eq!(gather(&entries, 0).await, [(100, 50, 0), (100, 50, 0), (50, 25, 0)]);
         assert_eq!(gather(&entries, 110).await, [(100, 0, 0), (100, 45, 0), (50, 25, 0)]);
     }

@@ -22,6 +22,8 @@ pub(crate) struct Destination {
     pub level: Option<Level>,
     /// How many batches are sent at once.
     pub jobs: u16,
+    /// A batch waits until it is full. That would hold back the entries of a slow pipe.
+    pub fills_batches: bool,
     pub replacing: Replacing,
     /// The bucket uses `lww`.
     pub is_lww: bool,
@@ -62,7 +64,8 @@ impl Destination {
     ) -> Result<(), Stopped> {
         let before_batch = |error| Stopped { error, is_within_batch: false };
         let (ended, has_ended) = watch::channel(0);
-        let batches = Batches::new(found, done, has_ended.clone(), self.clock);
+        let mut batches = Batches::new(found, done, has_ended.clone(), self.clock);
+        batches.is_filling = self.fills_batches;
         let writer = Writer::new(
             self.client.clone(),
             self.bucket.clone(),

@@ -88,7 +88,7 @@ pub(super) struct ImportArgs {
     /// Write only missing keys. List the keys that differ or were recently deleted, and leave them alone
     #[arg(long, conflicts_with = "keep_newer")]
     only_missing: bool,
-    /// How many requests are sent at once, each with up to 100 keys
+    /// How many requests are sent at once, each with up to 1,000 keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = at_once())]
     jobs: u16,
     /// How many replicas must have each key
@@ -157,6 +157,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let (mut last_written, mut in_doubt) = (None, 0);
     let destination = Destination {
+        fills_batches: false,
         client: client.clone(),
         bucket: bucket.clone(),
         level,
@@ -175,9 +176,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         last_written = batch.last;
         progress.keep_now_and_then(count);
         bar.inc(batch.entries);
-        let per_second =
-            (count - done.min(count)) as f64 / began.elapsed().as_secs_f64().max(0.001);
-        bar.set_message(format!("{count} entries, {per_second:.0}/s"));
+        bar.set_message(pace(count, done, began));
     });
     if let Err(stopped) = written.await {
         bar.finish_and_clear();
@@ -200,6 +199,12 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     tally.check_end()?;
     check_doubt(in_doubt)?;
     Ok(Outcome::Done)
+}
+
+/// The message beside the bar. An earlier import has written `done` of the entries.
+fn pace(count: u64, done: u64, began: Instant) -> String {
+    let per_second = count.saturating_sub(done) as f64 / began.elapsed().as_secs_f64().max(0.001);
+    format!("{count} entries, {per_second:.0}/s")
 }
 
 /// Fails if it is unknown for some keys whether they were written.

@@ -40,9 +40,20 @@ pub(crate) struct FoundEntry {
 impl FoundEntry {
     /// Wraps a key from a backup. `number` is its position in the bucket.
     pub(crate) fn of_backup(entry: Entry, number: u64) -> Self {
-        // Enough for the key and the metadata, even if JSON has to escape each of their bytes.
-        const HEAD_BYTES: usize = 40 << 10;
-        let bytes = |version: &Entry| HEAD_BYTES + version.value.as_ref().map_or(0, String::len);
+        // The fields of an operation with their names, its idempotency key and its date.
+        const FIXED_BYTES: usize = 320;
+        // JSON takes up to six bytes for a control character.
+        let quoted = |text: &String| {
+            let is_escaped = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\');
+            text.len() + 5 * text.bytes().filter(is_escaped).count() + 3
+        };
+        let key_bytes: usize = entry.key.iter().chain(&entry.key64).map(quoted).sum();
+        let bytes = |version: &Entry| {
+            let meta = version.meta.iter().flat_map(|(name, text)| [name, text]);
+            let texts = meta.chain(&version.content_type).chain(&version.content_encoding);
+            let value_bytes = version.value.as_ref().map_or(0, String::len);
+            FIXED_BYTES + key_bytes + texts.map(quoted).sum::<usize>() + value_bytes
+        };
         let sent_bytes = entry.all_versions().iter().map(bytes).max().unwrap_or_default();
         Self { entry, place: Place::Key(number), sent_bytes, is_trimmed: false }
     }

@@ -332,7 +332,7 @@ async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
     let backup = at_old.json(&format!("backup create {target}")).await;
     let restore = format!("backup restore {target} {}", backup["name"].as_str().unwrap());
 
-    let (_new, shell, _) = start().await;
+    let (new, shell, _) = start().await;
     assert!(shell.ends(2, &format!("{restore} --only 4/3")).await.1.contains("1/3, 2/3 and 3/3"));
     let share = async |number| shell.json(&format!("{restore} --only {number}/3")).await;
     let results = futures_util::future::join_all([1, 2, 3].map(share)).await;
@@ -347,4 +347,9 @@ async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
         let get = format!("bucket get {bucket}");
         assert_eq!(shell.json(&get).await[property], at_old.json(&get).await[property]);
     }
+
+    // The advice to drop a bucket would cost the keys of the other shares.
+    fill(&new, "plain", 1, "all").await;
+    let into_plain = format!("{restore} --bucket orders --as plain --only 1/3 --yes");
+    assert!(shell.ends(1, &into_plain).await.1.contains("run ALL shares again"));
 }

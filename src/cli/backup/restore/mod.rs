@@ -22,6 +22,7 @@ use self::outcome::{Restored, RestoredKeys, report};
 use self::share::Share;
 use super::contents::{BackupContents, BackupDocuments, PartArgs};
 use super::coverage;
+use super::limits::SavedLimits;
 use super::list::introduce;
 use super::properties;
 use super::target::TargetArgs;
@@ -73,7 +74,7 @@ pub(crate) struct RestoreArgs {
     /// Restore only this share of the keys, such as 2/3. Run the command once for each share, on any machines
     #[arg(long, value_name = "K/N", requires = "backup")]
     only: Option<Share>,
-    /// How many requests are sent at once, each with up to 100 keys
+    /// How many requests are sent at once, each with up to 1,000 keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = super::jobs())]
     jobs: u16,
     /// How many replicas must have each key
@@ -258,10 +259,9 @@ impl Restoring<'_> {
         if let Some(limits) = &job.properties.limits {
             limits.lift(client, destination).await?;
         }
-        let writing = self.write_keys(job, counts, workspace, bar);
-        let written = match job.properties.limits.as_ref().filter(|_| self.args.only.is_some()) {
-            Some(limits) => limits.kept_lifted(client, destination, writing).await,
-            None => writing.await,
+        let written = match job.properties.limits.as_ref().zip(self.args.only) {
+            Some(shared) => self.write_share(job, shared, counts, workspace, bar).await,
+            None => self.write_keys(job, counts, workspace, bar).await,
         };
         // A failed restore must not leave the bucket without limits, if a node still responds.
         let is_away = written.as_ref().is_err_and(|error| error.is::<Unanswered>());
@@ -271,6 +271,31 @@ impl Restoring<'_> {
         };
         written?;
         limited.and(indexes.declare(client, destination).await)
+    }
+
+    /// Writes the keys of a share, although each other share sets the bucket's limits when it ends.
+    async fn write_share(
+        &self,
+        job: &BucketJob,
+        (limits, share): (&SavedLimits, Share),
+        counts: &mut RestoredKeys,
+        workspace: &mut Workspace,
+        bar: &ProgressBar,
+    ) -> anyhow::Result<()> {
+        let (client, bucket, mut attempts) = (&self.client, &job.destination, 1);
+        loop {
+            let writing = self.write_keys(job, counts, workspace, bar);
+            match limits.kept_lifted(client, bucket, writing).await {
+                Err(error)
+                    if attempts < share.count()
+                        && in_one_line(&error).contains("(quota-exceeded)") =>
+                {
+                    limits.remove(client, bucket).await?;
+                    (*counts, attempts) = (RestoredKeys::default(), attempts + 1);
+                }
+                written => return written,
+            }
+        }
     }
 
     async fn write_keys(
@@ -295,6 +320,7 @@ impl Restoring<'_> {
             bucket: destination.clone(),
             level: Some(self.args.consistency),
             jobs: self.args.jobs,
+            fills_batches: true,
             clock: self.clock,
             keeps_dates: self.keeps_dates,
             is_lww: limits.is_lww,

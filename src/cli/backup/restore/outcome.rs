@@ -68,9 +68,13 @@ pub(super) fn report(
         output::write_line(&line)?;
     }
     let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
+    let shares = match args.only {
+        Some(_) => ". If a bucket was dropped, or you drop it now, run ALL shares again",
+        None => "",
+    };
     ensure!(
         failed.is_empty(),
-        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again",
+        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again{shares}",
         names.join(", ")
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
@@ -79,15 +83,19 @@ pub(super) fn report(
         tell!(
             "starling: this was share {share}. The restore is complete once all shares have ended"
         );
-    } else if keys == 0 && (present == 0 || args.only_missing) {
+    }
+    // The other shares may have all buckets.
+    let is_idle_share = args.only.is_some() && buckets.is_empty();
+    if keys == 0 && !is_idle_share && (present == 0 || args.only_missing) {
         let why = match (present, expired, &args.part.prefix) {
             (1.., ..) => "All its keys have a value in the cluster",
             (0, 1.., _) => "All its keys have expired",
             (0, 0, Some(_)) => "It has no key with this prefix",
             (0, 0, None) => "It has no keys",
         };
+        let share = args.only.map_or_else(String::new, |share| format!("share {share} of "));
         tell!(
-            "starling: warning: NO KEY WAS RESTORED from backup {name}. {why}. If keys are missing, it may have been made \
+            "starling: warning: NO KEY WAS RESTORED from {share}backup {name}. {why}. If keys are missing, it may have been made \
              after their loss: `starling backup list` shows the other backups, and `starling backup show` what each holds"
         );
     }

@@ -15,6 +15,10 @@ pub(super) struct Share {
 }
 
 impl Share {
+    pub(super) const fn count(self) -> u16 {
+        self.count
+    }
+
     /// Keeps the partitions of this share. An exact bucket counts as one partition, and so does a bucket without keys.
     pub(super) fn select(self, contents: &mut BackupContents) {
         contents.buckets.retain(|bucket, partitions| {
