@@ -112,6 +112,12 @@ pub(super) async fn open_store(
     let dir = settings.data_dir.clone();
     let limits = StoreLimits::of_this_process(settings);
     tracing::info!(limits.open_files, limits.compaction_threads, "opening the store");
+    if limits.connections < settings.max_connections {
+        tracing::warn!(
+            limits.connections,
+            "the limit of open files allows fewer clients than max_connections; raise it with `ulimit -n`"
+        );
+    }
     let options = RocksOptions {
         max_open_files: i32::try_from(limits.open_files).unwrap_or(i32::MAX),
         background_jobs: i32::try_from(limits.background_jobs()).unwrap_or(i32::MAX),

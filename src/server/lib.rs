@@ -488,7 +488,7 @@ impl Running {
     fn limits(&self) -> HttpLimits {
         HttpLimits {
             max_value_bytes: self.settings.max_value_bytes,
-            max_connections: self.settings.max_connections,
+            max_connections: store_limits::StoreLimits::of_this_process(&self.settings).connections,
             max_requests: self.settings.max_requests,
             max_watchers: self.settings.max_watchers,
             header_timeout: self.settings.header_timeout,
