@@ -176,15 +176,7 @@ impl MemoryState {
         if self.closed {
             return Err(ReadError::Closed);
         }
-        let page = page_of(&self.maps, space, ranges, order, limit);
-        let is_unreadable = self.unreadable.as_ref().is_some_and(|(damaged, range)| {
-            *damaged == space && page.entries.iter().any(|(key, _)| range.contains(key))
-        });
-        if is_unreadable {
-            let cause = EngineError::new(&"a block is damaged");
-            return Err(ReadError::Corrupt { space, cause });
-        }
-        Ok(page)
+        readable(page_of(&self.maps, space, ranges, order, limit), space, self.unreadable.as_ref())
     }
 
     fn apply(&mut self, batch: &Batch) {
@@ -263,7 +255,28 @@ fn page_of(maps: &Maps, space: Space, ranges: &[KeyRange], order: Order, limit: 
     page.finish()
 }
 
-impl Snapshot for Maps {
+fn readable(
+    page: Page,
+    space: Space,
+    unreadable: Option<&(Space, KeyRange)>,
+) -> Result<Page, ReadError> {
+    let is_unreadable = unreadable.is_some_and(|(damaged, range)| {
+        *damaged == space && page.entries.iter().any(|(key, _)| range.contains(key))
+    });
+    if is_unreadable {
+        let cause = EngineError::new(&"a block is damaged");
+        return Err(ReadError::Corrupt { space, cause });
+    }
+    Ok(page)
+}
+
+#[derive(Debug)]
+struct MemorySnapshot {
+    maps: Maps,
+    unreadable: Option<(Space, KeyRange)>,
+}
+
+impl Snapshot for MemorySnapshot {
     fn scan(
         &self,
         space: Space,
@@ -280,14 +293,19 @@ impl Snapshot for Maps {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        Box::pin(ready(Ok(page_of(self, space, &[range], order, limit))))
+        let page = page_of(&self.maps, space, &[range], order, limit);
+        Box::pin(ready(readable(page, space, self.unreadable.as_ref())))
     }
 }
 
 impl Store for MemoryStore {
     fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
         let state = self.state.lock();
-        if state.closed { Err(ReadError::Closed) } else { Ok(Arc::new(state.maps.clone())) }
+        if state.closed {
+            return Err(ReadError::Closed);
+        }
+        let (maps, unreadable) = (state.maps.clone(), state.unreadable.clone());
+        Ok(Arc::new(MemorySnapshot { maps, unreadable }))
     }
 
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {

@@ -87,6 +87,12 @@ impl CopySources {
     }
 }
 
+enum CopyEnd {
+    Complete,
+    /// The leader has not responded. The next attempt goes on, unless another member leads and this one is still away.
+    Interrupted,
+}
+
 /// A complete copy of another member's state.
 pub(super) struct CopiedState {
     pub head: StateHead,
@@ -147,7 +153,11 @@ impl Exact {
         let remnant = self.trail_of_remnant(member.group, seat).await.ok()?;
         let (copy, begun) = (self.state_copy(member.group, seat.copy + 1), Instant::now());
         let copied = match self.copy_rows(member, from, copy.keys).await {
-            Some(()) => copy.head().await.ok().flatten(),
+            Some(CopyEnd::Complete) => copy.head().await.ok().flatten(),
+            Some(CopyEnd::Interrupted) => {
+                sleep(RETRY_AFTER).await;
+                return None;
+            }
             None => None,
         };
         match &copied {
@@ -177,12 +187,15 @@ impl Exact {
         decode(&self.disk.store.get(Space::Exact, keys.progress()).await.ok()??).ok()
     }
 
+    /// `None` if the rows that were copied so far are of no use.
     async fn copy_rows(
         &self,
         member: &RunningMember,
         leader: MemberId,
         keys: CopyKeys,
-    ) -> Option<()> {
+    ) -> Option<CopyEnd> {
+        // The deletion of an earlier attempt may still be queued. Its progress must not outlive its rows.
+        self.disk.commit(Batch::new(), Syncing::Always).await.ok()?;
         let (mut batch, mut report) = (Batch::new(), None);
         let (from, mut cursor, mut bytes) = match self.copy_progress(keys).await {
             Some(CopyProgress { from, next, bytes }) => (from, Some(next), bytes),
@@ -194,10 +207,14 @@ impl Exact {
         };
         loop {
             self.disk.refuse_writes().ok()?;
-            let ask = ExactAsk::Copy(member.id, cursor);
-            let ExactAnswer::Rows(rows, next) = self.fetch_page(member, from, ask).await? else {
-                return None;
-            };
+            let can_go_on =
+                cursor.is_some() && from == leader && self.layout.level() >= LARGE_NODES_SINCE;
+            let (rows, next) =
+                match self.fetch_page(member, from, ExactAsk::Copy(member.id, cursor)).await {
+                    Some(ExactAnswer::Rows(rows, next)) => (rows, next),
+                    None if can_go_on => return Some(CopyEnd::Interrupted),
+                    _ => return None,
+                };
             for (row, value) in rows {
                 bytes += (row.len() + value.len()) as u64;
                 batch.put(Space::Exact, keys.key(&[&row]), value);
@@ -212,7 +229,7 @@ impl Exact {
             }
             self.disk.commit(std::mem::take(&mut batch), Syncing::Later).await.ok()?;
             if next.is_none() {
-                return Some(());
+                return Some(CopyEnd::Complete);
             }
             cursor = next;
             // The head tells the size. It comes before the values.

@@ -21,11 +21,13 @@ use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
 use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
+use crate::runtime::runner::Estimate;
 use starling_peer::messages::Refusal;
+use starling_protocol::causality::Summary;
 use starling_storage::schema::{
-    dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
+    bucket_range, dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
 };
-use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
+use starling_storage::{Batch, CommitError, Doubtful, KeyRange, ReadError, Space, Syncing};
 use starling_types::{KeyPath, VnodeId};
 
 /// Whether a range may hold keys of a vnode. In the spaces of vnodes and records, the vnode's key is a prefix of each
@@ -84,8 +86,9 @@ impl Doubts {
             batch.delete_prefix(Space::Deletes, dated_prefix(*vnode));
         }
         self.disk.commit(batch, Syncing::Later).await?;
+        let mut estimate = Estimate::default();
         for (done, vnode) in vnodes.iter().enumerate() {
-            let reason = format!("rebuilding damaged hash trees: {} %", 100 * done / vnodes.len());
+            let reason = estimate.describe("rebuilding damaged hash trees", done, vnodes.len());
             self.runtime.set_start_reason(&reason);
             self.replica.trees.make_digests(vnode_range(*vnode)).await?;
         }
@@ -104,10 +107,7 @@ impl Doubts {
     /// indexes are rebuilt, before the node serves.
     pub async fn settle(&self) -> Result<(), CommitError> {
         let layout = self.layout.get().expect("the layout is set before doubts are checked");
-        // The digests of an unswept vnode don't show which records it has lost.
-        let has_indexes = |vnode: &VnodeId| {
-            !self.has_doubtful_indexes(*vnode) && !self.replica.trees.is_unswept(*vnode)
-        };
+        let has_indexes = |vnode: &VnodeId| !self.has_doubtful_indexes(*vnode);
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
@@ -120,19 +120,10 @@ impl Doubts {
             }
             match doubt.space {
                 Space::Records => {
+                    self.settle_unswept(&layout, doubt).await?;
                     let (of_it, unindexed): (Vec<_>, Vec<_>) = of_it.partition(has_indexes);
                     self.mark_shared(&layout, unindexed).await?;
-                    self.runtime.set_start_reason(
-                        "comparing the records of a damaged data file with their digests",
-                    );
-                    for vnode in of_it {
-                        if let Err(error) = self.compare_with_indexes(vnode, doubt).await {
-                            tracing::error!(%vnode, %error, "comparing failed; the next start tries again");
-                            self.are_open.store(true, Ordering::SeqCst);
-                            // If this fails, the next start finds the damage again.
-                            let _ = self.replica.mark_incomplete(vnode).await;
-                        }
-                    }
+                    self.compare_all(&of_it, doubt).await?;
                 }
                 Space::Vnodes | Space::Quarantine => {
                     self.mark_shared(&layout, of_it.collect()).await?
@@ -150,6 +141,56 @@ impl Doubts {
         Ok(())
     }
 
+    /// Handles the buckets whose digests prove nothing, because their vnodes are unswept. New records may be missing, and
+    /// dropped ones may be back: the damaged file may have had their deletion.
+    async fn settle_unswept(&self, layout: &Layout, doubt: &Doubtful) -> Result<(), CommitError> {
+        let held = BTreeSet::from_iter(layout.own_vnodes().into_iter().chain(layout.next_vnodes()));
+        for vnode in held.into_iter().filter(|vnode| concerns(doubt, *vnode)) {
+            for (bucket, dropped_ms) in self.replica.trees.unswept_buckets(vnode) {
+                if layout.replicas_of(vnode).places() == 1 {
+                    tracing::error!(%bucket, %vnode, "keys that were written since the drop of this bucket may be lost, and dropped ones may be back");
+                    self.runtime.metrics.alarm("corrupt-record");
+                    continue;
+                }
+                self.replica.vnodes.mark_incomplete([vnode]).await?;
+                let range = bucket_range(vnode, &bucket);
+                if let Err(error) = self.remove_dropped(range, doubt, dropped_ms).await {
+                    tracing::error!(%bucket, %vnode, %error, "dropped keys may be back; the next start tries again");
+                    self.are_open.store(true, Ordering::SeqCst);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the doubtful records of a range whose versions are all older than the drop of their bucket.
+    async fn remove_dropped(
+        &self,
+        range: KeyRange,
+        doubt: &Doubtful,
+        dropped_ms: u64,
+    ) -> anyhow::Result<()> {
+        let is_dropped = |stored: &Bytes| {
+            let newest = |it: Summary| it.heads().map(|head| head.stamp.wall_ms()).max();
+            Summary::from_stored_bytes(stored)
+                .ok()
+                .and_then(newest)
+                .is_some_and(|ms| ms < dropped_ms)
+        };
+        let mut cursor = self.disk.store.cursor(Space::Records, range);
+        while let Some(records) = cursor.next_page(PAGE).await? {
+            let mut batch = Batch::default();
+            for (key, stored) in records {
+                if is_in(doubt, &key) && is_dropped(&stored) {
+                    batch.delete(Space::Records, key.clone());
+                    batch.delete(Space::Deletes, key);
+                }
+            }
+            self.disk.commit(batch, Syncing::Later).await?;
+        }
+        Ok(())
+    }
+
     /// Marks those of the vnodes as incomplete that have other replicas.
     async fn mark_shared(&self, layout: &Layout, vnodes: Vec<VnodeId>) -> Result<(), CommitError> {
         let shared = vnodes.into_iter().filter(|vnode| layout.replicas_of(*vnode).places() > 1);
@@ -159,6 +200,22 @@ impl Doubts {
     /// Whether the store may forget which ranges are doubtful.
     pub fn are_settled(&self) -> bool {
         !self.are_open.load(Ordering::SeqCst)
+    }
+
+    async fn compare_all(&self, vnodes: &[VnodeId], doubt: &Doubtful) -> Result<(), CommitError> {
+        let mut estimate = Estimate::default();
+        for (done, &vnode) in vnodes.iter().enumerate() {
+            let work = "comparing the records of a damaged data file with their digests";
+            self.runtime.set_start_reason(&estimate.describe(work, done, vnodes.len()));
+            if let Err(error) = self.compare_with_indexes(vnode, doubt).await {
+                tracing::error!(%vnode, %error, "comparing failed; the next start tries again");
+                self.are_open.store(true, Ordering::SeqCst);
+                // If this fails, the next start finds the damage again.
+                let _ = self.replica.mark_incomplete(vnode).await;
+            }
+        }
+        // The store may forget the range only once its keys are in quarantine for good.
+        self.disk.commit(Batch::default(), Syncing::Always).await
     }
 
     /// Compares the records of a vnode that lie in a doubtful range with the indexes, both ways.
@@ -210,6 +267,7 @@ impl Doubts {
             let paths = entries.iter().filter_map(|(key, _)| path_of(key));
             for place in paths.map(|path| Place::new(vnode, path)) {
                 let is_missing = is_in(doubt, place.key())
+                    && !self.replica.trees.may_have_leftovers(&place)
                     && self.disk.store.get(Space::Records, place.key().clone()).await?.is_none();
                 if is_missing {
                     missing.push(place);
@@ -221,7 +279,7 @@ impl Doubts {
 
     /// Checks one record that may be missing or outdated, and corrects it or quarantines its key.
     async fn settle_doubt(&self, place: &Place) -> anyhow::Result<()> {
-        let terms = ChangeTerms { syncing: Syncing::Always, ..ChangeTerms::verifying() };
+        let terms = ChangeTerms { syncing: Syncing::Later, ..ChangeTerms::verifying() };
         let (_, done) = self.replica.change(place, Doubted, &terms).await?;
         Ok(done.await?)
     }

@@ -28,7 +28,7 @@ use crate::repair::Repair;
 use crate::repair::parcel::Parcel;
 use crate::runtime::Phase;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Recurring, Report, RoundOutcome};
+use crate::runtime::runner::{Estimate, Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::LeafIndex;
@@ -63,6 +63,9 @@ pub(super) const LEAVES_AT_ONCE: usize = 1_024;
 
 /// The size limit for the records of one message. A larger record is sent alone.
 pub(super) const RECORD_BYTES: usize = 1 << 20;
+
+/// A root that no tree has, except by a collision.
+const UNKNOWN_ROOT: u64 = u64::MAX;
 
 /// Why two replicas of a vnode were not made equal.
 pub(super) type Failure = PeerFailure;
@@ -121,7 +124,7 @@ impl Repair {
             }
             self.proofs.set_comparing(Some(peer.id.clone()));
             report.at(format!("with {}", peer.id));
-            let compared = self.compare_with(peer).await;
+            let compared = self.compare_with(peer, report).await;
             self.proofs.set_comparing(None);
             if let Err(why) = compared {
                 tracing::debug!(peer = %peer.id, %why, "comparing hash trees failed");
@@ -145,7 +148,11 @@ impl Repair {
     }
 
     /// Compares all shared vnodes with a peer's, and exchanges what differs.
-    async fn compare_with(self: &Arc<Self>, peer: &Arc<Peer>) -> Result<(), Failure> {
+    async fn compare_with(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        report: &Report,
+    ) -> Result<(), Failure> {
         let layout = self.layout.get().expect("only a serving node compares");
         let shared = layout.shared_vnodes(&peer.id);
         if shared.is_empty() {
@@ -154,7 +161,9 @@ impl Repair {
         // Check this before the roots are taken. The end of the work on the trees asks for a new comparison.
         let ready: Vec<bool> = shared.iter().map(|it| self.replica.trees.is_ready(*it)).collect();
         let begun = Instant::now();
-        let roots = packed(&self.replica.trees.roots(&shared));
+        // The peer must not take a tree that may be wrong for an equal one.
+        let root = |vnode: &VnodeId| self.replica.trees.known_root(*vnode).unwrap_or(UNKNOWN_ROOT);
+        let roots = packed(&shared.iter().map(root).collect::<Vec<_>>());
         let mut exchange = Exchange::new(self, &layout, peer);
         exchange.moved.bytes += roots.len() as u64;
         let places = exchange.ask(Request::Roots(roots)).await?.pop().unwrap_or_default();
@@ -164,11 +173,19 @@ impl Repair {
             wanted.filter(|(at, _)| ready[*at as usize]).map(|(_, vnode)| *vnode).collect()
         };
         let (differ, equal) = (of(true), of(false));
-        self.proofs.proven(&peer.id, &equal, begun);
+        let prove = |mut vnodes: Vec<VnodeId>| {
+            vnodes.retain(|vnode| self.replica.trees.known_root(*vnode).is_some());
+            self.proofs.proven(&peer.id, &vnodes, begun);
+        };
+        prove(equal);
         let mut failure = None;
+        let (work, mut estimate, mut handled) =
+            (format!("with {}", peer.id), Estimate::default(), 0);
         for vnodes in differ.chunks(VNODES_AT_ONCE) {
-            match exchange.vnodes(vnodes).await {
-                Ok(done) => self.proofs.proven(&peer.id, &done, begun),
+            handled += vnodes.len();
+            let progress = |left| report.at(estimate.describe(&work, handled - left, differ.len()));
+            match exchange.vnodes(vnodes, progress).await {
+                Ok(done) => prove(done),
                 // The peer's trees become ready in this order, so it would refuse the later ones too.
                 Err(error @ PeerFailure::Refused(Refusal::Later)) => {
                     failure = failure.or(Some(error));
@@ -232,6 +249,13 @@ impl<'a> Exchange<'a> {
         self.begun.elapsed() > TURN && others.any(|other| self.repair.proofs.is_due(&other.id))
     }
 
+    /// Each parcel may hold the largest record, and its merge with the local one.
+    fn parcels_together(&self) -> usize {
+        let settings = &self.repair.runtime.settings;
+        let affordable = settings.max_in_flight_bytes / (2 * settings.max_siblings_bytes());
+        affordable.clamp(1, PARCELS_TOGETHER)
+    }
+
     /// Asks which hashes differ.
     async fn ask(&self, request: Request) -> Result<Vec<Vec<u32>>, Failure> {
         match call(self.repair, &self.at, self.peer, request).await? {
@@ -240,8 +264,12 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Exchanges what differs in some vnodes. Returns the vnodes that are done.
-    async fn vnodes(&mut self, vnodes: &[VnodeId]) -> Result<Vec<VnodeId>, Failure> {
+    /// Exchanges what differs in some vnodes. Returns the vnodes that are done. `progress` is told how many are left.
+    async fn vnodes(
+        &mut self,
+        vnodes: &[VnodeId],
+        mut progress: impl FnMut(usize),
+    ) -> Result<Vec<VnodeId>, Failure> {
         let leaves = self.differing_leaves(vnodes).await?;
         let (equal, left): (Vec<_>, Vec<_>) =
             leaves.into_iter().partition(|(_, leaves)| leaves.is_empty());
@@ -251,11 +279,12 @@ impl<'a> Exchange<'a> {
         let mut failure = None;
         let (repair, at, peer) = (self.repair, self.at, self.peer);
         while !left.is_empty() {
+            progress(left.len());
             // A drop may have begun meanwhile.
             left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
             let is_quiet = !self.pace.are_clients_served();
             let (parcels, of_vnodes) =
-                if is_quiet { (PARCELS_TOGETHER, VNODES_IN_A_PARCEL) } else { (1, 1) };
+                if is_quiet { (self.parcels_together(), VNODES_IN_A_PARCEL) } else { (1, 1) };
             let mut together = Vec::new();
             while together.len() < parcels && !left.is_empty() {
                 let parcel = left.drain(..of_vnodes.min(left.len()));

@@ -322,7 +322,7 @@ impl Replica {
             Err(Unreadable::Corrupt) => {
                 // Persist the quarantine before the record is overwritten: after a crash the key must not
                 // look complete.
-                Box::pin(self.put_into_quarantine(place, held)).await?;
+                Box::pin(self.put_into_quarantine(place, held, Syncing::Always)).await?;
                 return Ok(Stored {
                     health: Health::Damaged,
                     ..self.sound(place, Default::default())

@@ -14,11 +14,12 @@ use starling_types::SITE_HISTORY_SINCE;
 use std::sync::Arc;
 
 impl Replica {
-    /// Drops a damaged record and puts its key into quarantine, fsynced.
+    /// Drops a damaged record and puts its key into quarantine.
     pub(super) async fn put_into_quarantine(
         self: &Arc<Self>,
         place: &Place,
         _held: &KeyGuard,
+        syncing: Syncing,
     ) -> Result<(), Refusal> {
         self.note_corrupt(place.vnode);
         let is_first = !self.quarantine.has(place);
@@ -41,7 +42,7 @@ impl Replica {
         // After a second damage, the traces would describe only one of two lost records.
         let lost = if is_first { self.traces_of(place, before).await } else { None };
         batch.put(Space::Quarantine, place.key().clone(), Quarantine::entry(lost));
-        let outcome = self.disk.queue(batch, Syncing::Always).await;
+        let outcome = self.disk.queue(batch, syncing).await;
         let queued = Queued {
             place: place.clone(),
             change,

@@ -83,7 +83,7 @@ pub enum Next {
     Strip,
     /// Remove the record.
     Remove,
-    /// Remove the record, and quarantine its key until another replica's record has been merged.
+    /// Remove the record, and quarantine its key until another replica's record has been merged. The caller has to fsync, before the node serves.
     Quarantine,
     /// Keep the stored record, and release its key from quarantine, so that reads count it again.
     EndQuarantine,

@@ -17,6 +17,7 @@ use crate::replica::vnodes::Minter;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
+use starling_storage::Syncing;
 use starling_types::ActorId;
 
 /// The store operation of a change.
@@ -116,7 +117,7 @@ impl Replica {
                     self.mark_incomplete(place.vnode).await?;
                 }
             }
-            Next::Quarantine => self.put_into_quarantine(place, held).await?,
+            Next::Quarantine => self.put_into_quarantine(place, held, Syncing::Later).await?,
             Next::Keep | Next::Strip | Next::Remove | Next::EndQuarantine => {}
         }
         Ok(())

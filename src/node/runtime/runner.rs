@@ -59,14 +59,43 @@ struct Status {
     since: Instant,
     /// The current step of the running round.
     at: Option<String>,
-    /// When the running round first reported its progress, and how much was done then.
-    first_progress: Option<(Instant, usize)>,
+    estimate: Estimate,
+}
+
+/// Estimates the remaining time of long work from its progress.
+#[derive(Debug, Default)]
+pub struct Estimate {
+    /// When the work first reported its progress, and how much was done then.
+    first: Option<(Instant, usize)>,
+    total: usize,
+}
+
+impl Estimate {
+    pub fn describe(&mut self, work: &str, done: usize, total: usize) -> String {
+        // Work that grows was probably held up by the cause of that.
+        if std::mem::replace(&mut self.total, total) != total {
+            self.first = None;
+        }
+        let (since, before) = *self.first.get_or_insert((Instant::now(), done));
+        let pace = since.elapsed().as_secs_f64() / done.saturating_sub(before) as f64;
+        let left = Some(pace * total.saturating_sub(done) as f64).filter(|it| {
+            it.is_normal() && *it >= 1.0 && 100 * done.saturating_sub(before) >= total
+        });
+        let left = left.map_or_else(String::new, |it| format!(", about {} to go", span(it as u64)));
+        format!("{work}: {} %{left}", (100 * done / total.max(1)).min(99))
+    }
 }
 
 impl Report {
     fn new(name: &'static str) -> Self {
         let (outcome, since) = (Some(RoundOutcome::Done), Instant::now());
-        Self(Arc::new(Mutex::new(Status { name, outcome, since, at: None, first_progress: None })))
+        Self(Arc::new(Mutex::new(Status {
+            name,
+            outcome,
+            since,
+            at: None,
+            estimate: Estimate::default(),
+        })))
     }
 
     /// Reports what the present round is doing.
@@ -78,18 +107,13 @@ impl Report {
     /// sentence "The node is ...".
     pub fn progress(&self, work: &str, done: usize, total: usize) {
         let mut status = self.0.lock();
-        let (since, before) = *status.first_progress.get_or_insert((Instant::now(), done));
-        let pace = since.elapsed().as_secs_f64() / done.saturating_sub(before) as f64;
-        let left = Some(pace * total.saturating_sub(done) as f64)
-            .filter(|it| it.is_normal() && *it >= 1.0);
-        let left = left.map_or_else(String::new, |it| format!(", about {} to go", span(it as u64)));
-        status.at = Some(format!("{work}: {} %{left}", (100 * done / total.max(1)).min(99)));
+        status.at = Some(status.estimate.describe(work, done, total));
     }
 
     fn begin(&self) {
         let mut status = self.0.lock();
         (status.outcome, status.since, status.at) = (None, Instant::now(), None);
-        status.first_progress = None;
+        status.estimate = Estimate::default();
     }
 
     fn end(&self, outcome: RoundOutcome) {

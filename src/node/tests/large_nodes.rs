@@ -14,8 +14,8 @@ use crate::replica::Disposal;
 use crate::replica::bulk::Bulk;
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange, leaf_of};
 use starling_peer::messages::{Answer, Carried, Request};
-use starling_storage::schema::vnode_range;
-use starling_storage::{Batch, Doubtful, Space, Store, Syncing};
+use starling_storage::schema::{parse_record_key, vnode_range};
+use starling_storage::{Batch, CommitFault, Doubtful, Space, Store, Syncing};
 use starling_types::{Bucket, KeyPath, Level, PartitionCount, Release, Separator, VnodeId};
 
 fn bucket() -> Bucket {
@@ -297,7 +297,7 @@ async fn a_bulk_copy_goes_on_within_its_vnode_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_copy_of_an_exact_bucket_goes_on_after_a_restart_and_shows_its_progress() {
+async fn the_copy_of_an_exact_bucket_goes_on_after_a_restart_or_an_outage_and_shows_its_progress() {
     let mut world = World::new(3).configure(|it| it.replication_factor = 4.try_into().unwrap());
     world.acts_large = true;
     let mut world = world.started().await;
@@ -314,7 +314,12 @@ async fn the_copy_of_an_exact_bucket_goes_on_after_a_restart_and_shows_its_progr
     assert!(is_shown(&world));
     world.stop(4).await;
     world.start(&[4]).await;
-    for _ in 0..100 {
+    for step in 0..300 {
+        match step {
+            10 => world.network.isolate(&address(4)),
+            170 => world.network.heal_all(),
+            _ => {}
+        }
         assert!(world.count(4, Space::Exact) > 300);
         sleep(Duration::from_millis(50)).await;
     }
@@ -417,4 +422,100 @@ async fn a_power_cut_at_each_step_of_adding_a_file_leaves_no_digest_without_its_
         are_right
     })
     .await;
+}
+
+/// Crashes node 1 in the middle of a sweep, and starts it with a damaged file of records.
+async fn damage_during_sweep(world: &mut World, damage: Batch) {
+    world.crash(1);
+    let disk = world.take_disk(1);
+    disk.commit(damage, Syncing::Always).await.unwrap();
+    world.put_disk(1, disk);
+    let (first, last) = (vec![0].into(), vec![0xff].into());
+    world.doubts.insert(1, vec![Doubtful { space: Space::Records, first, last }]);
+    world.start(&[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_replica_notices_lost_keys_of_other_buckets_during_a_sweep() {
+    let world = World::new(1).configure(|it| it.partitions = PartitionCount::new(64).unwrap());
+    let (mut world, mut damage) = (large(world, None).await, Batch::default());
+    let others: Vec<KeyPath> = (0..100).map(|i| path("b2", &i.to_string())).collect();
+    write_all(&world, 1, &others, "v").await;
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    let trees = &world.member(1).node.replica.trees;
+    assert!(vnodes(&world, 1).into_iter().any(|vnode| trees.is_unswept(vnode)));
+    damage.delete_range(Space::Records, vec![0], vec![0xff]);
+    damage_during_sweep(&mut world, damage).await;
+    assert_eq!(world.member(1).node.replica.quarantine.count(), others.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_records_stay_away_if_their_deletion_is_lost_before_the_sweep() {
+    let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+    for (key, record) in world.member(1).store.entries(Space::Records) {
+        damage.put(Space::Records, key, record);
+    }
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
+    let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
+    damage.put(Space::Records, key, record);
+    damage_during_sweep(&mut world, damage).await;
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [1; 3]);
+    assert!(are_trees_right(&world, 1).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_file_costs_no_intact_key_that_was_written_since_a_drop() {
+    let mut world = large(with_partitions(1_024), None).await;
+    let key = &keys(1)[0];
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    world.network.isolate(&address(1));
+    world.put(1, key, "new").level(Level::One).ok().await;
+    let trees = &world.member(1).node.replica.trees;
+    let is_unswept = |vnode| trees.is_unswept(vnode);
+    let stored = world.member(1).store.entries(Space::Records);
+    assert!(is_unswept(parse_record_key(&stored[0].0).unwrap().0));
+    world.network.heal_all();
+    damage_during_sweep(&mut world, Batch::default()).await;
+    world.within(130, "the key is everywhere", |it| it.is_everywhere(key)).await;
+    assert_eq!(world.values(2, key).await, ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_full_disk_sweeps_so_that_its_data_can_move() {
+    let mut world = large(with_partitions(16), None).await;
+    world.member(1).store.leave_free(Some(1));
+    world.settle().await;
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    join_slowly(&mut world).await;
+    world.settled(60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tree_that_cannot_be_read_holds_up_no_other_and_counts_as_compared_nowhere() {
+    let mut world = large(with_partitions(16), None).await;
+    let unreadable = vnodes(&world, 1)[0];
+    world.crash(1);
+    world.start(&[1]).await;
+    world.member(1).store.make_unreadable(Some((Space::Trees, vnode_range(unreadable))));
+    // An empty replica has the root of an unread tree.
+    Disposal::new(&world.member(2).node.replica).drop_vnodes(&[unreadable]).await.unwrap();
+    world.crash(3);
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!(known_roots(&world, 1), 15);
+    let node = &world.member(2).node;
+    let pairs = node.repair.proofs.pairs(&node.layout.get().unwrap());
+    assert!(pairs.iter().all(|pair| pair.oldest_proof_seconds >= 130.0), "{pairs:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_after_a_failed_batch_saves_no_trees() {
+    let mut world = large(with_partitions(16), None).await;
+    world.member(1).store.fail_next_commit(CommitFault::UnknownAndLost);
+    world.member(1).node.disk.commit(Batch::default(), Syncing::Always).await.unwrap_err();
+    world.settle().await;
+    world.stop(1).await;
+    world.start(&[1]).await;
+    assert_eq!(known_roots(&world, 1), 0);
 }

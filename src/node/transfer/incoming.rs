@@ -93,6 +93,8 @@ pub struct Incoming {
     /// How many nodes receive vnodes, this one included.
     pub receivers: AtomicU32,
     bytes: AtomicU64,
+    /// How many vnodes had their bulk when this process started. `bytes` does not count them.
+    copied_earlier: AtomicU64,
     /// Two samples of the time and the total bytes received. The rate is measured from the older sample.
     marks: Mutex<Option<[(Instant, u64); 2]>>,
 }
@@ -112,7 +114,12 @@ impl Incoming {
                 }
             }
         }
+        incoming.copied_earlier.store(incoming.copied(), Ordering::Relaxed);
         Ok(incoming)
+    }
+
+    fn copied(&self) -> u64 {
+        self.vnodes.lock().values().filter(|taken| taken.has_bulk).count() as u64
     }
 
     /// The transition in which this node began to receive a vnode.
@@ -134,6 +141,7 @@ impl Incoming {
         if vnodes.len() < before || by.is_none() {
             self.failures.lock().clear();
             self.bytes.store(0, Ordering::Relaxed);
+            self.copied_earlier.store(0, Ordering::Relaxed);
             *self.marks.lock() = None;
         }
     }
@@ -191,8 +199,15 @@ impl Incoming {
         if seconds < 0.1 { 0 } else { (bytes.saturating_sub(first.1) as f64 / seconds) as u64 }
     }
 
-    /// The bytes received in the current transition.
-    pub fn bytes(&self) -> u64 {
+    /// The bytes received in the current transition. The remaining time is computed from them, so the vnodes from before a
+    /// restart count with the mean size of the later ones.
+    pub fn bytes_with_earlier_runs(&self) -> u64 {
+        let (bytes, earlier) = (self.bytes(), self.copied_earlier.load(Ordering::Relaxed));
+        let mean = bytes.checked_div(self.copied().saturating_sub(earlier));
+        bytes + mean.unwrap_or(bytes) * earlier
+    }
+
+    fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 }
@@ -205,6 +220,20 @@ mod tests {
 
     fn id(recovery: u64) -> TransitionId {
         TransitionId { recovery: RecoveryNumber::new(recovery), begun: Epoch::new(14) }
+    }
+
+    #[tokio::test]
+    async fn the_vnodes_from_before_a_restart_count_as_received_bytes() {
+        let (store, mut batch) = (MemoryStore::new(Durability::Sync), Batch::default());
+        let copied = TakenIn { has_bulk: true, ..TakenIn::new(id(0)) };
+        let table = ReplicationFactor::try_from(3).unwrap();
+        let vnode = |number| VnodeId { table, partition: PartitionId::new(number) };
+        (0..9).for_each(|number| put(&mut batch, vnode(number), &copied));
+        store.commit(batch, Syncing::Always).await.unwrap();
+        let incoming = Incoming::load(&store).await.unwrap();
+        incoming.moved(100);
+        incoming.set(vnode(9), copied);
+        assert_eq!(incoming.bytes_with_earlier_runs(), 1_000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -224,7 +224,7 @@ impl Transfer {
             };
             match taken {
                 Ok(()) => return Ok(()),
-                Err(why) => failure = Some(why.context(peer.id.to_string())),
+                Err(why) => failure = Some(self.with_culprit(why, peer)),
             }
         }
         // Sort the names, so that all vnodes that wait for the same nodes report the same text.
@@ -233,6 +233,12 @@ impl Transfer {
             anyhow::anyhow!("{}", Vec::from_iter(names).join(" or "))
         };
         Err(failure.unwrap_or_else(down))
+    }
+
+    /// Names the node at which a copy from a peer has failed: that peer, or this node.
+    pub(super) fn with_culprit(&self, why: anyhow::Error, peer: &Peer) -> anyhow::Error {
+        let node = if why.is::<PeerFailure>() { &peer.id } else { &self.runtime.settings.id };
+        why.context(node.to_string())
     }
 
     /// Persists the progress of vnodes.
@@ -287,7 +293,7 @@ impl Transfer {
         let file_bytes =
             (self.runtime.settings.max_in_flight_bytes / FILES_IN_MEMORY).min(LARGEST_FILE);
         // `after` moves only once the records before it are stored.
-        let mut fetched = after.clone();
+        let (mut fetched, mut merged_since) = (after.clone(), 0);
         loop {
             let to = Some(vnode.table);
             let max_bytes = page_bytes(match self.is_beside_clients(&pace) {
@@ -310,7 +316,9 @@ impl Transfer {
                 let bytes = bytes_of(&records);
                 records = self.replica.gather(bulk, layout, records, &peer.id);
                 pace.rest(bytes - bytes_of(&records)).await;
-                if fetched.is_none() || bulk.memory_bytes() >= page_bytes(file_bytes) {
+                merged_since += bytes_of(&records) as usize;
+                if fetched.is_none() || bulk.memory_bytes() + merged_since >= page_bytes(file_bytes)
+                {
                     let (stored, left) = self.replica.store_bulk(bulk, layout).await;
                     self.incoming.moved(stored);
                     records.extend(left);
@@ -319,7 +327,7 @@ impl Transfer {
             self.take_records(layout, vnode, records, peer, &mut pace).await?;
             let Some(last) = fetched.clone() else { return Ok(()) };
             if bulk.as_ref().is_none_or(|bulk| bulk.memory_bytes() == 0) {
-                *after = Some(last.clone());
+                (*after, merged_since) = (Some(last.clone()), 0);
                 self.keep_cursor(layout, vnode, (table, last)).await?;
             }
         }
@@ -438,7 +446,7 @@ impl Transfer {
             has_hints: self.replica.hints.keeps_hints().await,
             vnodes_total: jobs.len() as u32,
             vnodes_done: done,
-            bytes: self.incoming.bytes(),
+            bytes: self.incoming.bytes_with_earlier_runs(),
             bytes_per_second: self.incoming.rate(),
             waiting_for: waiting_for.into_iter().collect(),
         }

@@ -125,7 +125,7 @@ impl Transfer {
             }
             match self.reconcile(layout, job.vnode, table, &peer).await {
                 Ok(()) => drop(taken.passed.insert(passed)),
-                Err(why) => failure = Some(why.context(peer.id.to_string())),
+                Err(why) => failure = Some(self.with_culprit(why, &peer)),
             }
         }
         // One fsync for all replicas.
@@ -178,7 +178,7 @@ impl Transfer {
         let source = VnodeId { table, ..vnode };
         let mut pace = self.receiving_pace();
         let mut after: Option<KeyPath> = None;
-        anyhow::ensure!(self.replica.trees.is_ready(vnode), "this node's hash trees");
+        anyhow::ensure!(self.replica.trees.is_ready(vnode), "its hash trees");
         let mut root = self.replica.trees.known_root(vnode);
         let can_skip = table == vnode.table && layout.state.features.level() >= LARGE_NODES_SINCE;
         loop {

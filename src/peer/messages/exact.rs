@@ -248,7 +248,7 @@ pub enum ExactTrouble {
     #[error("most of its copies are lost, damaged or old")]
     Lost,
     /// The node knows no leader.
-    #[error("it has no leader")]
+    #[error("one of its nodes knows no leader")]
     NoLeader,
     /// The node should be a member, and has no state yet.
     #[error("it is being copied")]

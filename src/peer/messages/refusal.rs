@@ -39,9 +39,10 @@ pub enum Refusal {
     /// The record may predate a purge. Holds the receiver's purge number.
     #[error("the record was read before the last purge; read it again")]
     StalePurge(PurgeNumber),
-    /// The receiver is already synchronizing the two replicas, by hints or by its own comparison. Of a forwarded write:
+    /// The receiver is already synchronizing the two replicas, by hints or by its own comparison, or its trees are not
+    /// ready. Of a forwarded write:
     /// it would hold up the others in its bundle, and has to be sent alone.
-    #[error("it is already synchronizing these replicas")]
+    #[error("it is busy with these replicas, or with their hash trees")]
     Later,
     /// The receiver has no room for more hints.
     #[error("it has no room for more hints")]

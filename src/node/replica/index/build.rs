@@ -60,7 +60,7 @@ impl IndexWork<'_> {
                     batch.append(key.change(values, &mut budget, &terms).await?.batch);
                 }
                 Err(newer @ DecodeError::NewerFormat { .. }) => return Err(newer.into()),
-                Err(_) => replica.put_into_quarantine(&place, &guard).await?,
+                Err(_) => replica.put_into_quarantine(&place, &guard, Syncing::Always).await?,
             }
         }
         batch.put(Space::Index, IndexRows(index.id).progress(), frame::encode(FORMAT, &next));

@@ -37,6 +37,10 @@ use starling_types::{Bucket, VnodeId};
 /// How much is read at once.
 pub const PAGE: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };
 
+/// The page for a pass over many digests. Each read of digests first sorts those that were written lately, which takes
+/// longer than reading a [`PAGE`].
+const LONG_PAGE: ScanLimit = ScanLimit { entries: 131_072, bytes: 6 << 20 };
+
 pub struct Trees {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -64,7 +68,8 @@ struct TreeState {
 /// The buckets of which a vnode may have digests without records.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Unswept {
-    buckets: BTreeSet<Bucket>,
+    /// The time of each bucket's drop on this node, in milliseconds. It is 0 for the buckets of a bulk copy.
+    buckets: BTreeMap<Bucket, u64>,
     /// Rises with each drop, so that a running sweep notices another drop of the same bucket.
     drops: u64,
 }
@@ -165,10 +170,18 @@ impl Trees {
         self.state.lock().unswept.contains_key(&vnode)
     }
 
+    /// The buckets of which a vnode may have digests without records, and the times of their drops.
+    pub fn unswept_buckets(&self, vnode: VnodeId) -> BTreeMap<Bucket, u64> {
+        self.state.lock().unswept.get(&vnode).map(|it| it.buckets.clone()).unwrap_or_default()
+    }
+
     /// Whether a key may have index entries that a drop of its bucket has left behind.
     pub fn may_have_leftovers(&self, place: &Place) -> bool {
         let state = self.state.lock();
-        state.unswept.get(&place.vnode).is_some_and(|it| it.buckets.contains(&place.path.bucket))
+        state
+            .unswept
+            .get(&place.vnode)
+            .is_some_and(|it| it.buckets.contains_key(&place.path.bucket))
     }
 
     /// The numbers of deleted records on this node.

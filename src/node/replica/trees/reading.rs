@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{DeletedCounts, PAGE, Trees};
+use super::{DeletedCounts, LONG_PAGE, Trees};
 use crate::replica::Replica;
 use crate::replica::tree_entry::{Deleted, decode_digest};
 use crate::runtime::instruments::PlantedBug;
@@ -20,9 +20,6 @@ use starling_protocol::merkle::{LeafIndex, Tree, entry_hash};
 use starling_storage::schema::{split_tree_key, vnode_range};
 use starling_storage::{KeyRange, ReadError, Snapshot, Space};
 use starling_types::VnodeId;
-
-/// How many vnodes share a snapshot. Each snapshot closes the gate once.
-const READ_TOGETHER: usize = 32;
 
 /// No further vnode is read from a snapshot of this age, because a snapshot keeps replaced data on the disk.
 const SNAPSHOT_AGE: Duration = Duration::from_secs(1);
@@ -51,7 +48,7 @@ impl VnodeEntries<'_> {
         if self.read.is_empty()
             && let Some(rest) = self.rest.take().map(|rest| rest.resume_at(range.start.clone()))
         {
-            let page = self.snapshot.scan(self.space, rest.clone(), PAGE).await?;
+            let page = self.snapshot.scan(self.space, rest.clone(), LONG_PAGE).await?;
             (self.read, self.rest) = (page.entries.into(), page.next.map(|it| rest.resume_at(it)));
         }
         let count = self.read.partition_point(|(key, _)| range.contains(key));
@@ -60,19 +57,6 @@ impl VnodeEntries<'_> {
 }
 
 impl Replica {
-    /// Reads the next few unread trees, but gives up at `until`. Returns false if there were none.
-    pub(super) async fn read_unread_trees(
-        self: &Arc<Self>,
-        until: Option<Instant>,
-    ) -> Result<bool, ReadError> {
-        let vnodes: Vec<VnodeId> = {
-            let state = self.trees.state.lock();
-            let swept = state.unread.iter().filter(|vnode| !state.unswept.contains_key(vnode));
-            swept.take(READ_TOGETHER).copied().collect()
-        };
-        self.read_trees(&vnodes, until).await.map(|()| !vnodes.is_empty())
-    }
-
     /// Reads the trees that are in doubt. Those that are not ready will be read anyway.
     pub async fn read_doubted_trees(self: &Arc<Self>) -> Result<(), ReadError> {
         let vnodes: Vec<VnodeId> = {
@@ -88,7 +72,7 @@ impl Replica {
     }
 
     /// Reads the trees of vnodes, which must be sorted. The trees that it does not get to are in doubt afterwards.
-    async fn read_trees(
+    pub(super) async fn read_trees(
         self: &Arc<Self>,
         vnodes: &[VnodeId],
         until: Option<Instant>,

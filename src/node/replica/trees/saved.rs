@@ -37,7 +37,9 @@ struct SavedTree {
 impl Trees {
     /// Stores all trees. No record may change between this call and the mark of the clean stop, whose fsync covers them.
     pub async fn save(&self, _gate: &ClosedGate) -> Result<(), CommitError> {
-        if self.layout.level() < LARGE_NODES_SINCE || self.disk.refusal().is_some() {
+        // A failed batch may have appeared after its trees were settled.
+        let is_sound = self.disk.refusal().is_none() && self.disk.failed_batches() == 0;
+        if self.layout.level() < LARGE_NODES_SINCE || !is_sound {
             return Ok(());
         }
         let (boot, mut left) = (self.runtime.opened.boot.this.number, self.known());

@@ -4,13 +4,13 @@
 //! Digests are sorted by leaf and dates by time, so no range covers those of one bucket. The bucket may have new
 //! records by now.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use anyhow::ensure;
 use bytes::Bytes;
 
-use super::{PAGE, Trees, Unswept};
+use super::{LONG_PAGE, PAGE, Trees, Unswept};
 use crate::disk::directory::DirectoryError;
 use crate::layout::Place;
 use crate::replica::Replica;
@@ -56,7 +56,10 @@ impl Trees {
         vnodes: &[VnodeId],
     ) -> Result<(), CommitError> {
         let _marking = self.marking.lock().await;
-        vnodes.iter().for_each(|vnode| self.mark_unswept(&mut batch, *vnode, [bucket.clone()]));
+        let now_ms = self.runtime.time().now_ms();
+        for vnode in vnodes {
+            self.mark_unswept(&mut batch, *vnode, [(bucket.clone(), now_ms)]);
+        }
         self.disk.commit(batch, Syncing::Later).await
     }
 
@@ -73,7 +76,7 @@ impl Trees {
         if self.is_unswept(vnode) {
             return false;
         }
-        self.mark_unswept(&mut dates, vnode, buckets);
+        self.mark_unswept(&mut dates, vnode, buckets.into_iter().map(|bucket| (bucket, 0)));
         if self.disk.commit(dates, Syncing::Always).await.is_err() || adding.await.is_err() {
             return false;
         }
@@ -91,7 +94,7 @@ impl Trees {
         &self,
         batch: &mut Batch,
         vnode: VnodeId,
-        buckets: impl IntoIterator<Item = Bucket>,
+        buckets: impl IntoIterator<Item = (Bucket, u64)>,
     ) {
         let mut state = self.state.lock();
         let unswept = state.unswept.entry(vnode).or_default();
@@ -124,18 +127,15 @@ struct Sweep<'a> {
 }
 
 impl Replica {
-    /// Sweeps the first unswept vnode. Returns false if there is none. `settled_failures` is the number of failed
-    /// batches at the caller's last fsync.
-    pub(super) async fn sweep_next(
-        self: &Arc<Self>,
-        settled_failures: u64,
-    ) -> anyhow::Result<bool> {
-        let first = {
+    /// Sweeps a vnode. Its tree is unread afterwards, unless another drop has marked it meanwhile.
+    pub(super) async fn sweep(self: &Arc<Self>, vnode: VnodeId) -> anyhow::Result<()> {
+        let begun = {
             // Wait for a running drop, or the sweep would still see its records.
             let _marking = self.trees.marking.lock().await;
-            self.trees.state.lock().unswept.first_key_value().map(|(it, of)| (*it, of.clone()))
+            self.trees.state.lock().unswept.get(&vnode).cloned()
         };
-        let Some((vnode, begun)) = first else { return Ok(false) };
+        let Some(begun) = begun else { return Ok(()) };
+        let settled_failures = self.disk.settle_failures().await?;
         let sweep = Sweep { replica: self, vnode, settled_failures };
         for space in [Space::Trees, Space::Deletes] {
             sweep.sweep(space, &begun.buckets).await?;
@@ -150,30 +150,31 @@ impl Replica {
             // A read that is under way has its snapshot from before the sweep.
             state.being_read.remove(&vnode);
         }
-        Ok(true)
+        Ok(())
     }
 }
 
 impl Sweep<'_> {
-    async fn sweep(&self, space: Space, buckets: &BTreeSet<Bucket>) -> anyhow::Result<()> {
+    async fn sweep(&self, space: Space, buckets: &BTreeMap<Bucket, u64>) -> anyhow::Result<()> {
         let Replica { runtime, disk, .. } = &**self.replica;
         let range =
             if space == Space::Trees { vnode_range(self.vnode) } else { dated_of(self.vnode) };
         let (mut cursor, mut pace) = (disk.store.cursor(space, range), Pace::new(runtime, 0));
         let prefix = vnode_key(self.vnode);
-        let record_key = |entry: &Bytes| match space {
-            Space::Trees => Some(Bytes::from([&prefix, split_tree_key(entry)?.1].concat())),
-            _ => Some(Place::new(self.vnode, parse_noted_key(entry).ok()?.path).key().clone()),
+        let record_key = |entry: &Bytes, bucket: &Bucket| {
+            let path = match space {
+                Space::Trees => split_tree_key(entry)?.1,
+                _ => &parse_noted_key(entry).ok()?.path.to_bytes(),
+            };
+            let is_of_bucket = path.strip_prefix(bucket.as_str().as_bytes())?.first() == Some(&0);
+            is_of_bucket.then(|| Bytes::from([&prefix, path].concat()))
         };
-        while let Some(page) = cursor.next_page(PAGE).await? {
-            let mut entries: Vec<Entry> = page
-                .into_iter()
-                .filter_map(|(it, _)| record_key(&it).map(|key| (it, key)))
-                .collect();
-            for bucket in buckets {
-                let records = bucket_range(self.vnode, bucket).start;
-                let left = entries.extract_if(.., |(_, record)| record.starts_with(&records));
-                let mut left: Vec<Entry> = left.collect();
+        while let Some(page) = cursor.next_page(LONG_PAGE).await? {
+            for bucket in buckets.keys() {
+                let mut left = page
+                    .iter()
+                    .filter_map(|(it, _)| record_key(it, bucket).map(|key| (it.clone(), key)))
+                    .collect::<VecDeque<Entry>>();
                 while !left.is_empty() {
                     let some = left.drain(..left.len().min(SWEPT_TOGETHER)).collect();
                     self.remove(space, bucket, some).await?;
@@ -192,7 +193,12 @@ impl Sweep<'_> {
         bucket: &Bucket,
         entries: Vec<Entry>,
     ) -> anyhow::Result<()> {
-        self.replica.disk.refuse_deletions()?;
+        let Replica { disk, layout, .. } = &**self.replica;
+        // A transition waits for the sweep, and may be the only way to move data away from a disk without room.
+        match layout.get().is_some_and(|layout| layout.state.transition.is_some()) {
+            true => disk.refuse_while_failing()?,
+            false => disk.refuse_deletions()?,
+        }
         let (replica, bucket) = (Arc::clone(self.replica), bucket.clone());
         let (vnode, settled_failures) = (self.vnode, self.settled_failures);
         // In the foreground, since clients may wait for the keys' locks.
