@@ -159,19 +159,27 @@ impl PropertyChange {
         bucket: &Bucket,
         accepts_loss: bool,
     ) -> anyhow::Result<()> {
+        match self.apply_once(client, bucket, accepts_loss).await {
+            // Another share of the restore may have just set the same properties, and written its first keys.
+            Err(error) if error.is::<OtherKind>() => {
+                tokio::time::sleep(SPREADS_WITHIN).await;
+                self.apply_once(client, bucket, accepts_loss).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn apply_once(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+        accepts_loss: bool,
+    ) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let (method, body) = match &self.step {
             None => return Ok(()),
             Some(PropertyStep::Set(saved)) => {
-                let setting = || set(client, bucket, saved, accepts_loss);
-                return match setting().await {
-                    // Another share of the restore may have just set the same properties, and written its first keys.
-                    Err(error) if error.is::<OtherKind>() => {
-                        tokio::time::sleep(SPREADS_WITHIN).await;
-                        setting().await
-                    }
-                    outcome => outcome,
-                };
+                return set(client, bucket, saved, accepts_loss).await;
             }
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
             Some(PropertyStep::Reset { declares: true }) => {

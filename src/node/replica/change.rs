@@ -332,11 +332,13 @@ impl Replica {
         if self.quarantine.has(place) {
             stored.health = Health::Quarantined;
         }
-        if terms.verify && !self.trees.may_have_leftovers(place) {
+        if terms.verify {
             let indexed =
                 Box::pin(self.trees.tree_entry_in_indexes(place, Some(stored.tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;
-            if indexed != stored.tree_entry {
+            // A drop leaves entries without records, but no record without its entries.
+            let is_left_over = indexed != TreeEntry::Absent && self.trees.may_have_leftovers(place);
+            if indexed != stored.tree_entry && !is_left_over {
                 stored.health = Health::WrongTreeEntry(indexed);
             }
         }

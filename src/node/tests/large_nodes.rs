@@ -452,17 +452,36 @@ async fn a_sole_replica_notices_lost_keys_of_other_buckets_during_a_sweep() {
 #[tokio::test(start_paused = true)]
 async fn dropped_records_stay_away_if_their_deletion_is_lost_before_the_sweep() {
     let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+    // These records are from node 1's future.
+    world.clock(2).set_ahead(30_000);
+    write_all(&world, 2, &keys(20), "early").await;
+    world.settle().await;
     for (key, record) in world.member(1).store.entries(Space::Records) {
         damage.put(Space::Records, key, record);
     }
     world.member(1).node.drop_bucket(bucket()).await.unwrap();
     world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
+    world.clock(2).set_ahead(0);
     let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
     damage.put(Space::Records, key, record);
     damage_during_sweep(&mut world, damage).await;
     sleep(Duration::from_secs(130)).await;
     assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [1; 3]);
     assert!(are_trees_right(&world, 1).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_of_a_second_drop_stays_away_if_its_deletion_is_lost_before_the_sweep() {
+    let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
+    let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    assert!(world.member(1).node.replica.trees.is_unswept(parse_record_key(&key).unwrap().0));
+    damage.put(Space::Records, key, record);
+    damage_during_sweep(&mut world, damage).await;
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [0; 3]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,7 +56,7 @@ impl Trees {
         vnodes: &[VnodeId],
     ) -> Result<(), CommitError> {
         let _marking = self.marking.lock().await;
-        let now_ms = self.runtime.time().now_ms();
+        let now_ms = self.runtime.after_all_stamps_ms();
         for vnode in vnodes {
             self.mark_unswept(&mut batch, *vnode, [(bucket.clone(), now_ms)]);
         }
