@@ -10,3 +10,9 @@ fn every_plot_keeps_its_promise() {
         assert!(outcome.is_good(), "--exact --seed {seed}: {:?}", outcome.violations);
     }
 }
+
+#[test]
+fn a_member_that_catches_up_from_the_log_deletes_its_interrupted_copy() {
+    let outcome = exact::run(76_449_123_283_012, &Options::default());
+    assert!(outcome.is_good(), "{:?}", outcome.violations);
+}

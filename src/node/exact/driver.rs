@@ -71,6 +71,8 @@ pub(super) struct MemberDriver {
     copying: Option<DiskWork<Option<CopiedState>>>,
     /// A fully downloaded state, to be installed once the running apply round ends.
     copied: Option<CopiedState>,
+    /// The applied index when the last download began, until its rows are installed or discarded.
+    copy_begun_at: Option<u64>,
     sending: FuturesUnordered<BoxFuture<'static, ()>>,
     proposers: Proposers,
     unacknowledged: Vec<Unacknowledged>,
@@ -110,6 +112,7 @@ impl MemberDriver {
             applying: None,
             copying: None,
             copied: None,
+            copy_begun_at: None,
             sending: FuturesUnordered::new(),
             proposers: Proposers::new(),
             unacknowledged: Vec::new(),
@@ -333,6 +336,7 @@ impl MemberDriver {
     /// Periodic upkeep. Runs once a second, even while the group sleeps.
     fn upkeep(&mut self) {
         self.steer();
+        self.discard_needless_copy();
         let (Some(layout), log) = (self.exact.layout.get(), self.member.log()) else { return };
         let lags = |id: MemberId| {
             let is_up = peer_with(&layout, id.disk()).is_some_and(|peer| layout.is_up(peer));
@@ -409,6 +413,11 @@ impl MemberDriver {
         CopyKeys { group: self.running.group, copy: self.seat.copy }
     }
 
+    /// The keys of the copy that a download fills.
+    fn spare_keys(&self) -> CopyKeys {
+        CopyKeys { group: self.running.group, copy: self.seat.copy + 1 }
+    }
+
     fn take_effect(&mut self, effect: MemberEffect) {
         match effect {
             MemberEffect::Send(packet, stored) => {
@@ -442,18 +451,29 @@ impl MemberDriver {
         }
         let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
         let seat = self.seat;
+        self.copy_begun_at = Some(self.member.log().state().applied.index);
         self.copying =
             DiskWork::begin(|_| async move { exact.copy_state(&running, from, seat).await });
     }
 
+    /// Deletes the rows of an interrupted download once the member follows the log, which another leader may still have.
+    fn discard_needless_copy(&mut self) {
+        let is_idle = self.copying.is_none() && self.copied.is_none();
+        let applied = self.member.log().state().applied.index;
+        if self.copy_begun_at.take_if(|begun_at| is_idle && applied > *begun_at).is_some() {
+            self.exact.discard(self.spare_keys());
+        }
+    }
+
     fn install(&mut self, CopiedState { head, contradicts_remnant }: CopiedState) {
+        self.copy_begun_at = None;
         if contradicts_remnant {
             self.member.stand_apart();
         }
         if self.member.install(head) {
             self.running.tidy_at_ms.store(0, Ordering::Relaxed);
         } else {
-            self.exact.discard(CopyKeys { copy: self.seat.copy + 1, ..self.keys() });
+            self.exact.discard(self.spare_keys());
         }
     }
 
