@@ -339,7 +339,8 @@ impl BucketDrops {
                     format!("removing bucket {bucket}, which was dropped after this copy was made");
                 runtime.set_start_reason(&reason);
                 let progress = |done, all| {
-                    runtime.set_start_reason(&format!("{reason}: {} %", 100 * done / all))
+                    runtime
+                        .set_start_progress(&reason, &format!("{reason}: {} %", 100 * done / all))
                 };
                 let removed = async {
                     replica.set_aside(&layout, bucket).await?;

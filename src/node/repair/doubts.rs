@@ -88,8 +88,8 @@ impl Doubts {
         self.disk.commit(batch, Syncing::Later).await?;
         let mut estimate = Estimate::default();
         for (done, vnode) in vnodes.iter().enumerate() {
-            let reason = estimate.describe("rebuilding damaged hash trees", done, vnodes.len());
-            self.runtime.set_start_reason(&reason);
+            let work = "rebuilding damaged hash trees";
+            self.runtime.set_start_progress(work, &estimate.describe(work, done, vnodes.len()));
             self.replica.trees.make_digests(vnode_range(*vnode)).await?;
         }
         Ok(self.disk.store.sync().await?)
@@ -206,7 +206,7 @@ impl Doubts {
         let mut estimate = Estimate::default();
         for (done, &vnode) in vnodes.iter().enumerate() {
             let work = "comparing the records of a damaged data file with their digests";
-            self.runtime.set_start_reason(&estimate.describe(work, done, vnodes.len()));
+            self.runtime.set_start_progress(work, &estimate.describe(work, done, vnodes.len()));
             if let Err(error) = self.compare_with_indexes(vnode, doubt).await {
                 tracing::error!(%vnode, %error, "comparing failed; the next start tries again");
                 self.are_open.store(true, Ordering::SeqCst);

@@ -272,14 +272,24 @@ impl Runtime {
 
     /// Sets the reason why this node is not serving yet.
     pub fn set_start_reason(&self, why: &str) {
-        self.phase.change(|phase| {
-            let next = Phase::Starting(why.into());
-            let is_news = matches!(phase, Phase::Starting(_)) && *phase != next;
-            if is_news {
-                tracing::info!(why, "not serving yet");
-                *phase = next;
+        self.change_start_reason(why, |_| true);
+    }
+
+    /// Sets the reason to a text that begins with `work` and tells its progress. Only the first one is logged.
+    pub fn set_start_progress(&self, work: &str, why: &str) {
+        self.change_start_reason(why, |before| !before.starts_with(work));
+    }
+
+    fn change_start_reason(&self, why: &str, is_logged_after: impl FnOnce(&str) -> bool) {
+        self.phase.change(|phase| match phase {
+            Phase::Starting(before) if **before != *why => {
+                if is_logged_after(before) {
+                    tracing::info!(why, "not serving yet");
+                }
+                *before = why.into();
+                true
             }
-            is_news
+            _ => false,
         });
     }
 }

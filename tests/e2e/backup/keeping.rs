@@ -73,7 +73,8 @@ async fn a_file_that_was_damaged_before_the_backup_is_not_in_it() {
     // The node has logged the damage as an internal error. Empty its log, because dropping the cluster fails the test
     // if a log has such an error.
     cluster.kill9(2);
-    assert!(cluster.nodes[2].log().contains("a data file of this node is damaged"));
+    // Usually the backup finds the damage. A read that follows the node's start may be earlier.
+    assert!(cluster.nodes[2].log().contains("checksum mismatch"));
     fs::write(cluster.nodes[2].log_file(), "").expect("written");
 }
 

@@ -14,6 +14,7 @@ mod siblings;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::Arc;
@@ -150,10 +151,11 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
 
 /// Flips one bit in the middle of a file. A second call undoes that.
 fn flip(file: &Path) {
-    let mut bytes = fs::read(file).expect("readable");
+    let bytes = fs::read(file).expect("readable");
     let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(file, bytes).expect("writable");
+    // Write in place: a running node must not see the file truncated.
+    let file = fs::File::options().write(true).open(file).expect("writable");
+    file.write_all_at(&[bytes[middle] ^ 1], middle as u64).expect("written");
 }
 
 /// Flips a bit in each file below `folder` in turn, and checks that `verify` names exactly that file.
