@@ -6,25 +6,20 @@ end, it exits with 4. The logs of a failed run are kept in .starling/grow, or in
 """
 
 import argparse
-import ctypes
 import random
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from local_cluster import ROOT
 from scaling.cluster import Cluster, StepError, add_cluster_options, empty_cluster, positive
 from scaling.growth import FOUNDERS, Growth
 from scaling.usage import false_downs
+from scaling.verifying import verifying, wait_until_begun
 
 NOT_PROVED = 4
-PR_SET_PDEATHSIG = 1
-# The limits of `starling verify`.
-MOST_OPERATIONS, MOST_SECONDS = 1_000_000, 6 * 3600
 BEGAN = time.monotonic()
 
 
@@ -50,42 +45,8 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
-@contextmanager
-def verifying(cluster: Cluster, arguments: argparse.Namespace) -> Iterator["subprocess.Popen[bytes]"]:
-    """Runs `starling verify` for as long as it allows. SIGINT makes it give its verdict earlier."""
-    options = {
-        "node": ",".join(map(cluster.url, FOUNDERS)),
-        "rate": arguments.rate,
-        "duration": f"{min(MOST_SECONDS, MOST_OPERATIONS // arguments.rate)}s",
-        "settle": f"{arguments.settle}s",
-        "history": cluster.folder / "history.jsonl",
-    }
-    prctl = ctypes.CDLL(None).prctl
-    with (cluster.folder / "verify.log").open("w") as log:
-        process = subprocess.Popen(
-            [str(cluster.binary), "verify", *(f"--{option}={value}" for option, value in options.items())],
-            env=cluster.environment,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-            preexec_fn=lambda: prctl(PR_SET_PDEATHSIG, signal.SIGKILL),
-        )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
-
-
 def change_size(cluster: Cluster, verify: "subprocess.Popen[bytes]", arguments: argparse.Namespace) -> None:
-    def has_begun() -> bool:
-        if verify.poll() is not None:
-            raise StepError("verify has ended early")
-        # Verify needs all nodes to create its buckets. Its workloads begin once this property is set.
-        return bool(cluster.call(1, "GET", "/v1/buckets/starling-verify").json().get("changes"))
-
-    cluster.wait("verify has begun", has_begun)
+    wait_until_begun(cluster, verify)
     say("verify runs")
     growth = Growth(cluster, arguments.kill_every, arguments.seed, say)
     try:
@@ -106,7 +67,7 @@ def run(cluster: Cluster, arguments: argparse.Namespace) -> int:
     say(f"starting {len(FOUNDERS)} nodes, with --seed {arguments.seed}")
     cluster.form(len(FOUNDERS))
     failure = None
-    with verifying(cluster, arguments) as verify:
+    with verifying(cluster, FOUNDERS, arguments.rate, arguments.settle) as verify:
         try:
             change_size(cluster, verify, arguments)
         except StepError as error:

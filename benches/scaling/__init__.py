@@ -1,4 +1,4 @@
-"""The parts of scale.py and grow.py."""
+"""The parts of scale.py, grow.py and large.py."""
 
 import sys
 from pathlib import Path

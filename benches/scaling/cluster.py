@@ -115,14 +115,14 @@ class Cluster:
             self.start(node)
         return nodes
 
-    def start(self, node: int) -> None:
+    def start(self, node: int, *flags: str) -> None:
         if node in self.stops:
             self.restarts.setdefault(node, []).append(time.time())
         settings = self.folder / f"{name(node)}.toml"
         with self.log(node).open("a") as log:
             # With --parent-pid, the node ends even if this process is killed.
             self.running[node] = subprocess.Popen(
-                [self.binary, "server", "--config", settings, "--parent-pid", str(os.getpid())],
+                [self.binary, "server", "--config", settings, "--parent-pid", str(os.getpid()), *flags],
                 env=self.environment | settings_from_environment(),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
