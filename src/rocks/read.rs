@@ -198,7 +198,7 @@ fn is_in_one_bucket(KeyRange { start, end }: &KeyRange) -> bool {
     end.as_ref().is_some_and(|end| end.starts_with(bucket) || Some(end) == behind.as_ref())
 }
 
-/// Reads whole ranges until `enough` entries are found; may wait for the disk.
+/// Reads whole ranges until `enough` entries are found; may wait for the disk. Ascending ranges cost the least.
 pub(super) fn scan_each(
     database: &Database,
     space: Space,
@@ -208,16 +208,25 @@ pub(super) fn scan_each(
 ) -> Result<Vec<Entries>, ReadError> {
     prepare(database, space);
     options.fill_cache(false);
+    // An iterator skips deleted keys until it finds a live one, which may be far beyond the ranges.
+    let ends: Option<Vec<Bytes>> = ranges.iter().map(|range| range.end.clone()).collect();
+    ends.into_iter().flatten().max().into_iter().for_each(|it| options.set_iterate_upper_bound(it));
     let _pin = database.values().pin();
     // Share one iterator: creating one costs more than reading a short range.
     let mut iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
-    let (mut read, mut count) = (Vec::new(), 0);
+    let (mut read, mut count, mut read_up_to) = (Vec::new(), 0, None);
     for range in ranges {
         if count >= enough {
             break;
         }
         let mut entries = Entries::new();
-        iterator.seek(&range.start);
+        // Another seek would skip the same deleted keys again.
+        let is_there = read_up_to.is_some_and(|end| end <= &range.start)
+            && iterator.key().is_none_or(|key| key >= &range.start[..]);
+        if !is_there {
+            iterator.seek(&range.start);
+        }
+        read_up_to = range.end.as_ref().filter(|_| !range.is_empty());
         while let Some((key, value)) = iterator.item().filter(|(key, _)| range.contains(key)) {
             let value = database.values().resolve_on_disk(space, value)?;
             entries.push((Bytes::copy_from_slice(key), value));
@@ -312,6 +321,38 @@ mod tests {
             let read = context.metric(PerfMetric::BlockReadByte);
             assert!(read < most_read, "{name}: {read} bytes");
         }
+        set_perf_stats(PerfStatsLevel::Disable);
+    }
+
+    #[test]
+    fn many_short_ranges_skip_each_deleted_key_once() {
+        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let shared = SharedOptions::new(&options);
+        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let (db, trees) = (database.db(), database.family(Space::Trees));
+        let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+        for number in 0..10_000 {
+            let written = match number {
+                300 | 301 | 9_999 => db.put_cf(trees, key(number), "live"),
+                _ => db.delete_cf(trees, key(number)),
+            };
+            written.expect("it is stored");
+        }
+        let counts = |ranges: &[(u32, u32)]| -> Vec<usize> {
+            let ranges = ranges.iter().map(|(start, end)| KeyRange::new(key(*start), key(*end)));
+            let read =
+                scan_each(&database, Space::Trees, &Vec::from_iter(ranges), usize::MAX, checked());
+            read.expect("it can be read").iter().map(Vec::len).collect()
+        };
+        let in_any_order = [(0, 9), (301, 400), (300, 302), (302, 300), (300, 301), (301, 10_000)];
+        assert_eq!(counts(&in_any_order), [0, 1, 2, 0, 1, 2]);
+
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut context = PerfContext::default();
+        context.reset();
+        let ascending: Vec<_> = (0..1_000).map(|number| (number, number + 1)).collect();
+        assert_eq!(counts(&ascending).iter().sum::<usize>(), 2);
+        assert!(context.metric(PerfMetric::InternalDeleteSkippedCount) <= 1_000);
         set_perf_stats(PerfStatsLevel::Disable);
     }
 }

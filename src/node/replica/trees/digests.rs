@@ -42,12 +42,15 @@ impl Trees {
     /// `Space::Trees` is tuned for writes and separate lookups are slow.
     pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
         let shape = self.layout.shape();
-        let ranges = places.iter().map(|place| KeyRange::only(place.tree_key(shape))).collect();
+        let mut keys: Vec<_> = places.iter().map(|place| place.tree_key(shape)).zip(0..).collect();
+        keys.sort_unstable();
+        let ranges = keys.iter().map(|(key, _)| KeyRange::only(key.clone())).collect();
         let read = self.disk.store.scan_each(Space::Trees, ranges, usize::MAX).await?;
-        let digest_of = |entries: &Vec<(Bytes, Bytes)>| {
-            entries.first().and_then(|(key, value)| decode_digest(key, value))
-        };
-        Ok(read.iter().map(digest_of).collect())
+        let mut digests = vec![None; places.len()];
+        for ((_, at), entries) in keys.into_iter().zip(read) {
+            digests[at] = entries.first().and_then(|(key, value)| decode_digest(key, value));
+        }
+        Ok(digests)
     }
 
     /// Computes all digests, if the directory has none: an older release wrote it.
