@@ -247,8 +247,8 @@ async fn an_import_does_not_continue_with_other_types() {
     let node = Importer::start().await;
     node.ends(0, &["bucket", "set", "b", "--exact", "true"]).await;
     node.ends(0, &["index", "create", "b", "i", "/n", "--unique"]).await;
-    // The last row is a duplicate, which interrupts the import.
-    let rows: String = (0..=150).map(|row| format!("{row},{}\n", row % 150)).collect();
+    // The last row is a duplicate, which interrupts the import. It never fits into the first batch.
+    let rows: String = (0..=1_000).map(|row| format!("{row},{}\n", row % 1_000)).collect();
     let path = node.cluster.folder().join("table.csv");
     fs::write(&path, format!("id,n\n{rows}")).expect("written");
     let import = ["import", "b", path.to_str().expect("UTF-8"), "--key", "id", "--jobs", "1"];

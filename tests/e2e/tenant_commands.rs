@@ -144,12 +144,13 @@ async fn top_shows_tokens_by_requests_or_by_bytes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
     let shell = TenantShell::start().await;
-    let rows: String = (0..=150).map(|id| format!("k{id},m{}\n", id % 150)).collect();
+    // The last row is a duplicate. It never fits into the first batch.
+    let rows: String = (0..=1_000).map(|id| format!("k{id},m{}\n", id % 1_000)).collect();
     fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}"))
         .expect("written");
     for (bucket, emptying) in [
         ("a", ["index drop a mail", "bucket clear a --yes"]),
-        ("b", ["bucket drop b --yes", "put b k150 early"]),
+        ("b", ["bucket drop b --yes", "put b k1000 early"]),
     ] {
         let import = format!("import {bucket} users.csv --key id --jobs 1");
         shell.ok(&format!("bucket create {bucket} --exact true")).await;
@@ -159,7 +160,7 @@ async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
             shell.ok(line).await;
         }
         shell.ok(&import).await;
-        assert_eq!(shell.ok(&format!("list {bucket}")).await.lines().count(), 151);
+        assert_eq!(shell.ok(&format!("list {bucket}")).await.lines().count(), 1_001);
     }
 }
 
