@@ -170,6 +170,8 @@ async fn reads_see_every_record_during_random_changes_and_their_space_returns() 
             for number in (0..KEYS).cycle() {
                 let Ok(found) = read.get(Space::Records, key(number)).await else { break };
                 assert_ne!(found, Some(Bytes::new()), "a file was removed under a read");
+                // Cached reads never wait. This task would then keep the runtime from running its timers.
+                tokio::task::yield_now().await;
             }
         });
         for _ in 0..20 {
