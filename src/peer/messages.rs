@@ -39,8 +39,8 @@ use starling_protocol::cluster::{Change, ClusterState, Joiner, StateDelta, State
 use starling_protocol::merkle::{LeafIndex, LeafPart};
 use starling_protocol::operation::Mutation;
 use starling_types::{
-    BootNumber, Bucket, DataIncarnation, KeyPath, Level, NodeId, OperationId, PurgeNumber,
-    ReplicationFactor, RequestId, VnodeId,
+    BootNumber, Bucket, DataIncarnation, KeyPath, KeyRange, Level, NodeId, OperationId,
+    PurgeNumber, ReplicationFactor, RequestId, VnodeId,
 };
 
 pub use answer::{
@@ -53,7 +53,7 @@ pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use encoding::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
 pub use exact::{
-    CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble,
+    CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
     MemberReport, QueriedKeys, Relayed,
 };
 pub use holdings::Holdings;
@@ -294,10 +294,11 @@ pub enum Request {
     FoundWithAll(Box<Offer>),
     /// Asks which buckets without properties have records, from this key of the receiver's store on. Since version 15.
     UsedNames(Bytes),
-    /// Asks which parts of these parts of leaves differ from the sender's. Since version 15.
-    Parts(Vec<(VnodeId, LeafPart, Bytes)>),
-    /// Like [`Request::Keys`]. If parts of a leaf are named, the leaf's other keys are left out. Since version 15.
-    KeysOfParts(Vec<(KeysOfVnode, Vec<LeafPart>)>),
+    /// Asks which parts of these parts of leaves differ from the sender's, within a range of encoded paths. Since version 15.
+    Parts(Vec<(VnodeId, LeafPart, Bytes)>, KeyRange),
+    /// Like [`Request::Keys`], within a range of encoded paths. If parts of a leaf are named, the leaf's other keys are left
+    /// out. Since version 15.
+    KeysOfParts(Vec<(KeysOfVnode, Vec<LeafPart>)>, KeyRange),
     /// Like [`Request::Digests`] within one table, but leaves out the leaves that the sender has too. Since version 15.
     DigestsOfOtherLeaves {
         vnode: VnodeId,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rocksdb::properties::{
     NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_IMMUTABLE_MEM_TABLE, num_files_at_level,
 };
-use rocksdb::{AsColumnFamilyRef, ErrorKind, FlushOptions, ReadOptions, ReadTier};
+use rocksdb::{AsColumnFamilyRef, DBRawIterator, ErrorKind, FlushOptions, ReadOptions, ReadTier};
 use tokio::sync::Semaphore;
 
 use starling_storage::PageBuilder;
@@ -162,6 +162,17 @@ pub(super) fn walk_at(
 ) -> Result<Page, ReadError> {
     let (mut page, _pin) = (PageBuilder::new(limit), database.values().pin());
     prepare(database, space);
+    // Each new iterator would sort the recent digests again.
+    if space == Space::Trees && order == Order::Ascending && snapshot.is_none() && ranges.len() > 1
+    {
+        let mut shared = SharedIterator::new(database, space, ranges, checked());
+        for range in ranges {
+            if !shared.read(range, |entry| database.values().push_to(&mut page, space, entry))? {
+                break;
+            }
+        }
+        return Ok(page.finish());
+    }
     for range in ranges.iter().filter(|range| !range.is_empty()) {
         let mut options = checked();
         snapshot.inspect(|snapshot| options.set_snapshot(snapshot));
@@ -198,45 +209,83 @@ fn is_in_one_bucket(KeyRange { start, end }: &KeyRange) -> bool {
     end.as_ref().is_some_and(|end| end.starts_with(bucket) || Some(end) == behind.as_ref())
 }
 
-/// Reads whole ranges until `enough` entries are found; may wait for the disk. Ascending ranges cost the least.
+/// Reads whole ranges until `enough` entries are found; may wait for the disk.
 pub(super) fn scan_each(
     database: &Database,
     space: Space,
     ranges: &[KeyRange],
     enough: usize,
-    mut options: ReadOptions,
+    options: ReadOptions,
 ) -> Result<Vec<Entries>, ReadError> {
     prepare(database, space);
-    options.fill_cache(false);
-    // An iterator skips deleted keys until it finds a live one, which may be far beyond the ranges.
-    let ends: Option<Vec<Bytes>> = ranges.iter().map(|range| range.end.clone()).collect();
-    ends.into_iter().flatten().max().into_iter().for_each(|it| options.set_iterate_upper_bound(it));
     let _pin = database.values().pin();
-    // Share one iterator: creating one costs more than reading a short range.
-    let mut iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
-    let (mut read, mut count, mut read_up_to) = (Vec::new(), 0, None);
+    let mut shared = SharedIterator::new(database, space, ranges, options);
+    let (mut read, mut count) = (Vec::new(), 0);
     for range in ranges {
         if count >= enough {
             break;
         }
         let mut entries = Entries::new();
-        // Another seek would skip the same deleted keys again.
-        let is_there = read_up_to.is_some_and(|end| end <= &range.start)
-            && iterator.key().is_none_or(|key| key >= &range.start[..]);
-        if !is_there {
-            iterator.seek(&range.start);
-        }
-        read_up_to = range.end.as_ref().filter(|_| !range.is_empty());
-        while let Some((key, value)) = iterator.item().filter(|(key, _)| range.contains(key)) {
+        shared.read(range, |(key, value)| {
             let value = database.values().resolve_on_disk(space, value)?;
             entries.push((Bytes::copy_from_slice(key), value));
-            iterator.next();
-        }
-        iterator.status().map_err(|error| read_error(database, space, &error))?;
+            Ok(true)
+        })?;
         count += entries.len();
         read.push(entries);
     }
     Ok(read)
+}
+
+/// One iterator for many ranges, because creating one costs more than reading a short range. Ascending ranges cost the least.
+struct SharedIterator<'a> {
+    database: &'a Database,
+    space: Space,
+    iterator: DBRawIterator<'a>,
+    read_up_to: Option<&'a Bytes>,
+}
+
+impl<'a> SharedIterator<'a> {
+    fn new(
+        database: &'a Database,
+        space: Space,
+        ranges: &[KeyRange],
+        mut options: ReadOptions,
+    ) -> Self {
+        options.fill_cache(false);
+        // An iterator skips deleted keys until it finds a live one, which may be far beyond the ranges.
+        let ends: Option<Vec<Bytes>> = ranges.iter().map(|range| range.end.clone()).collect();
+        ends.into_iter()
+            .flatten()
+            .max()
+            .into_iter()
+            .for_each(|it| options.set_iterate_upper_bound(it));
+        let iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
+        Self { database, space, iterator, read_up_to: None }
+    }
+
+    /// Passes on the entries of a range until `take` returns false. Returns whether it has taken all.
+    fn read(
+        &mut self,
+        range: &'a KeyRange,
+        mut take: impl FnMut((&[u8], &[u8])) -> Result<bool, ReadError>,
+    ) -> Result<bool, ReadError> {
+        // Another seek would skip the same deleted keys again.
+        let is_there = self.read_up_to.is_some_and(|end| end <= &range.start)
+            && self.iterator.key().is_none_or(|key| key >= &range.start[..]);
+        if !is_there {
+            self.iterator.seek(&range.start);
+        }
+        self.read_up_to = range.end.as_ref().filter(|_| !range.is_empty());
+        while let Some(entry) = self.iterator.item().filter(|(key, _)| range.contains(key)) {
+            if !take(entry)? {
+                return Ok(false);
+            }
+            self.iterator.next();
+        }
+        self.iterator.status().map_err(|error| read_error(self.database, self.space, &error))?;
+        Ok(true)
+    }
 }
 
 fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> ReadError {

@@ -61,6 +61,8 @@ const SAVED_TREES_PREFIX: &[u8] = b"saved-trees/";
 
 const UNSWEPT_PREFIX: &[u8] = b"unswept/";
 
+const REFILL_PREFIX: &[u8] = b"refill/";
+
 const SEAT_PREFIX: &[u8] = b"seat/";
 
 /// A key in `Space::Meta`.
@@ -119,6 +121,8 @@ pub enum MetaKey {
     SavedTrees(u32),
     /// The buckets of which a vnode may have digests without records. From feature level 4 on.
     Unswept(VnodeId),
+    /// How far an incomplete vnode has read its other replicas. From feature level 4 on.
+    Refill(VnodeId),
 }
 
 impl MetaKey {
@@ -151,6 +155,7 @@ impl MetaKey {
             Self::StateDelta => Bytes::from_static(b"cluster-state-delta"),
             Self::SavedTrees(part) => [SAVED_TREES_PREFIX, &part.to_be_bytes()].concat().into(),
             Self::Unswept(vnode) => [UNSWEPT_PREFIX, &vnode_key(*vnode)].concat().into(),
+            Self::Refill(vnode) => [REFILL_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -189,6 +194,9 @@ impl MetaKey {
             _ if bytes.starts_with(UNSWEPT_PREFIX) => {
                 parse_vnode_key(&bytes[UNSWEPT_PREFIX.len()..]).map(Self::Unswept)
             }
+            _ if bytes.starts_with(REFILL_PREFIX) => {
+                parse_vnode_key(&bytes[REFILL_PREFIX.len()..]).map(Self::Refill)
+            }
             _ if bytes.starts_with(TAKE_IN_PREFIX) => {
                 parse_vnode_key(&bytes[TAKE_IN_PREFIX.len()..]).map(Self::TakeIn)
             }
@@ -209,6 +217,11 @@ impl MetaKey {
     /// The range of all [`MetaKey::Unswept`] keys.
     pub fn unswept() -> KeyRange {
         KeyRange::prefix(UNSWEPT_PREFIX)
+    }
+
+    /// The range of all [`MetaKey::Refill`] keys.
+    pub fn refills() -> KeyRange {
+        KeyRange::prefix(REFILL_PREFIX)
     }
 
     /// The range of all [`MetaKey::Seat`] keys.
@@ -298,7 +311,11 @@ pub fn bucket_range(vnode: VnodeId, bucket: &Bucket) -> KeyRange {
 
 /// The records of some keys of a bucket in a vnode, in `Space::Records`.
 pub fn keys_range(vnode: VnodeId, bucket: &Bucket, keys: &KeyRange) -> KeyRange {
-    let whole = bucket_range(vnode, bucket);
+    part_of(&bucket_range(vnode, bucket), keys)
+}
+
+/// The keys with the prefix of `whole` whose rest is in `keys`.
+fn part_of(whole: &KeyRange, keys: &KeyRange) -> KeyRange {
     let stored = |key: &Bytes| Bytes::from([&whole.start[..], key].concat());
     KeyRange {
         start: stored(&keys.start),
@@ -342,6 +359,11 @@ pub fn leaf_range(vnode: VnodeId, leaf: u32) -> KeyRange {
     let mut prefix = with_vnode(vnode, 4);
     prefix.put_u32(leaf);
     KeyRange::prefix(prefix.freeze())
+}
+
+/// The digests of one leaf whose encoded paths are in a range, in `Space::Trees`.
+pub fn leaf_paths_range(vnode: VnodeId, leaf: u32, paths: &KeyRange) -> KeyRange {
+    part_of(&leaf_range(vnode, leaf), paths)
 }
 
 /// The key of a hint in `Space::Hints`. A `target` of `None` means any replica.
@@ -525,6 +547,7 @@ mod tests {
             MetaKey::StateDelta,
             MetaKey::SavedTrees(1),
             MetaKey::Unswept(vnode(3, 9)),
+            MetaKey::Refill(vnode(3, 9)),
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -138,6 +138,7 @@ async fn a_node_starts_although_an_index_is_damaged() {
     cluster.launch(0);
     cluster.wait_ready().await;
     assert!(cluster.nodes[0].log().contains("are being rebuilt"), "{}", cluster.nodes[0].log());
+    assert_eq!(cluster.nodes[0].log().matches("rebuilding damaged hash trees").count(), 1);
     for key in 0..FEW {
         let found = cluster.ask(0, Request::get(format!("/v1/kv/b/{key}"))).await;
         assert!(found.expect(200).body == value(key, 0), "key {key}");

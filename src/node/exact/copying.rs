@@ -1,24 +1,26 @@
 //! Copies a group's state to a member that can't catch up from the log.
 //!
 //! The receiver reads a snapshot of the leader's store page by page, into a second copy. Its present state and log stay
-//! until the copy is complete, so it can still vote. After a crash, a new member goes on with the same snapshot if the
-//! sender still has it. Otherwise the copy starts again.
+//! until the copy is complete, so it can still vote. After an interruption, it goes on with the same snapshot if the
+//! sender still has it. Otherwise it passes over a new snapshot, and gets only the rows that differ from those it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::running::RunningMember;
 use super::seats::Seat;
 use super::stored::{decode, encode};
 use super::{Exact, peer_with};
-use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk, HeldRows};
 use starling_protocol::exact::{MemberId, StateHead};
 use starling_storage::schema::CopyKeys;
-use starling_storage::{Batch, Snapshot, Space, Syncing};
+use starling_storage::{Batch, Page, Snapshot, Space, Syncing};
 use starling_types::LARGE_NODES_SINCE;
 
 /// If a receiver makes no progress for this long, the sender releases the snapshot and log entries kept for it. It
@@ -64,9 +66,19 @@ impl CopySource {
 /// How far an unfinished copy has got. It is stored with each page.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CopyProgress {
-    from: MemberId,
-    next: CopyCursor,
+    /// The index that the receiver had applied. The copy is needless once it has applied more.
+    pub applied: u64,
+    /// The source and its next row. `None` before the first page of a snapshot.
+    next: Option<(MemberId, CopyCursor)>,
     bytes: u64,
+}
+
+/// A page of a source's rows.
+struct CopiedPage {
+    /// Changes the receiver's rows into those of the page.
+    batch: Batch,
+    bytes: u64,
+    next: Option<CopyCursor>,
 }
 
 impl CopySources {
@@ -87,9 +99,18 @@ impl CopySources {
     }
 }
 
+enum NoPage {
+    /// The source has not responded, and may still have its snapshot.
+    Silent,
+    /// The source no longer has the snapshot.
+    Refused,
+    /// The receiver can't read its own rows.
+    Unreadable,
+}
+
 enum CopyEnd {
     Complete,
-    /// The leader has not responded. The next attempt goes on, unless another member leads and this one is still away.
+    /// The source has sent no page. The next attempt goes on.
     Interrupted,
 }
 
@@ -108,6 +129,7 @@ impl Exact {
         member: &RunningMember,
         to: MemberId,
         cursor: Option<CopyCursor>,
+        held: Option<HeldRows>,
     ) -> Option<ExactAnswer> {
         if cursor.is_none() {
             let mut sources = member.sources.lock();
@@ -129,17 +151,25 @@ impl Exact {
             source.progressed = Instant::now();
             source.snapshot.clone()?
         };
-        let range = match cursor {
+        let mut range = match cursor {
             Some(cursor) if cursor.snapshot != number => return None,
             Some(cursor) => keys.all().resume_at(keys.key(&[&cursor.row])),
             None => keys.all(),
         };
+        let end = held.as_ref().and_then(|held| held.end.as_ref()).map(|row| keys.key(&[row]));
+        range.end = end.clone().or(range.end);
         let limit = self.runtime.instruments.copy_page();
         let page = snapshot.scan(Space::Exact, range, limit).await.ok()?;
         let rows = page.entries.into_iter().map(|(key, row)| (CopyKeys::rest_of(&key), row));
-        let next =
-            page.next.map(|key| CopyCursor { snapshot: number, row: CopyKeys::rest_of(&key) });
-        Some(ExactAnswer::Rows(rows.collect(), next))
+        let next = page.next.or(end);
+        let next = next.map(|key| CopyCursor { snapshot: number, row: CopyKeys::rest_of(&key) });
+        let Some(HeldRows { hashes, .. }) = held else {
+            return Some(ExactAnswer::Rows(rows.collect(), next));
+        };
+        let mut unmatched: BTreeSet<u64> = hashes.iter().copied().collect();
+        let rows = rows.filter(|(row, value)| !unmatched.remove(&hash_of(row, value))).collect();
+        let are_kept = hashes.iter().map(|hash| !unmatched.contains(hash));
+        Some(ExactAnswer::OtherRows(rows, are_kept.collect(), next))
     }
 
     /// Downloads another member's state, and stores it beside this member's current state. The next fsync makes it
@@ -194,53 +224,102 @@ impl Exact {
         leader: MemberId,
         keys: CopyKeys,
     ) -> Option<CopyEnd> {
+        let can_go_on = self.layout.level() >= LARGE_NODES_SINCE;
+        let mut batch = Batch::new();
+        if !can_go_on {
+            keys.delete(&mut batch);
+        }
         // The deletion of an earlier attempt may still be queued. Its progress must not outlive its rows.
-        self.disk.commit(Batch::new(), Syncing::Always).await.ok()?;
-        let (mut batch, mut report) = (Batch::new(), None);
-        let (from, mut cursor, mut bytes) = match self.copy_progress(keys).await {
-            Some(CopyProgress { from, next, bytes }) => (from, Some(next), bytes),
-            None => {
-                // An earlier copy may have ended halfway.
-                keys.delete(&mut batch);
-                (leader, None, 0)
-            }
-        };
+        self.disk.commit(batch, Syncing::Always).await.ok()?;
+        let applied = || member.view.borrow().head.applied.index;
+        let (begin, mut report) =
+            (|| CopyProgress { applied: applied(), next: None, bytes: 0 }, None);
+        let mut progress = self.copy_progress(keys).await.unwrap_or_else(begin);
         loop {
             self.disk.refuse_writes().ok()?;
-            let can_go_on =
-                cursor.is_some() && from == leader && self.layout.level() >= LARGE_NODES_SINCE;
-            let (rows, next) =
-                match self.fetch_page(member, from, ExactAsk::Copy(member.id, cursor)).await {
-                    Some(ExactAnswer::Rows(rows, next)) => (rows, next),
-                    None if can_go_on => return Some(CopyEnd::Interrupted),
-                    _ => return None,
+            let (from, cursor) = progress.next.unzip();
+            let (from, has_begun) = (from.unwrap_or(leader), cursor.is_some());
+            let CopiedPage { mut batch, bytes, next } =
+                match self.next_page(member, from, keys, cursor).await {
+                    Ok(page) => page,
+                    Err(NoPage::Unreadable) => return None,
+                    Err(_) if !can_go_on => return None,
+                    Err(NoPage::Silent) if from == leader => return Some(CopyEnd::Interrupted),
+                    Err(_) => {
+                        if has_begun {
+                            let mut batch = Batch::new();
+                            batch.put(Space::Exact, keys.progress(), encode(&begin()));
+                            self.disk.commit(batch, Syncing::Later).await.ok()?;
+                        }
+                        return Some(CopyEnd::Interrupted);
+                    }
                 };
-            for (row, value) in rows {
-                bytes += (row.len() + value.len()) as u64;
-                batch.put(Space::Exact, keys.key(&[&row]), value);
+            let next = next.map(|next| (from, next));
+            progress = CopyProgress { applied: applied(), next, bytes: progress.bytes + bytes };
+            match progress.next.is_some() && can_go_on {
+                true => batch.put(Space::Exact, keys.progress(), encode(&progress)),
+                false => batch.delete(Space::Exact, keys.progress()),
             }
-            match next.clone().filter(|_| self.layout.level() >= LARGE_NODES_SINCE) {
-                Some(next) => batch.put(
-                    Space::Exact,
-                    keys.progress(),
-                    encode(&CopyProgress { from, next, bytes }),
-                ),
-                None => batch.delete(Space::Exact, keys.progress()),
-            }
-            self.disk.commit(std::mem::take(&mut batch), Syncing::Later).await.ok()?;
-            if next.is_none() {
+            self.disk.commit(batch, Syncing::Later).await.ok()?;
+            if progress.next.is_none() {
                 return Some(CopyEnd::Complete);
             }
-            cursor = next;
             // The head tells the size. It comes before the values.
             if let Ok(Some(head)) = self.state_copy(keys.group, keys.copy).head().await {
                 let running =
                     report.get_or_insert_with(|| self.runtime.reports.add_running(COPY_TASK));
                 let total = head.bytes + head.keys * BYTES_BESIDE_A_VALUE;
                 let work = format!("copying exact bucket {}", member.bucket);
-                running.report.progress(&work, bytes as usize, total as usize);
+                running.report.progress(&work, progress.bytes as usize, total as usize);
             }
         }
+    }
+
+    /// Fetches the page at a cursor. Any rows that the copy has there are from an earlier snapshot, and stay if they are equal.
+    async fn next_page(
+        &self,
+        member: &RunningMember,
+        from: MemberId,
+        keys: CopyKeys,
+        cursor: Option<CopyCursor>,
+    ) -> Result<CopiedPage, NoPage> {
+        let start = keys.key(&[cursor.as_ref().map_or(&[], |cursor| &cursor.row)]);
+        let limit = self.runtime.instruments.copy_page();
+        let held = self.disk.store.scan(Space::Exact, keys.all().resume_at(start), limit).await;
+        let Page { entries: mut held, next: end } = held.map_err(|_| NoPage::Unreadable)?;
+        held.retain(|(key, _)| *key != keys.progress());
+        let ask = if held.is_empty() && end.is_none() {
+            ExactAsk::Copy(member.id, cursor)
+        } else {
+            let hashes = held.iter().map(|(key, value)| hash_of(&CopyKeys::rest_of(key), value));
+            let end = end.as_ref().map(CopyKeys::rest_of);
+            ExactAsk::CopyOver(member.id, cursor, HeldRows { hashes: hashes.collect(), end })
+        };
+        let (rows, are_kept, next) = match self.fetch_page(member, from, ask).await {
+            Some(ExactAnswer::Rows(rows, next)) => (rows, Vec::new(), next),
+            Some(ExactAnswer::OtherRows(rows, are_kept, next)) => (rows, are_kept, next),
+            Some(_) => return Err(NoPage::Refused),
+            None => return Err(NoPage::Silent),
+        };
+        if are_kept.len() != held.len() {
+            return Err(NoPage::Refused);
+        }
+        let (mut batch, mut bytes) = (Batch::new(), 0);
+        for ((key, value), is_kept) in held.into_iter().zip(are_kept) {
+            let row = CopyKeys::rest_of(&key);
+            if is_kept {
+                bytes += (row.len() + value.len()) as u64;
+            } else if next.as_ref().is_none_or(|next| row < next.row)
+                && !self.runtime.instruments.has(PlantedBug::StaleRowsKept)
+            {
+                batch.delete(Space::Exact, key);
+            }
+        }
+        for (row, value) in rows {
+            bytes += (row.len() + value.len()) as u64;
+            batch.put(Space::Exact, keys.key(&[&row]), value);
+        }
+        Ok(CopiedPage { batch, bytes, next })
     }
 
     async fn fetch_page(
@@ -260,4 +339,8 @@ impl Exact {
         }
         None
     }
+}
+
+fn hash_of(row: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(row))
 }

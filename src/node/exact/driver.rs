@@ -102,7 +102,9 @@ impl MemberDriver {
         running: &Arc<RunningMember>,
         seat: Seat,
         log: MemberLog,
+        has_copy: bool,
     ) -> Self {
+        let copy_begun_at = has_copy.then_some(log.state().applied.index);
         let driver = Self {
             exact: Arc::clone(exact),
             running: Arc::clone(running),
@@ -112,7 +114,7 @@ impl MemberDriver {
             applying: None,
             copying: None,
             copied: None,
-            copy_begun_at: None,
+            copy_begun_at,
             sending: FuturesUnordered::new(),
             proposers: Proposers::new(),
             unacknowledged: Vec::new(),

@@ -110,13 +110,14 @@ impl Drop for FirstCopy<'_> {
 }
 
 impl RunningMember {
-    /// Starts the task. It ends with the node at the latest.
+    /// Starts the task. It ends with the node at the latest. `has_copy` says that an unfinished copy is stored.
     pub fn start(
         exact: &Arc<Exact>,
         bucket: &Bucket,
         group: GroupId,
         seat: Seat,
         log: MemberLog,
+        has_copy: bool,
     ) -> Arc<Self> {
         let (inbox, events) = mpsc::unbounded_channel();
         let running = Arc::new(Self {
@@ -132,7 +133,7 @@ impl RunningMember {
             under_way: Mutex::default(),
             inbox,
         });
-        let driver = MemberDriver::new(exact, &running, seat, log);
+        let driver = MemberDriver::new(exact, &running, seat, log, has_copy);
         let tracked = exact.runtime.tasks.token();
         exact.runtime.tasks.spawn_untracked(async move {
             driver.run(events).await;

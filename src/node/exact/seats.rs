@@ -131,7 +131,8 @@ impl Exact {
                 log => break log?,
             }
         };
-        let member = RunningMember::start(self, bucket, group.id, seat, log);
+        let has_copy = self.keeps_copy(group.id, seat, &log).await;
+        let member = RunningMember::start(self, bucket, group.id, seat, log, has_copy);
         self.members.lock().insert(group.id, member);
         Ok(())
     }
@@ -233,13 +234,18 @@ impl Exact {
             }
             *seat = founder;
         }
-        let spare = self.state_copy(group.id, seat.copy + 1);
-        // A member without a state is sure to need its unfinished copy.
-        let goes_on = !has_state && self.copy_progress(spare.keys).await.is_some();
+        self.state_copy(group.id, seat.copy).log().await
+    }
+
+    /// Whether a seat has an unfinished copy that its member still needs. Deletes any other spare rows.
+    async fn keeps_copy(&self, group: GroupId, seat: Seat, log: &MemberLog) -> bool {
+        let spare = self.state_copy(group, seat.copy + 1);
+        let progress = self.copy_progress(spare.keys).await;
+        let goes_on = progress.is_some_and(|it| it.applied == log.state().applied.index);
         if !goes_on && spare.has_rows().await != Ok(false) {
             self.discard(spare.keys);
         }
-        self.state_copy(group.id, seat.copy).log().await
+        goes_on
     }
 
     /// Applies the whole log of a remnant, and returns the resulting head. Resumes after a crash.

@@ -69,7 +69,10 @@ impl Exact {
                 self.read_within_memory(member, &query, terms).await.map(ExactAnswer::Found)
             }
             ExactAsk::Relay(relayed) => Box::pin(self.relay(layout, member, relayed, terms)).await,
-            ExactAsk::Copy(to, cursor) => self.copy_page(member, to, cursor).await,
+            ExactAsk::Copy(to, cursor) => self.copy_page(member, to, cursor, None).await,
+            ExactAsk::CopyOver(to, cursor, held) => {
+                self.copy_page(member, to, cursor, Some(held)).await
+            }
             ExactAsk::Wait(revision) => {
                 member
                     .view

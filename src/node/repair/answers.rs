@@ -8,20 +8,24 @@ use tokio::time::Instant;
 
 use crate::layout::Place;
 use crate::repair::Repair;
-use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, unpacked};
+use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, path_bytes, unpacked};
 use crate::repair::parcel::Leaf;
 use crate::replica::merge::{Merged, Records};
 use crate::replica::reading::warm;
 use crate::replica::tree_entry::leaf_of;
+use crate::replica::trees::LeafPage;
 use starling_peer::messages::{Answer, KeysAnswer, KeysOfVnode, Refusal, Reply, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::{Comparison, LeafPart, compare, differing};
-use starling_storage::Syncing;
-use starling_types::{NodeId, VnodeId};
+use starling_storage::{KeyRange, ScanLimit, Syncing};
+use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// The number of records in the first prefetch. Each further prefetch doubles it. So small records are read in large
 /// batches, while a response that fills up with large records wastes few reads.
 const LOADED_FIRST: usize = 8;
+
+/// The stored entry of a digest is at most this much longer than its path.
+const BYTES_BESIDE_A_PATH: usize = 40;
 
 impl Repair {
     /// Handles a peer's anti-entropy request.
@@ -56,11 +60,12 @@ impl Repair {
                 });
                 Ok(Answer::Differing(places.collect::<Result<_, _>>()?))
             }
-            Request::Parts(parts) => self.answer_parts(parts).await,
+            Request::Parts(parts, paths) => self.answer_parts(parts, &paths).await,
             Request::Keys(lists) => {
-                self.answer_keys(lists.into_iter().map(|list| (list, Vec::new())).collect()).await
+                let lists = lists.into_iter().map(|list| (list, Vec::new()));
+                self.answer_keys(lists.collect(), &KeyRange::all()).await
             }
-            Request::KeysOfParts(lists) => self.answer_keys(lists).await,
+            Request::KeysOfParts(lists, paths) => self.answer_keys(lists, &paths).await,
             Request::Deliver(parts) => self.answer_deliver(at, parts, from, deadline).await,
             Request::Push { vnode, records } => {
                 self.replica.answer_push(at, vnode, records, from, deadline).await
@@ -101,11 +106,15 @@ impl Repair {
 
     /// Compares a peer's key lists with the local ones. Returns the keys that this node needs, and the records that the
     /// peer may lack, as many as fit into one response.
-    async fn answer_keys(self: &Arc<Self>, lists: Vec<(KeysOfVnode, Vec<LeafPart>)>) -> Reply {
+    async fn answer_keys(
+        self: &Arc<Self>,
+        lists: Vec<(KeysOfVnode, Vec<LeafPart>)>,
+        paths: &KeyRange,
+    ) -> Reply {
         let (mut answers, mut bytes) = (Vec::with_capacity(lists.len()), 0);
         for (list, parts) in lists {
             let vnode = list.vnode;
-            answers.push(match self.compare_list(list, &parts).await {
+            answers.push(match self.compare_list(list, &parts, paths).await {
                 Ok((comparison, is_whole)) => {
                     let answer = self.send_some(vnode, comparison, &mut bytes).await;
                     Ok(KeysAnswer { has_more: answer.has_more || !is_whole, ..answer })
@@ -116,32 +125,46 @@ impl Repair {
         Ok(Answer::Keys(answers))
     }
 
-    /// Compares the leaves of a list, and returns whether it has got to the last one. It stops once this node has many
-    /// more keys than the peer, which may have none.
+    /// Compares the leaves of a list, and returns whether it has got to their end. It stops once this node has many more keys
+    /// than the peer, which may have none. The peer then gets some of those keys, so its next list leads further.
     async fn compare_list(
         &self,
         KeysOfVnode { vnode, leaves, entries: mut theirs }: KeysOfVnode,
         parts: &[LeafPart],
+        paths: &KeyRange,
     ) -> Result<(Comparison, bool), Refusal> {
         self.refuse_uncomparable(vnode)?;
         let leaves: Vec<Leaf> = leaves.into_iter().map(|leaf| (vnode, leaf)).collect();
-        let (mut left, mut mine) = (&leaves[..], Vec::new());
-        while !left.is_empty() && mine.len() < theirs.len() + KEYS_AT_ONCE {
-            let read = self.replica.trees.entries_of(left, KEYS_AT_ONCE).await;
-            let read = read.map_err(|_| Refusal::StoreFailed)?;
-            let count = read.len();
-            for ((_, leaf), mut entries) in left.iter().zip(read) {
-                let named: Vec<&LeafPart> = parts.iter().filter(|it| it.leaf == *leaf).collect();
-                entries.retain(|(path, _)| named.is_empty() || named.iter().any(|it| it.has(path)));
-                mine.append(&mut entries);
-            }
-            left = &left[count..];
+        let read = self.replica.trees.entries_of(&leaves, paths, self.page_beyond(&theirs)).await;
+        let LeafPage { whole: mut read, cut } = read.map_err(|_| Refusal::StoreFailed)?;
+        let is_whole = cut.is_none();
+        if let Some((begin, next)) = cut {
+            let (unread, shape) = (&leaves[read.len()..], self.layout.shape());
+            let later = BTreeSet::from_iter(&unread[1..]);
+            theirs.retain(|(path, _)| match (vnode, leaf_of(shape, path)) {
+                leaf if leaf == unread[0] => path.to_bytes() < next,
+                leaf => !later.contains(&leaf),
+            });
+            read.push(begin);
         }
-        let (unread, shape) = (BTreeSet::from_iter(left), self.layout.shape());
-        theirs.retain(|(path, _)| {
-            left.is_empty() || !unread.contains(&(vnode, leaf_of(shape, path)))
-        });
-        Ok((compare(&mine, &theirs), left.is_empty()))
+        let mut mine = Vec::new();
+        for ((_, leaf), mut entries) in leaves.iter().zip(read) {
+            let named: Vec<&LeafPart> = parts.iter().filter(|it| it.leaf == *leaf).collect();
+            entries.retain(|(path, _)| named.is_empty() || named.iter().any(|it| it.has(path)));
+            mine.append(&mut entries);
+        }
+        Ok((compare(&mine, &theirs), is_whole))
+    }
+
+    /// The most that this node reads for one list of a peer. It exceeds what the peer has read by a page at least, so a
+    /// full page has keys that the peer lacks. Below feature level 4, a list may be longer than a page.
+    pub(super) fn page_beyond(&self, theirs: &[(KeyPath, u64)]) -> ScanLimit {
+        let page = self.runtime.instruments.listed_page();
+        let bytes = theirs.iter().map(|(path, _)| path_bytes(path) as usize + BYTES_BESIDE_A_PATH);
+        ScanLimit {
+            entries: theirs.len() + 2 * page.entries,
+            bytes: bytes.sum::<usize>() + 2 * page.bytes,
+        }
     }
 
     /// The answer for one vnode. `bytes` counts the records of all vnodes in the message.

@@ -18,17 +18,18 @@ use crate::parts::CoreParts;
 use crate::repair::indexed::read_page;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::replica::tree_entry::TreeEntry;
+use crate::replica::tree_entry::{TreeEntry, TreeEntryChange, decode_digest_after};
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::Estimate;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::Summary;
 use starling_storage::schema::{
     bucket_range, dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
 };
-use starling_storage::{Batch, CommitError, Doubtful, KeyRange, ReadError, Space, Syncing};
-use starling_types::{KeyPath, VnodeId};
+use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
+use starling_types::{Bucket, KeyPath, VnodeId};
 
 /// Whether a range may hold keys of a vnode. In the spaces of vnodes and records, the vnode's key is a prefix of each
 /// key.
@@ -120,9 +121,9 @@ impl Doubts {
             }
             match doubt.space {
                 Space::Records => {
-                    self.settle_unswept(&layout, doubt).await?;
                     let (of_it, unindexed): (Vec<_>, Vec<_>) = of_it.partition(has_indexes);
                     self.mark_shared(&layout, unindexed).await?;
+                    self.settle_unswept(&layout, doubt).await;
                     self.compare_all(&of_it, doubt).await?;
                 }
                 Space::Vnodes | Space::Quarantine => {
@@ -141,49 +142,64 @@ impl Doubts {
         Ok(())
     }
 
-    /// Handles the buckets whose digests prove nothing, because their vnodes are unswept. New records may be missing, and
-    /// dropped ones may be back: the damaged file may have had their deletion.
-    async fn settle_unswept(&self, layout: &Layout, doubt: &Doubtful) -> Result<(), CommitError> {
+    /// Removes dropped records that are back in unswept vnodes: the damaged file may have had their deletion. Their digests
+    /// are still there, so the comparison would not find them.
+    async fn settle_unswept(&self, layout: &Layout, doubt: &Doubtful) {
         let held = BTreeSet::from_iter(layout.own_vnodes().into_iter().chain(layout.next_vnodes()));
-        for vnode in held.into_iter().filter(|vnode| concerns(doubt, *vnode)) {
-            for (bucket, dropped_ms) in self.replica.trees.unswept_buckets(vnode) {
-                if layout.replicas_of(vnode).places() == 1 {
-                    tracing::error!(%bucket, %vnode, "keys that were written since the drop of this bucket may be lost, and dropped ones may be back");
+        let (work, mut estimate) = ("removing dropped records after damage", Estimate::default());
+        for (done, &vnode) in held.iter().enumerate().filter(|(_, it)| concerns(doubt, **it)) {
+            let buckets = self.replica.trees.unswept_buckets(vnode);
+            for (bucket, number) in buckets.into_iter().filter(|(_, number)| *number > 0) {
+                if self.has_doubtful_indexes(vnode) && layout.replicas_of(vnode).places() == 1 {
+                    tracing::error!(%bucket, %vnode, "the records and the digests of a dropped bucket were both damaged; dropped keys may be back");
                     self.runtime.metrics.alarm("corrupt-record");
                     continue;
                 }
-                self.replica.vnodes.mark_incomplete([vnode]).await?;
-                let range = bucket_range(vnode, &bucket);
-                if let Err(error) = self.remove_dropped(range, doubt, dropped_ms).await {
+                self.runtime.set_start_progress(work, &estimate.describe(work, done, held.len()));
+                if let Err(error) = self.remove_dropped(vnode, &bucket, number, doubt).await {
                     tracing::error!(%bucket, %vnode, %error, "dropped keys may be back; the next start tries again");
                     self.are_open.store(true, Ordering::SeqCst);
                 }
             }
         }
-        Ok(())
     }
 
-    /// Removes the doubtful records of a range whose versions are all older than the drop of their bucket.
+    /// Removes the doubtful records of a bucket, except those whose index entries were written since its drop. Rebuilt
+    /// entries tell nothing, so all doubtful records go then, and the new ones come back from other replicas.
     async fn remove_dropped(
         &self,
-        range: KeyRange,
+        vnode: VnodeId,
+        bucket: &Bucket,
+        drop: u64,
         doubt: &Doubtful,
-        dropped_ms: u64,
     ) -> anyhow::Result<()> {
-        let is_dropped = |stored: &Bytes| {
-            let newest = |it: Summary| it.heads().map(|head| head.stamp.wall_ms()).max();
-            Summary::from_stored_bytes(stored)
-                .ok()
-                .and_then(newest)
-                .is_some_and(|ms| ms < dropped_ms)
-        };
-        let mut cursor = self.disk.store.cursor(Space::Records, range);
+        let (trees, are_rebuilt) = (&self.replica.trees, self.has_doubtful_indexes(vnode));
+        let drop = if self.runtime.instruments.has(PlantedBug::OldDigestsVouch) { 0 } else { drop };
+        let mut cursor = self.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
         while let Some(records) = cursor.next_page(PAGE).await? {
-            let mut batch = Batch::default();
-            for (key, stored) in records {
-                if is_in(doubt, &key) && is_dropped(&stored) {
-                    batch.delete(Space::Records, key.clone());
-                    batch.delete(Space::Deletes, key);
+            let (mut places, mut entries) = (Vec::new(), Vec::new());
+            for (key, stored) in records.iter().filter(|(key, _)| is_in(doubt, key)) {
+                // The comparison quarantines a record that can't be read.
+                let Ok(summary) = Summary::from_stored_bytes(stored) else { continue };
+                places.push(Place::new(vnode, parse_record_key(key)?.1));
+                entries.push(TreeEntry::of(&summary));
+            }
+            let (digests, mut batch) =
+                (trees.stored_digests(&places, drop).await?, Batch::default());
+            for ((place, entry), digest) in places.iter().zip(entries).zip(digests) {
+                let is_new = match entry.in_tree() {
+                    Some(_) => digest == entry.in_tree(),
+                    // A husk has no digest. The drop has removed the old entries of `Space::Deletes`.
+                    None => {
+                        self.disk.store.get(Space::Deletes, place.key().clone()).await?.is_some()
+                    }
+                };
+                if are_rebuilt {
+                    let change = TreeEntryChange { before: entry, after: TreeEntry::Absent };
+                    trees.add_change(&mut batch, place, self.layout.shape(), change);
+                }
+                if are_rebuilt || !is_new {
+                    batch.delete(Space::Records, place.key().clone());
                 }
             }
             self.disk.commit(batch, Syncing::Later).await?;
@@ -264,10 +280,14 @@ impl Doubts {
         let mut missing = Vec::new();
         let mut cursor = self.disk.store.cursor(index, vnode_range(vnode));
         while let Some(entries) = cursor.next_page(PAGE).await? {
-            let paths = entries.iter().filter_map(|(key, _)| path_of(key));
-            for place in paths.map(|path| Place::new(vnode, path)) {
+            for (key, value) in &entries {
+                let Some(place) = path_of(key).map(|path| Place::new(vnode, path)) else {
+                    continue;
+                };
+                let drop =
+                    self.replica.trees.unswept_drop(&place).filter(|_| index == Space::Trees);
                 let is_missing = is_in(doubt, place.key())
-                    && !self.replica.trees.may_have_leftovers(&place)
+                    && drop.is_none_or(|drop| decode_digest_after(drop, key, value).is_some())
                     && self.disk.store.get(Space::Records, place.key().clone()).await?.is_none();
                 if is_missing {
                     missing.push(place);

@@ -55,7 +55,7 @@ const VNODES_IN_A_PARCEL: usize = 8;
 /// How many vnodes have their branch hashes compared in one message.
 const VNODES_AT_ONCE: usize = 128;
 
-/// How many keys are listed in one message. A leaf is never split.
+/// How many keys one response asks for.
 pub(super) const KEYS_AT_ONCE: usize = 4_096;
 
 /// How many leaves are listed in one message.

@@ -7,12 +7,13 @@ use bytes::Bytes;
 
 use crate::peers::calls::PeerFailure;
 use crate::repair::Repair;
-use crate::repair::exchange::{Failure, KEYS_AT_ONCE, packed, unpacked};
+use crate::repair::exchange::{Failure, packed, unpacked};
 use crate::repair::parcel::{Leaf, Parcel};
+use crate::replica::trees::Digests;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::merkle::{LeafPart, PARTS, differing};
-use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
+use starling_types::{KeyRange, LARGE_NODES_SINCE, VnodeId};
 
 /// A part with at most this many keys is listed. Its list is then about as long as the hashes of a split.
 const LISTED_KEYS: usize = 6;
@@ -21,7 +22,7 @@ const LISTED_KEYS: usize = 6;
 pub(super) struct ListedPart {
     pub vnode: VnodeId,
     pub part: LeafPart,
-    pub entries: Vec<(KeyPath, u64)>,
+    pub entries: Digests,
 }
 
 impl ListedPart {
@@ -40,6 +41,7 @@ impl Parcel<'_> {
     pub(super) async fn narrow(
         &mut self,
         mut open: Vec<ListedPart>,
+        paths: &KeyRange,
     ) -> Result<Vec<ListedPart>, Failure> {
         let instruments = &self.repair.runtime.instruments;
         let can_narrow = self.repair.layout.level() >= LARGE_NODES_SINCE;
@@ -59,7 +61,8 @@ impl Parcel<'_> {
             let hashes =
                 |it: &ListedPart| (it.vnode, it.part, packed(&it.part.hashes(&it.entries)));
             self.moved.bytes += (large.len() * (size_of::<LeafPart>() + 8 * PARTS)) as u64;
-            let places = match self.call(Request::Parts(large.iter().map(hashes).collect())).await {
+            let request = Request::Parts(large.iter().map(hashes).collect(), paths.clone());
+            let places = match self.call(request).await {
                 Ok(Answer::Differing(places)) if places.len() == large.len() => places,
                 // The lists find out which vnode the peer refuses.
                 Err(PeerFailure::Refused(_)) => vec![(0..PARTS as u32).collect(); large.len()],
@@ -81,26 +84,28 @@ impl Parcel<'_> {
 }
 
 impl Repair {
-    /// Tells a peer which parts of each part differ from its own.
-    pub(super) async fn answer_parts(&self, parts: Vec<(VnodeId, LeafPart, Bytes)>) -> Reply {
+    /// Tells a peer which parts of each part differ from its own. If this node has far more keys than the peer, it
+    /// names all parts of the leaves that it has not read.
+    pub(super) async fn answer_parts(
+        &self,
+        parts: Vec<(VnodeId, LeafPart, Bytes)>,
+        paths: &KeyRange,
+    ) -> Reply {
         let mut asked: BTreeMap<Leaf, Vec<usize>> = BTreeMap::new();
         for (place, (vnode, part, _)) in parts.iter().enumerate() {
             self.refuse_uncomparable(*vnode)?;
             asked.entry((*vnode, part.leaf)).or_default().push(place);
         }
         let leaves: Vec<Leaf> = asked.keys().copied().collect();
-        let (mut left, mut differences) = (&leaves[..], vec![Vec::new(); parts.len()]);
-        while !left.is_empty() {
-            let read = self.replica.trees.entries_of(left, KEYS_AT_ONCE).await;
-            let read = read.map_err(|_| Refusal::StoreFailed)?;
-            for (leaf, entries) in left.iter().zip(&read) {
-                for place in &asked[leaf] {
-                    let (_, part, theirs) = &parts[*place];
-                    let places = differing(&part.hashes(entries), &unpacked(theirs));
-                    differences[*place] = places.ok_or(Refusal::Malformed)?;
-                }
+        let read = self.replica.trees.entries_of(&leaves, paths, self.page_beyond(&[])).await;
+        let read = read.map_err(|_| Refusal::StoreFailed)?;
+        let mut differences = vec![Vec::from_iter(0..PARTS as u32); parts.len()];
+        for (leaf, entries) in leaves.iter().zip(&read.whole) {
+            for place in &asked[leaf] {
+                let (_, part, theirs) = &parts[*place];
+                let places = differing(&part.hashes(entries), &unpacked(theirs));
+                differences[*place] = places.ok_or(Refusal::Malformed)?;
             }
-            left = &left[read.len()..];
         }
         Ok(Answer::Differing(differences))
     }

@@ -13,16 +13,18 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::RecordSource;
 use crate::repair::Repair;
 use crate::repair::exchange::{
-    CALL_TIMEOUT, Failure, KEYS_AT_ONCE, LEAVES_AT_ONCE, Moved, RECORD_BYTES, call, path_bytes,
+    CALL_TIMEOUT, Failure, LEAVES_AT_ONCE, Moved, RECORD_BYTES, call, path_bytes,
 };
 use crate::repair::narrowing::ListedPart;
 use crate::replica::merge::Records;
 use crate::replica::reading::warm;
+use crate::replica::trees::LeafPage;
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::{LeafIndex, LeafPart};
-use starling_storage::Syncing;
-use starling_types::{KeyPath, VnodeId};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Syncing};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
 
 /// The limit of follow-up messages per vnode in one comparison, which bounds the work that a faulty peer can cause. The
 /// next comparison does the rest.
@@ -33,6 +35,9 @@ const PUSHES: u32 = 3;
 
 /// One leaf of one vnode.
 pub type Leaf = (VnodeId, LeafIndex);
+
+/// The leaves that are left to compare, each with the range of its encoded paths.
+type Open = VecDeque<(Leaf, KeyRange)>;
 
 pub struct Parcel<'a> {
     pub(super) repair: &'a Arc<Repair>,
@@ -66,45 +71,73 @@ impl<'a> Parcel<'a> {
     /// The peer can't be asked.
     pub async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
         let vnodes: BTreeSet<VnodeId> = leaves.iter().map(|(vnode, _)| *vnode).collect();
-        let mut left = VecDeque::from(leaves);
+        let mut left: Open = leaves.into_iter().map(|leaf| (leaf, KeyRange::all())).collect();
         let mut rounds = 0;
         while !left.is_empty() {
-            let most = left.len().min(LEAVES_AT_ONCE);
-            let (count, listed) = self.list(&left.make_contiguous()[..most]).await;
-            left.drain(..count);
-            let differing = self.narrow(listed).await?;
-            let again = self.exchange_leaves(lists_of(differing)).await?;
+            let records_before = self.moved.records;
+            let (listed, paths) = self.list(&mut left).await;
+            let differing = self.narrow(listed, &paths).await?;
+            let again = self.exchange_leaves(lists_of(differing), &paths).await?;
             rounds += usize::from(!again.is_empty());
             if rounds <= ROUNDS * vnodes.len() {
-                left.extend(again);
+                left.extend(again.into_iter().map(|leaf| (leaf, paths.clone())));
             } else {
-                again.iter().for_each(|(vnode, _)| self.fail(*vnode, PeerFailure::WrongAnswer));
+                let why = match self.moved.records > records_before {
+                    true => PeerFailure::Refused(Refusal::Later),
+                    false => PeerFailure::WrongAnswer,
+                };
+                again.iter().for_each(|(vnode, _)| self.fail(*vnode, why.clone()));
             }
+            left.retain(|((vnode, _), _)| !self.failed.contains_key(vnode));
         }
         let is_done = |vnode: &VnodeId| !self.failed.contains_key(vnode);
         let done = vnodes.into_iter().filter(is_done).collect();
         Ok(Delivered { moved: self.moved, done, failure: self.failed.into_values().next() })
     }
 
-    /// Lists this node's keys leaf by leaf, until they fill a message. Also returns how many leaves were read.
-    async fn list(&mut self, leaves: &[Leaf]) -> (usize, Vec<ListedPart>) {
-        let first = leaves[0].0;
-        let of_first = leaves.iter().take_while(|(vnode, _)| *vnode == first).count();
-        let mut read = self.repair.replica.trees.entries_of(leaves, KEYS_AT_ONCE).await;
-        if read.is_err() && of_first < leaves.len() {
-            // Some vnode can't be read, so the first one is read by itself.
-            read = self.repair.replica.trees.entries_of(&leaves[..of_first], KEYS_AT_ONCE).await;
-        }
-        let Ok(read) = read else {
-            self.fail(first, PeerFailure::Refused(Refusal::StoreFailed));
-            return (of_first, Vec::new());
+    /// Takes the next leaves, and lists this node's keys in them until they fill a message. Also returns the range of paths
+    /// that the list covers: a leaf that is too large for a message is listed alone, page by page.
+    async fn list(&mut self, left: &mut Open) -> (Vec<ListedPart>, KeyRange) {
+        let (first, mut paths) = left[0].clone();
+        let alike = left.iter().take_while(|(_, it)| *it == paths).take(LEAVES_AT_ONCE);
+        let leaves: Vec<Leaf> = alike.map(|(leaf, _)| *leaf).collect();
+        let Ok(LeafPage { whole: mut read, cut }) = self.read(&leaves, &paths).await else {
+            self.fail(first.0, PeerFailure::Refused(Refusal::StoreFailed));
+            return (Vec::new(), paths);
         };
-        let whole = |((vnode, leaf), entries): (&Leaf, _)| ListedPart {
-            vnode: *vnode,
-            part: LeafPart::whole(*leaf),
+        left.drain(..read.len().max(1));
+        if let Some((begin, next)) = cut.filter(|_| read.is_empty()) {
+            if !self.repair.runtime.instruments.has(PlantedBug::FirstPageOnly) {
+                left.push_front((first, paths.resume_at(next.clone())));
+            }
+            paths.end = Some(next);
+            read.push(begin);
+        }
+        let whole = |((vnode, leaf), entries): (Leaf, _)| ListedPart {
+            vnode,
+            part: LeafPart::whole(leaf),
             entries,
         };
-        (read.len(), leaves.iter().zip(read).map(whole).collect())
+        (leaves.into_iter().zip(read).map(whole).collect(), paths)
+    }
+
+    async fn read(&self, leaves: &[Leaf], paths: &KeyRange) -> Result<LeafPage, ReadError> {
+        let Repair { replica, runtime, layout, .. } = &**self.repair;
+        let limit = runtime.instruments.listed_page();
+        let page = match replica.trees.entries_of(leaves, paths, limit).await {
+            // Some vnode can't be read, so the first one is read by itself.
+            Err(_) => {
+                let of_first = leaves.iter().take_while(|(vnode, _)| *vnode == leaves[0].0);
+                replica.trees.entries_of(&leaves[..of_first.count()], paths, limit).await?
+            }
+            Ok(page) => page,
+        };
+        if page.whole.is_empty() && layout.level() < LARGE_NODES_SINCE {
+            // Older releases compare only whole leaves.
+            let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
+            return replica.trees.entries_of(&leaves[..1], paths, all).await;
+        }
+        Ok(page)
     }
 
     pub(super) async fn call(&self, request: Request) -> Result<Answer, Failure> {
@@ -116,6 +149,7 @@ impl<'a> Parcel<'a> {
     async fn exchange_leaves(
         &mut self,
         mut lists: Vec<(KeysOfVnode, Vec<LeafPart>)>,
+        paths: &KeyRange,
     ) -> Result<VecDeque<Leaf>, Failure> {
         lists.retain(|(list, _)| !self.failed.contains_key(&list.vnode));
         if lists.is_empty() {
@@ -125,10 +159,11 @@ impl<'a> Parcel<'a> {
         self.moved.bytes += entries.map(|(path, _)| path_bytes(path) + 8).sum::<u64>();
         let asked: Vec<(VnodeId, Vec<LeafIndex>)> =
             lists.iter().map(|(list, _)| (list.vnode, list.leaves.clone())).collect();
-        let request = match lists.iter().all(|(_, parts)| parts.is_empty()) {
-            true => Request::Keys(lists.into_iter().map(|(list, _)| list).collect()),
-            false => Request::KeysOfParts(lists),
-        };
+        let request =
+            match *paths == KeyRange::all() && lists.iter().all(|(_, parts)| parts.is_empty()) {
+                true => Request::Keys(lists.into_iter().map(|(list, _)| list).collect()),
+                false => Request::KeysOfParts(lists, paths.clone()),
+            };
         let answers = match self.call(request).await? {
             Answer::Keys(answers) if answers.len() == asked.len() => answers,
             _ => return Err(PeerFailure::WrongAnswer),

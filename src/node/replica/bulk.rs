@@ -160,7 +160,7 @@ impl Replica {
             bulk.records.iter().filter(|it| !present.contains(it.0.key()))
         {
             let change = TreeEntryChange { before: TreeEntry::Absent, after: *after };
-            change.add_to(&mut entries, place, shape, self.runtime.time());
+            self.trees.add_change(&mut entries, place, shape, change);
             *leaves.entry(place.leaf(shape)).or_default() ^= change.of_leaf(place);
             records.push((place.key().clone(), carried.record.clone()));
         }

@@ -337,7 +337,10 @@ impl Replica {
                 Box::pin(self.trees.tree_entry_in_indexes(place, Some(stored.tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;
             // A drop leaves entries without records, but no record without its entries.
-            let is_left_over = indexed != TreeEntry::Absent && self.trees.may_have_leftovers(place);
+            let is_left_over = indexed != TreeEntry::Absent
+                && Box::pin(self.trees.may_have_leftovers(place))
+                    .await
+                    .map_err(|_| Refusal::StoreFailed)?;
             if indexed != stored.tree_entry && !is_left_over {
                 stored.health = Health::WrongTreeEntry(indexed);
             }
@@ -377,7 +380,7 @@ impl Replica {
         if ends_quarantine {
             batch.delete(Space::Quarantine, place.key().clone());
         }
-        change.add_to(batch, &place, Shape::of(layout.state.partitions), self.runtime.time());
+        self.trees.add_change(batch, &place, Shape::of(layout.state.partitions), change);
         let repeated = repeated.get_mut(place.key());
         let earlier = repeated.as_deref().and_then(Option::as_ref).map(|(at, ..)| *at);
         let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();

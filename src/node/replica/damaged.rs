@@ -38,7 +38,7 @@ impl Replica {
         let change = TreeEntryChange { before, after: TreeEntry::Absent };
         let mut batch = Batch::default();
         batch.delete(Space::Records, place.key().clone());
-        change.add_to(&mut batch, place, self.layout.shape(), self.runtime.time());
+        self.trees.add_change(&mut batch, place, self.layout.shape(), change);
         // After a second damage, the traces would describe only one of two lost records.
         let lost = if is_first { self.traces_of(place, before).await } else { None };
         batch.put(Space::Quarantine, place.key().clone(), Quarantine::entry(lost));

@@ -193,6 +193,7 @@ impl Disposal {
             batch.delete(Space::Vnodes, prefix);
         }
         batch.delete(Space::Meta, MetaKey::TakeIn(vnode));
+        batch.delete(Space::Meta, MetaKey::Refill(vnode));
         self.replica.indexes.sweep_after(batch);
     }
 

@@ -21,6 +21,7 @@ mod pass;
 mod past_roots;
 pub mod quarantine;
 pub mod reading;
+pub mod refilled;
 pub mod sending;
 mod set_aside;
 pub mod sizes;
@@ -107,11 +108,11 @@ impl Replica {
         layout: &Arc<CurrentLayout>,
         disk: &Arc<Disk>,
     ) -> Result<Self, DirectoryError> {
-        let (directory, opened) = (disk.directory(), &runtime.opened);
+        let directory = disk.directory();
         let trees = Trees::new(runtime, layout, disk);
         trees.load_unswept().await?;
         Ok(Self {
-            vnodes: Vnodes::load(disk, opened.boot.this.number, opened.actor_era).await?,
+            vnodes: Vnodes::load(runtime, disk).await?,
             trees,
             quarantine: Quarantine::load(directory).await?,
             hints: Hints::load(runtime, layout, disk).await?,

@@ -7,12 +7,11 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::layout::Place;
-use crate::runtime::local_time::LocalTime;
 use starling_protocol::causality::{Entry, Liveness, Survivors};
 use starling_protocol::merkle::{LeafIndex, Shape, change_hash};
 use starling_protocol::ring::token_of;
+use starling_storage::frame;
 use starling_storage::schema::dated_key;
-use starling_storage::{Batch, Space, frame};
 use starling_types::KeyPath;
 
 /// The format of [`Deleted`].
@@ -125,51 +124,38 @@ pub fn leaf_of(shape: Shape, path: &KeyPath) -> LeafIndex {
     shape.leaf_of(token_of(path))
 }
 
-/// Encodes a digest for `Space::Trees`, with a checksum.
-pub fn encode_digest(key: &[u8], digest: u64) -> Bytes {
-    let mut value = Vec::with_capacity(16);
+/// Encodes a digest for `Space::Trees`, with a checksum. `after_drop` is the number of the drop that has left old digests
+/// of the bucket behind, or 0.
+pub fn encode_digest(key: &[u8], digest: u64, after_drop: u64) -> Bytes {
+    let mut value = Vec::with_capacity(if after_drop == 0 { 16 } else { 24 });
     value.extend_from_slice(&digest.to_be_bytes());
-    value.extend_from_slice(&check_of(key, digest).to_be_bytes());
+    value.extend_from_slice(&check_of(key, digest, after_drop).to_be_bytes());
+    if after_drop != 0 {
+        value.extend_from_slice(&after_drop.to_be_bytes());
+    }
     value.into()
 }
 
-/// The reverse of [`encode_digest`]; `None` if the value is damaged.
+/// The digest in a value of `Space::Trees`; `None` if the value is damaged.
 pub fn decode_digest(key: &[u8], value: &[u8]) -> Option<u64> {
-    let (digest, check) = value.split_first_chunk::<8>()?;
-    let digest = u64::from_be_bytes(*digest);
-    (check_of(key, digest).to_be_bytes() == *check).then_some(digest)
+    decode_digest_after(0, key, value)
 }
 
-fn check_of(key: &[u8], digest: u64) -> u64 {
-    xxh3_64(key) ^ digest.rotate_left(31)
+/// Like [`decode_digest`], but also `None` for a digest from before the drop with this number.
+pub fn decode_digest_after(drop: u64, key: &[u8], value: &[u8]) -> Option<u64> {
+    let (digest, rest) = value.split_first_chunk::<8>()?;
+    let (check, rest) = rest.split_first_chunk::<8>()?;
+    let digest = u64::from_be_bytes(*digest);
+    let after_drop = if rest.is_empty() { 0 } else { u64::from_be_bytes(rest.try_into().ok()?) };
+    (check_of(key, digest, after_drop).to_be_bytes() == *check && after_drop >= drop)
+        .then_some(digest)
+}
+
+fn check_of(key: &[u8], digest: u64, after_drop: u64) -> u64 {
+    xxh3_64(key) ^ digest.rotate_left(31) ^ after_drop
 }
 
 impl TreeEntryChange {
-    /// Adds to a batch the changes of the record's index entries.
-    pub fn add_to(self, batch: &mut Batch, place: &Place, shape: Shape, time: LocalTime<'_>) {
-        if self.before.in_tree() != self.after.in_tree() {
-            let key = place.tree_key(shape);
-            match self.after.in_tree() {
-                Some(digest) => {
-                    let value = encode_digest(&key, digest);
-                    batch.put(Space::Trees, key, value);
-                }
-                None => batch.delete(Space::Trees, key),
-            }
-        }
-        if self.before == self.after {
-            return;
-        }
-        let (before, after) = (self.before.entry_key(place), self.after.entry_key(place));
-        if let Some(key) = before.filter(|before| Some(before) != after.as_ref()) {
-            batch.delete(Space::Deletes, key);
-        }
-        if let (Some(key), Some((kind, digest))) = (after, self.after.deleted()) {
-            let deleted = Deleted { kind, digest, since_ms: time.now_ms() };
-            batch.put(Space::Deletes, key, deleted.encode());
-        }
-    }
-
     /// The value to XOR into the hash of the key's leaf; 0 if the digest is unchanged.
     pub fn of_leaf(self, place: &Place) -> u64 {
         let (before, after) = (self.before.in_tree(), self.after.in_tree());

@@ -18,8 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
+use crate::replica::refilled::Refilled;
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
 use crate::runtime::seams::Randomness;
-use starling_storage::schema::{parse_vnode_key, vnode_key};
+use starling_storage::schema::{MetaKey, parse_vnode_key, vnode_key};
 use starling_storage::{Batch, CommitError, Space, Syncing, frame};
 use starling_types::{ActorId, BootNumber, PurgeNumber, VnodeId};
 
@@ -102,6 +105,10 @@ pub struct Vnodes {
     purges_before: BTreeMap<VnodeId, PurgeNumber>,
     /// Counts detected data losses. A repair that began before the latest loss can't mark its vnode as complete.
     findings: AtomicU64,
+    /// The progress of incomplete vnodes. A loss in a vnode ends it, under the lock of `metas`.
+    refilled: Mutex<BTreeMap<VnodeId, Refilled>>,
+    /// A planted bug.
+    keeps_old_refills: bool,
     /// Held while a vnode's persisted part changes, so that changes reach the store in order.
     changing: tokio::sync::Mutex<()>,
 }
@@ -125,12 +132,9 @@ impl VnodesView {
 }
 
 impl Vnodes {
-    /// Loads the metadata. Actors created before `era` count as retired.
-    pub async fn load(
-        disk: &Arc<Disk>,
-        boot: BootNumber,
-        era: BootNumber,
-    ) -> Result<Self, DirectoryError> {
+    /// Loads the metadata. Actors from before the present era count as retired.
+    pub async fn load(runtime: &Runtime, disk: &Arc<Disk>) -> Result<Self, DirectoryError> {
+        let (boot, era) = (runtime.opened.boot.this.number, runtime.opened.actor_era);
         let mut metas = HashMap::default();
         for (key, value) in disk.directory().all(Space::Vnodes).await? {
             let vnode = parse_vnode_key(&key).ok_or(frame::FrameError::Malformed)?;
@@ -148,6 +152,8 @@ impl Vnodes {
             metas: Mutex::new(Arc::new(metas)),
             purges_before,
             findings: AtomicU64::new(0),
+            refilled: Mutex::new(Refilled::load(&*disk.store).await?),
+            keeps_old_refills: runtime.instruments.has(PlantedBug::OldRefillKept),
             changing: tokio::sync::Mutex::default(),
         })
     }
@@ -251,6 +257,9 @@ impl Vnodes {
             self.findings.fetch_add(1, Ordering::SeqCst);
             let mark = |vnode| {
                 known.entry(vnode).or_default().is_incomplete = true;
+                if !self.keeps_old_refills {
+                    self.refilled.lock().remove(&vnode);
+                }
                 vnode
             };
             vnodes.into_iter().map(mark).collect()
@@ -258,7 +267,34 @@ impl Vnodes {
         let _changing = self.changing.lock().await;
         let metas: Vec<(VnodeId, Meta)> =
             marked.into_iter().map(|vnode| (vnode, self.meta(vnode))).collect();
-        self.persist(&metas).await
+        self.persist_without_refills(&metas).await
+    }
+
+    /// The progress of an incomplete vnode. Call this after [`Vnodes::findings`].
+    pub fn refilled(&self, vnode: VnodeId) -> Option<Refilled> {
+        self.with(|_| self.refilled.lock().get(&vnode).cloned())
+    }
+
+    /// Keeps the progress of an incomplete vnode, unless more data loss was detected since `findings`. Returns whether it
+    /// has. This needs no fsync: the records before it are earlier in the log.
+    pub async fn keep_refilled(
+        &self,
+        vnode: VnodeId,
+        refilled: &Refilled,
+        findings: u64,
+    ) -> Result<bool, CommitError> {
+        let _changing = self.changing.lock().await;
+        let holds = self.with(|_| {
+            let holds = self.findings() == findings;
+            if holds {
+                self.refilled.lock().insert(vnode, refilled.clone());
+            }
+            holds
+        });
+        if let Some(batch) = refilled.batch(vnode).filter(|_| holds) {
+            self.disk.commit(batch, Syncing::Later).await?;
+        }
+        Ok(holds)
     }
 
     /// How often data was found missing. A repair notes this when it begins, for
@@ -274,11 +310,13 @@ impl Vnodes {
         if self.findings() != findings {
             return Ok(false);
         }
-        self.persist(&[(vnode, Meta { is_incomplete: false, ..self.meta(vnode) })]).await?;
+        let complete = Meta { is_incomplete: false, ..self.meta(vnode) };
+        self.persist_without_refills(&[(vnode, complete)]).await?;
         let is_still_so = self.with(|known| {
             let is_still_so = self.findings() == findings;
             if is_still_so {
                 known.entry(vnode).or_default().is_incomplete = false;
+                self.refilled.lock().remove(&vnode);
             }
             is_still_so
         });
@@ -337,6 +375,7 @@ impl Vnodes {
     /// Forgets a vnode that was dropped on disk: its actor never mints again.
     pub fn forget(&self, vnode: VnodeId) {
         self.with(|metas| metas.remove(&vnode));
+        self.refilled.lock().remove(&vnode);
     }
 
     /// How a record that was read under this purge number compares with the vnode.
@@ -421,7 +460,20 @@ impl Vnodes {
     }
 
     async fn persist(&self, metas: &[(VnodeId, Meta)]) -> Result<(), CommitError> {
+        self.persist_with(Batch::default(), metas).await
+    }
+
+    async fn persist_without_refills(&self, metas: &[(VnodeId, Meta)]) -> Result<(), CommitError> {
         let mut batch = Batch::default();
+        metas.iter().for_each(|(vnode, _)| batch.delete(Space::Meta, MetaKey::Refill(*vnode)));
+        self.persist_with(batch, metas).await
+    }
+
+    async fn persist_with(
+        &self,
+        mut batch: Batch,
+        metas: &[(VnodeId, Meta)],
+    ) -> Result<(), CommitError> {
         for (vnode, meta) in metas {
             batch.put(Space::Vnodes, vnode_key(*vnode), frame::encode(VNODE_FORMAT, meta));
         }

@@ -293,6 +293,14 @@ pub enum PlantedBug {
     BulkOverwrites,
     /// A file of a bulk copy is added although its records were read under another purge number.
     BulkIgnoresPurge,
+    /// After damage, a digest from before a drop vouches for its dropped record.
+    OldDigestsVouch,
+    /// The comparison of a large leaf ends after its first page.
+    FirstPageOnly,
+    /// The repair of an incomplete vnode goes on behind records that were lost since.
+    OldRefillKept,
+    /// A copy of an exact bucket keeps the rows of an earlier attempt that the source no longer has.
+    StaleRowsKept,
 }
 
 impl PlantedBug {
@@ -573,6 +581,11 @@ impl Instruments {
     /// The most keys of a leaf that a comparison lists without splitting the leaf.
     pub(crate) const fn listed_keys(&self, usual: usize) -> usize {
         if self.is_short() { 0 } else { usual }
+    }
+
+    /// How many keys a comparison lists at once.
+    pub(crate) const fn listed_page(&self) -> ScanLimit {
+        ScanLimit { entries: if self.is_short() { 16 } else { 4_096 }, bytes: 1 << 20 }
     }
 
     /// The size of a page of records that are dropped or copied.

@@ -16,7 +16,6 @@ mod tasks;
 pub mod watched;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -91,8 +90,6 @@ pub struct Runtime {
     pub memory: Memory,
     pub due: Due,
     hlc: Mutex<Hlc>,
-    /// The time of the latest stamp of a record that was too far ahead to be adopted.
-    latest_refused_ms: AtomicU64,
     /// The time of the last warning that a peer's clock is ahead.
     drift_warned: Mutex<Option<Instant>>,
     pulse: Pulse,
@@ -125,7 +122,6 @@ impl Runtime {
             tally: Tally::default(),
             due: Due::default(),
             hlc: Mutex::new(Hlc::default()),
-            latest_refused_ms: AtomicU64::new(0),
             drift_warned: Mutex::default(),
             pulse: Pulse::new(),
         }
@@ -192,12 +188,6 @@ impl Runtime {
         hlc.tick_after(self.clock.wall_ms(), after_s)
     }
 
-    /// The wall time, or a time after all stamps that this process has seen if that is later.
-    pub fn after_all_stamps_ms(&self) -> u64 {
-        let refused_ms = self.latest_refused_ms.load(Ordering::Relaxed);
-        self.clock.wall_ms().max(self.last_stamp().wall_ms().max(refused_ms) + 1)
-    }
-
     /// The latest stamp given out or adopted.
     pub fn last_stamp(&self) -> HlcStamp {
         self.hlc.lock().last()
@@ -234,9 +224,7 @@ impl Runtime {
         let (mut hlc, wall_ms) = (self.hlc.lock(), self.clock.wall_ms());
         let observe = |(tag, record): (T, &Record)| {
             let newest = record.versions().iter().map(|version| version.stamp()).max()?;
-            let drift = hlc.observe(newest, wall_ms).err()?;
-            self.latest_refused_ms.fetch_max(newest.wall_ms(), Ordering::Relaxed);
-            Some((tag, drift))
+            Some((tag, hlc.observe(newest, wall_ms).err()?))
         };
         records.filter_map(observe).collect()
     }

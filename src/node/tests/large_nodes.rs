@@ -1,20 +1,27 @@
-//! The shortcuts of nodes with much data: saved and late trees, drops by ranges, parts of leaves, and copies that go on.
+//! The shortcuts of nodes with much data: saved and late trees, drops by ranges, parts of leaves, and whole files.
 
+mod damage;
+mod restarts;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::topology::{assert_converged, join, write_all};
 use super::world::{World, address, assert_finds, id, keys, path};
 use crate::PlantedBug;
 use crate::layout::Place;
-use crate::operation::{BucketChange, BucketPatch, Service};
+use crate::operation::{BucketChange, Service};
 use crate::replica::Disposal;
 use crate::replica::bulk::Bulk;
 use crate::replica::tree_entry::{TreeEntry, TreeEntryChange, leaf_of};
-use starling_peer::messages::{Answer, Carried, Request};
-use starling_storage::schema::{parse_record_key, vnode_range};
+use starling_peer::loopback::Happening;
+use starling_peer::messages::{Answer, Carried, Envelope, Request, decode};
+use starling_storage::schema::vnode_range;
 use starling_storage::{Batch, CommitFault, Doubtful, Space, Store, Syncing};
 use starling_types::{Bucket, KeyPath, Level, PartitionCount, Release, Separator, VnodeId};
 
@@ -42,6 +49,19 @@ async fn large(mut world: World, bug: Option<PlantedBug>) -> World {
 
 fn vnodes(world: &World, i: usize) -> Vec<VnodeId> {
     world.member(i).node.layout.get().unwrap().own_vnodes()
+}
+
+/// Records the requests between nodes from now on, with their times.
+fn requests(world: &World) -> Arc<Mutex<Vec<(Instant, Envelope)>>> {
+    let all = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&all);
+    world.network.set_witness(Arc::new(move |_, _, happening, message| {
+        if happening == Happening::Sent {
+            let sent = decode::<Envelope>(message, Release::THIS.messages);
+            seen.lock().extend(sent.map(|sent| (Instant::now(), sent)));
+        }
+    }));
+    all
 }
 
 fn known_roots(world: &World, i: usize) -> usize {
@@ -217,18 +237,23 @@ async fn a_context_from_before_a_drop_by_ranges_replaces_no_new_value() {
     .await;
 }
 
+/// Groups the bucket's keys, and returns some long ones that share a leaf.
+async fn keys_of_one_leaf(world: &World, count: usize) -> Vec<KeyPath> {
+    let group_by = Some(Some(Separator::new("/").unwrap()));
+    let change = BucketChange { group_by, ..BucketChange::default() };
+    world.member(1).node.change_bucket(bucket(), Some(change)).await.unwrap();
+    let shape = world.member(1).node.layout.shape();
+    let all = (0..).map(|i| path("b", &format!("g/{i:0>1000}")));
+    all.filter(|it| leaf_of(shape, it).0 == 0).take(count).collect()
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_comparison_lists_only_the_differing_parts_of_a_large_leaf() {
     assert_finds(&[PlantedBug::FirstPartOnly], async |bug| {
         let mut world = with_partitions(1_024);
         world.bug = bug;
         let world = world.started().await;
-        let group_by = Some(Some(Separator::new("/").unwrap()));
-        let change = BucketChange { group_by, ..BucketChange::default() };
-        world.member(1).node.change_bucket(bucket(), Some(change)).await.unwrap();
-        let shape = world.member(1).node.layout.shape();
-        let all = (0..).map(|i| path("b", &format!("g/{i:0>1000}")));
-        let keys: Vec<KeyPath> = all.filter(|it| leaf_of(shape, it).0 == 0).take(400).collect();
+        let keys = keys_of_one_leaf(&world, 400).await;
         write_all(&world, 1, &keys, "old").await;
         world.network.isolate(&address(3));
         world.settle().await;
@@ -242,6 +267,56 @@ async fn a_comparison_lists_only_the_differing_parts_of_a_large_leaf() {
         keys.iter().all(|key| world.is_everywhere(key))
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaf_that_exceeds_a_message_is_repaired_in_pages() {
+    assert_finds(&[PlantedBug::FirstPageOnly], async |bug| {
+        let mut world = with_partitions(1_024);
+        (world.bug, world.acts_large) = (bug, true);
+        let world = world.started().await;
+        let keys = keys_of_one_leaf(&world, 300).await;
+        write_all(&world, 1, &keys[..100], "old").await;
+        world.network.isolate(&address(3));
+        world.settle().await;
+        // Each side lacks a long run of keys, and has a few outdated ones.
+        for (i, key) in keys.iter().enumerate().filter(|(i, _)| *i >= 100 || i % 30 == 0) {
+            let through = if i < 200 && i != 60 { 1 } else { 3 };
+            world.put(through, key, "new").level(Level::One).ok().await;
+        }
+        let longest = Arc::new(AtomicUsize::new(0));
+        let seen = Arc::clone(&longest);
+        world.network.set_witness(Arc::new(move |_, _, _, message| {
+            seen.fetch_max(message.len(), Ordering::Relaxed);
+        }));
+        world.network.heal_all();
+        sleep(Duration::from_secs(15)).await;
+        assert!(longest.load(Ordering::Relaxed) < 80_000, "the leaf's list has 200 kB");
+        keys.iter().all(|key| world.is_everywhere(key))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_little_memory_repairs_one_parcel_at_a_time() {
+    for (in_flight_bytes, together) in [(1 << 20, 1), (1 << 30, 4)] {
+        let world = with_partitions(64).configure(|it| it.max_in_flight_bytes = in_flight_bytes);
+        let world = world.started().await;
+        world.network.isolate(&address(3));
+        world.settle().await;
+        write_all(&world, 1, &keys(200), "v").await;
+        world.settle().await;
+        let (sent, slow) = (requests(&world), Duration::from_millis(50));
+        world.network.heal_all();
+        for (from, to) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
+            world.network.delay(&address(from), &address(to), slow..=slow);
+        }
+        world.within(60, "it is repaired", |it| it.count(3, Space::Records) == 200).await;
+        let mut lists = sent.lock();
+        lists.retain(|(_, sent)| matches!(sent.request, Request::Keys(_)));
+        let at_once = lists.chunk_by(|one, other| (one.0, &one.1.from) == (other.0, &other.1.from));
+        assert_eq!(at_once.map(<[_]>::len).max(), Some(together));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -268,63 +343,6 @@ async fn join_slowly(world: &mut World) {
     let slow = Duration::from_millis(50);
     (1..=3).for_each(|i| world.network.delay(&address(4), &address(i), slow..=slow));
     world.change(1, join(4)).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_bulk_copy_goes_on_within_its_vnode_after_a_restart() {
-    let (mut world, keys) = (large(with_partitions(16), None).await, keys(1_000));
-    write_all(&world, 1, &keys, "v").await;
-    join_slowly(&mut world).await;
-    let cursors = |world: &World| {
-        let all = world.member(4).node.transfer.incoming.all();
-        all.filter_map(|(vnode, taken)| Some((vnode, taken.copied_to?.1))).collect::<Vec<_>>()
-    };
-    world.within(30, "it is halfway", |it| it.count(4, Space::Records) > 30).await;
-    let before = cursors(&world);
-    world.stop(4).await;
-    world.start(&[4]).await;
-    assert!(!before.is_empty());
-    for _ in 0..20 {
-        let taken = &world.member(4).node.transfer.incoming;
-        for (vnode, key) in &before {
-            let now = taken.get(*vnode, world.state(4).transition_id().unwrap());
-            assert!(now.has_bulk || now.copied_to.is_some_and(|(_, now)| now >= *key));
-        }
-        sleep(Duration::from_millis(25)).await;
-    }
-    world.settled(120).await;
-    assert_converged(&world, &keys, 3);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_copy_of_an_exact_bucket_goes_on_after_a_restart_or_an_outage_and_shows_its_progress() {
-    let mut world = World::new(3).configure(|it| it.replication_factor = 4.try_into().unwrap());
-    world.acts_large = true;
-    let mut world = world.started().await;
-    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
-    world.member(1).node.patch_bucket(bucket(), patch).await.unwrap();
-    world.settle().await;
-    write_all(&world, 1, &keys(200), "v").await;
-    join_slowly(&mut world).await;
-    let is_shown = |world: &World| {
-        let tasks = world.member(4).node.runtime.reports.view();
-        tasks.iter().filter_map(|it| it.detail.as_ref()).any(|it| it.ends_with("s to go"))
-    };
-    world.within(60, "it shows its progress", |it| it.count(4, Space::Exact) > 300).await;
-    assert!(is_shown(&world));
-    world.stop(4).await;
-    world.start(&[4]).await;
-    for step in 0..300 {
-        match step {
-            10 => world.network.isolate(&address(4)),
-            170 => world.network.heal_all(),
-            _ => {}
-        }
-        assert!(world.count(4, Space::Exact) > 300);
-        sleep(Duration::from_millis(50)).await;
-    }
-    world.settled(120).await;
-    assert_eq!(world.values(4, &keys(1)[0]).await, ["v"]);
 }
 
 /// A joining node that reaches no old replica, and the records that node 1 has of one of its vnodes.
@@ -400,7 +418,7 @@ async fn a_power_cut_at_each_step_of_adding_a_file_leaves_no_digest_without_its_
             let after = world.member(1).node.replica.tree_entry(&place).await.unwrap();
             let mut entries = Batch::default();
             let change = TreeEntryChange { before: TreeEntry::Absent, after };
-            change.add_to(&mut entries, &place, node.layout.shape(), node.runtime.time());
+            node.replica.trees.add_change(&mut entries, &place, node.layout.shape(), change);
             entries.put(Space::Records, place.key().clone(), records[0].1.record.clone());
             let adding = async {
                 for entry in entries.into_changes().into_iter().take(commits) {
@@ -422,83 +440,6 @@ async fn a_power_cut_at_each_step_of_adding_a_file_leaves_no_digest_without_its_
         are_right
     })
     .await;
-}
-
-/// Crashes node 1 in the middle of a sweep, and starts it with a damaged file of records.
-async fn damage_during_sweep(world: &mut World, damage: Batch) {
-    world.crash(1);
-    let disk = world.take_disk(1);
-    disk.commit(damage, Syncing::Always).await.unwrap();
-    world.put_disk(1, disk);
-    let (first, last) = (vec![0].into(), vec![0xff].into());
-    world.doubts.insert(1, vec![Doubtful { space: Space::Records, first, last }]);
-    world.start(&[1]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sole_replica_notices_lost_keys_of_other_buckets_during_a_sweep() {
-    let world = World::new(1).configure(|it| it.partitions = PartitionCount::new(64).unwrap());
-    let (mut world, mut damage) = (large(world, None).await, Batch::default());
-    let others: Vec<KeyPath> = (0..100).map(|i| path("b2", &i.to_string())).collect();
-    write_all(&world, 1, &others, "v").await;
-    world.member(1).node.drop_bucket(bucket()).await.unwrap();
-    let trees = &world.member(1).node.replica.trees;
-    assert!(vnodes(&world, 1).into_iter().any(|vnode| trees.is_unswept(vnode)));
-    damage.delete_range(Space::Records, vec![0], vec![0xff]);
-    damage_during_sweep(&mut world, damage).await;
-    assert_eq!(world.member(1).node.replica.quarantine.count(), others.len());
-}
-
-#[tokio::test(start_paused = true)]
-async fn dropped_records_stay_away_if_their_deletion_is_lost_before_the_sweep() {
-    let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
-    // These records are from node 1's future.
-    world.clock(2).set_ahead(30_000);
-    write_all(&world, 2, &keys(20), "early").await;
-    world.settle().await;
-    for (key, record) in world.member(1).store.entries(Space::Records) {
-        damage.put(Space::Records, key, record);
-    }
-    world.member(1).node.drop_bucket(bucket()).await.unwrap();
-    world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
-    world.clock(2).set_ahead(0);
-    let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
-    damage.put(Space::Records, key, record);
-    damage_during_sweep(&mut world, damage).await;
-    sleep(Duration::from_secs(130)).await;
-    assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [1; 3]);
-    assert!(are_trees_right(&world, 1).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_record_of_a_second_drop_stays_away_if_its_deletion_is_lost_before_the_sweep() {
-    let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
-    world.member(1).node.drop_bucket(bucket()).await.unwrap();
-    world.put(1, &keys(1)[0], "new").level(Level::All).ok().await;
-    let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
-    world.member(1).node.drop_bucket(bucket()).await.unwrap();
-    assert!(world.member(1).node.replica.trees.is_unswept(parse_record_key(&key).unwrap().0));
-    damage.put(Space::Records, key, record);
-    damage_during_sweep(&mut world, damage).await;
-    sleep(Duration::from_secs(130)).await;
-    assert_eq!([1, 2, 3].map(|i| world.count(i, Space::Records)), [0; 3]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_damaged_file_costs_no_intact_key_that_was_written_since_a_drop() {
-    let mut world = large(with_partitions(1_024), None).await;
-    let key = &keys(1)[0];
-    world.member(1).node.drop_bucket(bucket()).await.unwrap();
-    world.network.isolate(&address(1));
-    world.put(1, key, "new").level(Level::One).ok().await;
-    let trees = &world.member(1).node.replica.trees;
-    let is_unswept = |vnode| trees.is_unswept(vnode);
-    let stored = world.member(1).store.entries(Space::Records);
-    assert!(is_unswept(parse_record_key(&stored[0].0).unwrap().0));
-    world.network.heal_all();
-    damage_during_sweep(&mut world, Batch::default()).await;
-    world.within(130, "the key is everywhere", |it| it.is_everywhere(key)).await;
-    assert_eq!(world.values(2, key).await, ["new"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -537,4 +478,17 @@ async fn a_stop_after_a_failed_batch_saves_no_trees() {
     world.stop(1).await;
     world.start(&[1]).await;
     assert_eq!(known_roots(&world, 1), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transition_names_the_node_whose_disk_is_full() {
+    let mut world = large(with_partitions(16), None).await;
+    write_all(&world, 1, &keys(1_000), "v").await;
+    join_slowly(&mut world).await;
+    world.within(30, "it joins", |world| world.serves(4)).await;
+    world.member(4).store.leave_free(Some(1));
+    sleep(Duration::from_secs(60)).await;
+    let failures = world.member(4).node.transfer.incoming.failures();
+    assert!(!failures.is_empty(), "it can't receive");
+    assert!(failures.iter().all(|it| it.starts_with("node-4")), "{failures:?}");
 }

@@ -176,7 +176,7 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     let change = TreeEntryChange { before, after: TreeEntry::Absent };
     let mut batch = Batch::default();
     batch.delete(Space::Records, place.key().clone());
-    change.add_to(&mut batch, &place, node.layout.shape(), node.runtime.time());
+    node.replica.trees.add_change(&mut batch, &place, node.layout.shape(), change);
     member.store.commit(batch, Syncing::Always).await.expect("a store in memory");
     node.replica.trees.doubt(vnode);
     let remaking = tokio::spawn({

@@ -394,7 +394,7 @@ async fn a_former_holder_keeps_an_unreadable_record_until_it_can_be_read() {
         parse_tree_key(entry).is_ok_and(|(of, _, path)| (of, &path) == (vnode, key))
     };
     let (digest, _) = entries.iter().find(is_of_key).expect("it has a digest");
-    disk.damage(Space::Trees, digest.clone(), encode_digest(digest, 1));
+    disk.damage(Space::Trees, digest.clone(), encode_digest(digest, 1, 0));
     let whole = [&[u8::MAX], &stored[1..stored.len() - 8]].concat();
     let newer = Bytes::from([&whole[..], &xxh3_64(&whole).to_be_bytes()].concat());
     disk.damage(Space::Records, place.clone(), newer.clone());

@@ -3,7 +3,7 @@
 //! Every other replica is read from beginning to end, even if it is incomplete itself. Afterwards this vnode has all
 //! surviving data, and counts towards R again. Writes arrive as usual meanwhile. Records are merged, never overwritten.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use tokio::time::Instant;
 
 use crate::layout::{Layout, Peer, Place};
 use crate::peers::calls::PeerFailure;
+use crate::replica::refilled::{ReadSoFar, Refilled};
 use crate::runtime::Phase;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::transfer::{Refill, Unrepaired};
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
 use starling_protocol::cluster::Role;
 use starling_storage::Syncing;
-use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
+use starling_types::VnodeId;
 
 /// The name of the task.
 pub const REFILL_TASK: &str = "mending";
@@ -33,36 +34,12 @@ const RETRY_KEYS_EVERY: Duration = Duration::from_secs(10);
 pub const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of one page.
-const PAGE_BYTES: u32 = 1 << 20;
+const PAGE_BYTES: usize = 1 << 20;
 
-/// The replicas from which incomplete vnodes were already read. They are not read again while the repair waits for a
-/// replica that is down.
-#[derive(Debug, Default)]
-struct ReadFrom {
-    /// The number of data losses detected so far and the layout, both as of when `vnodes` was filled. After another loss
-    /// or in another ring, all replicas are read again: they may have received more data since.
-    since: Option<(u64, Arc<Layout>)>,
-    vnodes: BTreeMap<VnodeId, Vec<(NodeId, DataIncarnation)>>,
-}
-
-impl ReadFrom {
-    /// Whether a vnode was read from a peer in this ring, and since data was last found missing.
-    fn has(&mut self, findings: u64, layout: &Arc<Layout>, vnode: VnodeId, peer: &Peer) -> bool {
-        if !self.since.as_ref().is_some_and(|it| it.0 == findings && it.1.has_ring_of(layout)) {
-            *self = Self { since: Some((findings, Arc::clone(layout))), vnodes: BTreeMap::new() };
-        }
-        let read = self.vnodes.get(&vnode);
-        read.is_some_and(|read| read.contains(&(peer.id.clone(), peer.incarnation)))
-    }
-
-    fn add(&mut self, vnode: VnodeId, peer: &Peer) {
-        self.vnodes.entry(vnode).or_default().push((peer.id.clone(), peer.incarnation));
-    }
-}
+const MORE_MISSING: &str = "more data was found missing during the repair";
 
 struct RefillRounds {
     refill: Arc<Refill>,
-    read: ReadFrom,
     /// The last logged reason why vnodes can't be repaired.
     logged_reason: Option<String>,
     /// The numbers of vnodes and keys left after the last round; `None` until a round has finished.
@@ -88,7 +65,7 @@ impl Recurring for RefillRounds {
     async fn round(&mut self, report: &Report) -> RoundOutcome {
         // Reset first, so that the round is retried after a panic.
         self.left = None;
-        let (vnodes, why) = self.refill.refill_all(&mut self.read, report).await;
+        let (vnodes, why) = self.refill.refill_all(report).await;
         if let Some(why) = why.as_ref().filter(|why| self.logged_reason.as_ref() != Some(*why)) {
             tracing::warn!(vnodes, why, "vnodes can't be repaired yet");
         }
@@ -108,21 +85,15 @@ impl Refill {
     /// Repairs incomplete vnodes and damaged keys, now and whenever some are found, until the node
     /// stops.
     pub fn start(self: &Arc<Self>) {
-        let read = ReadFrom::default();
         self.runtime.run(RefillRounds {
             refill: Arc::clone(self),
-            read,
             logged_reason: None,
             left: None,
         });
     }
 
     /// Tries to repair every incomplete vnode. Returns how many are left, and the reason for one of them.
-    async fn refill_all(
-        self: &Arc<Self>,
-        read: &mut ReadFrom,
-        report: &Report,
-    ) -> (usize, Option<String>) {
+    async fn refill_all(self: &Arc<Self>, report: &Report) -> (usize, Option<String>) {
         let incomplete = self.replica.vnodes.incomplete();
         self.runtime.metrics.incomplete_vnodes(incomplete.len());
         if self.waits_for_folders() {
@@ -137,7 +108,7 @@ impl Refill {
                 break;
             }
             report.progress("fetching the records that it may lack", done, incomplete.len());
-            match self.refill_vnode(vnode, read).await {
+            match self.refill_vnode(vnode).await {
                 Ok(records) => tracing::info!(%vnode, records, "the vnode is complete again"),
                 Err(why) => {
                     tracing::debug!(%vnode, %why, "the vnode can't be repaired yet");
@@ -158,11 +129,7 @@ impl Refill {
         self.runtime.opened.copied_folder().is_some() && is_first && !layout.state.former.is_empty()
     }
 
-    async fn refill_vnode(
-        self: &Arc<Self>,
-        vnode: VnodeId,
-        read: &mut ReadFrom,
-    ) -> anyhow::Result<usize> {
+    async fn refill_vnode(self: &Arc<Self>, vnode: VnodeId) -> anyhow::Result<usize> {
         let findings = self.replica.vnodes.findings();
         let layout = self.layout.get().expect("only a serving node repairs");
         let set = layout.replicas_of(vnode);
@@ -182,14 +149,8 @@ impl Refill {
         );
         let mut failure = None;
         for peer in others {
-            if read.has(findings, &layout, vnode, peer) {
-                continue;
-            }
-            match self.receive_whole(&layout, vnode, peer).await {
-                Ok(received) => {
-                    records += received;
-                    read.add(vnode, peer);
-                }
+            match self.receive_rest(&layout, vnode, peer, findings).await {
+                Ok(received) => records += received,
                 Err(why) => failure = Some(why),
             }
         }
@@ -197,22 +158,28 @@ impl Refill {
             return Err(why);
         }
         let is_complete = self.replica.vnodes.mark_complete(vnode, findings).await?;
-        anyhow::ensure!(is_complete, "more data was found missing during the repair");
+        anyhow::ensure!(is_complete, MORE_MISSING);
         Ok(records)
     }
 
-    /// Fetches and merges one peer's whole vnode; returns the number of records.
-    async fn receive_whole(
+    /// Fetches and merges what is left of one peer's vnode; returns the number of records.
+    async fn receive_rest(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         vnode: VnodeId,
         peer: &Arc<Peer>,
+        findings: u64,
     ) -> anyhow::Result<usize> {
-        let mut after: Option<KeyPath> = None;
-        let mut taken = 0;
+        let vnodes = &self.replica.vnodes;
+        let (mut refilled, mut taken) = (Refilled::go_on(vnodes.refilled(vnode), layout), 0);
+        let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;
         loop {
-            let (after_key, max_bytes) = (after.clone(), PAGE_BYTES);
-            let request = Request::Page { vnode, after: after_key, max_bytes, to: None };
+            let after = match refilled.of(peer) {
+                ReadSoFar::Nothing => None,
+                ReadSoFar::UpTo(key) => Some(key),
+                ReadSoFar::All => return Ok(taken),
+            };
+            let request = Request::Page { vnode, after, max_bytes, to: None };
             let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
@@ -221,7 +188,6 @@ impl Refill {
             }
             taken += page.records.len();
             let (records, next) = page.carried();
-            after = next;
             let from = (&peer.id, Syncing::AsConfigured);
             for merged in self.reach.take_from_holder(layout, vnode, records, from).await {
                 match merged {
@@ -232,9 +198,9 @@ impl Refill {
                     merged => merged?,
                 }
             }
-            if after.is_none() {
-                return Ok(taken);
-            }
+            let read = next.map_or(ReadSoFar::All, ReadSoFar::UpTo);
+            refilled.advance(self.layout.with_ring_of(layout)?, peer, read);
+            anyhow::ensure!(vnodes.keep_refilled(vnode, &refilled, findings).await?, MORE_MISSING);
         }
     }
 }

@@ -23,9 +23,6 @@ use starling_types::{KeyPath, Order, ReplicationFactor, VnodeId};
 /// How many digests one message has.
 const DIGESTS: ScanLimit = ScanLimit { entries: 8_192, bytes: 1 << 20 };
 
-/// The most ranges of digests that one page reads. Each range costs a sort of the memtable.
-const MOST_RANGES: usize = 64;
-
 /// The limit of one scan over deleted records, for a page of husks.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
@@ -148,11 +145,7 @@ impl Source {
         let theirs = BTreeMap::from_iter(theirs);
         let skips_filled = self.runtime.instruments.has(PlantedBug::FilledLeavesSkipped);
         mine.retain(|(leaf, hash)| theirs.get(leaf).is_none_or(|it| it != hash && !skips_filled));
-        let ranges = mine.chunks(mine.len().div_ceil(MOST_RANGES).max(1)).map(|leaves| KeyRange {
-            start: leaf_range(vnode, leaves[0].0.0).start,
-            end: leaf_range(vnode, leaves[leaves.len() - 1].0.0).end,
-        });
-        ranges.collect()
+        mine.into_iter().map(|(leaf, _)| leaf_range(vnode, leaf.0)).collect()
     }
 
     /// Confirms that the vnode's hash tree has `root` now, or had it at the start of this or an earlier epoch.
@@ -281,7 +274,7 @@ impl Source {
     ) -> Result<Vec<KeyPath>, starling_storage::ReadError> {
         let places: Vec<Place> =
             entries.iter().map(|(path, _)| Place::new(vnode, path.clone())).collect();
-        let held = self.replica.trees.stored_digests(&places).await?;
+        let held = self.replica.trees.stored_digests(&places, 0).await?;
         let is_other =
             |((_, digest), held): &(&(KeyPath, u64), Option<u64>)| *held != Some(*digest);
         let lacking = entries.iter().zip(held).filter(is_other);

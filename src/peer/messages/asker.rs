@@ -72,8 +72,8 @@ impl Request {
             | Self::AcceptDelta(_)
             | Self::Candidates
             | Self::UsedNames(_)
-            | Self::Parts(_)
-            | Self::KeysOfParts(_)
+            | Self::Parts(..)
+            | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. }
             | Self::Progress
             | Self::Upgrade(_)

@@ -151,8 +151,8 @@ impl Versioned for Request {
             | Self::Candidates
             | Self::FoundWithAll(_)
             | Self::UsedNames(_)
-            | Self::Parts(_)
-            | Self::KeysOfParts(_)
+            | Self::Parts(..)
+            | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. } => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),

@@ -41,6 +41,17 @@ pub enum ExactAsk {
     Wait(u64),
     /// Asks the receiver to forward a request to its leader, which the sender can't reach. Since version 14.
     Relay(Relayed),
+    /// Like [`Self::Copy`], for a member that has rows of an earlier attempt. Since version 15.
+    CopyOver(MemberId, Option<CopyCursor>, HeldRows),
+}
+
+/// The rows that a member has already, from the cursor of a copy on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HeldRows {
+    /// The hash of each row, with its key.
+    pub hashes: Vec<u64>,
+    /// The member's next row, before which the page must end.
+    pub end: Option<Bytes>,
 }
 
 /// A request that a member forwards to the leader, over one hop at most.
@@ -147,6 +158,9 @@ pub enum ExactAnswer {
     SeatWithEras(SeatReport, EraHead),
     /// Takes the place of [`Self::Confirmed`] for a query of an index. Since version 14.
     Indexed(ExactPage, IndexPageEnd),
+    /// To [`ExactAsk::CopyOver`]: the rows of the page that the member lacks, whether each of its own rows is in the page, and
+    /// the cursor of the next page. Since version 15.
+    OtherRows(Vec<(Bytes, Bytes)>, Vec<bool>, Option<CopyCursor>),
 }
 
 impl ExactAnswer {
@@ -158,6 +172,7 @@ impl ExactAnswer {
             | Self::TooFewCopies(_)
             | Self::SeatWithEras(..)
             | Self::Indexed(..) => 14,
+            Self::OtherRows(..) => 15,
             _ => 13,
         }
     }
@@ -268,7 +283,7 @@ impl ExactAsk {
             Self::Packet(packet) if packet.is_of_the_log() => ("exact-log", Lane::Data),
             Self::Packet(_) => ("exact-signal", Lane::Control),
             Self::Survey(_) => ("exact-survey", Lane::Control),
-            Self::Copy(..) => ("exact-copy", Lane::Background),
+            Self::Copy(..) | Self::CopyOver(..) => ("exact-copy", Lane::Background),
             Self::Transact(_) => ("exact-write", Lane::Data),
             Self::Read(_) | Self::ReadStale(_) => ("exact-read", Lane::Data),
             Self::Wait(_) => ("exact-wait", Lane::Data),
@@ -285,6 +300,7 @@ impl ExactAsk {
             {
                 15
             }
+            Self::CopyOver(..) => 15,
             Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
             Self::Read(query) | Self::ReadStale(query)
                 if matches!(query.keys, QueriedKeys::Each(_) | QueriedKeys::Indexed(_)) =>

@@ -1,11 +1,13 @@
 //! Unusual restores: after mistakes, into clusters that are in use, and in a terminal.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Router;
-use axum::http::Uri;
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, Method, Response, Uri};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -352,4 +354,58 @@ async fn simultaneous_shares_restore_each_key_once_with_all_properties() {
     fill(&new, "plain", 1, "all").await;
     let into_plain = format!("{restore} --bucket orders --as plain --only 1/3 --yes");
     assert!(shell.ends(1, &into_plain).await.1.contains("run ALL shares again"));
+}
+
+/// Passes requests on to a node. It refuses the first change of `group_by` and the first batch, as the node does if another share
+/// has just begun or ended.
+async fn beside_another_share(node: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, pending) = (listener.local_addr().expect("bound"), Arc::new(AtomicU64::new(3)));
+    let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| {
+        let is_first = |fault: u64| pending.fetch_and(!fault, Ordering::Relaxed) & fault != 0;
+        let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let respond = |status: u16, code: Option<&str>, body: Vec<u8>| {
+            let mut response =
+                Response::builder().status(status).header("content-type", "application/json");
+            if let Some(code) = code {
+                response = response.header("starling-error", code);
+            }
+            response.body(Body::from(body)).expect("valid")
+        };
+        if let Some(operations) =
+            sent["operations"].as_array().filter(|it| it[0]["method"] == "PUT" && is_first(1))
+        {
+            let refused = json!({"status": 403, "code": "quota-exceeded", "detail": "it is full", "maybe_applied": false});
+            let results =
+                json!({"failed": operations.len(), "results": vec![refused; operations.len()]});
+            return respond(200, None, results.to_string().into());
+        }
+        let mut request = Request::new(method.as_str(), uri.to_string()).body(body);
+        if let Some(kind) = headers.get("content-type") {
+            request = request.header("Content-Type", kind.to_str().expect("text"));
+        }
+        let answer = crate::http::ask(node, &request).await.expect("the node responds");
+        if sent["group_by"].is_string() && is_first(2) {
+            return respond(409, Some("bucket-not-empty"), b"{}".into());
+        }
+        respond(answer.status, answer.header("starling-error"), answer.body.clone())
+    };
+    tokio::spawn(axum::serve(listener, Router::new().fallback(relay)).into_future());
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_share_goes_on_when_another_one_sets_the_kind_or_the_limits_of_its_bucket() {
+    let (old, at_old, target) = start().await;
+    let grouped = json!({"group_by": "/", "limits": {"stored_bytes": 1 << 30}});
+    old.ask(0, with_json("PATCH", "/v1/buckets/orders", &grouped)).await.expect(200);
+    fill(&old, "orders", 100, "quorum").await;
+    let backup = at_old.json(&format!("backup create {target}")).await;
+    let restore = format!("backup restore {target} {}", backup["name"].as_str().unwrap());
+
+    let (new, shell, _) = start().await;
+    let relay = beside_another_share(new.http(0)).await;
+    shell.ends(0, &format!("{restore} --only 1/2 --node {relay}")).await;
+    shell.ends(0, &format!("{restore} --only 2/2")).await;
+    assert_eq!(contents(&shell, "orders").await, contents(&at_old, "orders").await);
 }

@@ -6,41 +6,95 @@ use super::{PAGE, Trees};
 use crate::disk::directory::DirectoryError;
 use crate::layout::Place;
 use crate::replica::locks::KeyGuard;
-use crate::replica::tree_entry::{Deleted, TreeEntry, TreeEntryChange, decode_digest};
-use starling_protocol::causality::Summary;
-use starling_protocol::merkle::LeafIndex;
-use starling_storage::schema::{
-    dated_key, dated_of, leaf_range, parse_noted_key, parse_record_key, parse_tree_key,
+use crate::replica::tree_entry::{
+    Deleted, TreeEntry, TreeEntryChange, decode_digest, decode_digest_after, encode_digest,
 };
-use starling_storage::{Batch, KeyRange, ReadError, Space, Syncing};
-use starling_types::{KeyPath, VnodeId};
+use starling_protocol::causality::Summary;
+use starling_protocol::merkle::{LeafIndex, Shape};
+use starling_storage::schema::{
+    dated_key, dated_of, leaf_paths_range, parse_noted_key, parse_record_key, parse_tree_key,
+    split_tree_key,
+};
+use starling_storage::{Batch, KeyRange, Page, ReadError, ScanLimit, Space, Syncing};
+use starling_types::{KeyPath, Order, VnodeId};
+
+/// Keys with their digests.
+pub type Digests = Vec<(KeyPath, u64)>;
+
+/// One page of the digests in some leaves.
+#[derive(Default)]
+pub struct LeafPage {
+    /// The first leaves, which fit into the page.
+    pub whole: Vec<Digests>,
+    /// The beginning of the next leaf, and the encoded path at which that leaf goes on.
+    pub cut: Option<(Digests, Bytes)>,
+}
 
 impl Trees {
-    /// Lists the keys and digests of each leaf. Stops after the leaf that brings the total to `enough` keys.
+    /// Adds to a batch the changes of a record's index entries.
+    pub fn add_change(&self, batch: &mut Batch, place: &Place, shape: Shape, it: TreeEntryChange) {
+        let TreeEntryChange { before, after } = it;
+        if before.in_tree() != after.in_tree() {
+            let key = place.tree_key(shape);
+            match after.in_tree() {
+                Some(digest) => {
+                    let value = encode_digest(&key, digest, self.unswept_drop(place).unwrap_or(0));
+                    batch.put(Space::Trees, key, value);
+                }
+                None => batch.delete(Space::Trees, key),
+            }
+        }
+        if before == after {
+            return;
+        }
+        let (old_key, key) = (before.entry_key(place), after.entry_key(place));
+        if let Some(old_key) = old_key.filter(|old_key| Some(old_key) != key.as_ref()) {
+            batch.delete(Space::Deletes, old_key);
+        }
+        if let (Some(key), Some((kind, digest))) = (key, after.deleted()) {
+            let deleted = Deleted { kind, digest, since_ms: self.runtime.time().now_ms() };
+            batch.put(Space::Deletes, key, deleted.encode());
+        }
+    }
+
+    /// Lists the keys of some leaves whose encoded paths are in a range.
     pub async fn entries_of(
         &self,
         leaves: &[(VnodeId, LeafIndex)],
-        enough: usize,
-    ) -> Result<Vec<Vec<(KeyPath, u64)>>, ReadError> {
-        let ranges = leaves.iter().map(|(vnode, leaf)| leaf_range(*vnode, leaf.0)).collect();
-        let read = self.disk.store.scan_each(Space::Trees, ranges, enough).await?;
-        let digested = |vnode: VnodeId, (key, value): &(Bytes, Bytes)| {
-            let Ok((_, _, path)) = parse_tree_key(key) else { return None };
-            let digest = decode_digest(key, value);
-            if digest.is_none() {
-                self.doubt(vnode);
+        paths: &KeyRange,
+        limit: ScanLimit,
+    ) -> Result<LeafPage, ReadError> {
+        let ranges = leaves.iter().map(|(vnode, leaf)| leaf_paths_range(*vnode, leaf.0, paths));
+        let ranges: Vec<KeyRange> = ranges.collect();
+        let read = self.disk.store.walk(Space::Trees, ranges.clone(), Order::Ascending, limit);
+        let Page { entries, next } = read.await?;
+        let (mut entries, mut page) = (entries.into_iter().peekable(), LeafPage::default());
+        for ((vnode, _), range) in leaves.iter().zip(ranges) {
+            let mut digests = Digests::new();
+            while let Some((key, value)) = entries.next_if(|(key, _)| range.contains(key)) {
+                match (parse_tree_key(&key), decode_digest(&key, &value)) {
+                    (Ok((_, _, path)), Some(digest)) => digests.push((path, digest)),
+                    (Ok(_), None) => self.doubt(*vnode),
+                    (Err(_), _) => {}
+                }
             }
-            Some((path, digest?))
-        };
-        let listed = leaves.iter().zip(&read).map(|((vnode, _), entries)| {
-            entries.iter().filter_map(|entry| digested(*vnode, entry)).collect()
-        });
-        Ok(listed.collect())
+            if let Some(next) = next.as_ref().filter(|next| range.contains(next)) {
+                let path = split_tree_key(next).map_or(&[][..], |(_, path)| path);
+                page.cut = Some((digests, next.slice_ref(path)));
+                break;
+            }
+            page.whole.push(digests);
+        }
+        Ok(page)
     }
 
-    /// The stored digests of some records; `None` for a missing or damaged one. Reads them all in one call, because
-    /// `Space::Trees` is tuned for writes and separate lookups are slow.
-    pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
+    /// The stored digests of some records; `None` for a missing or damaged one, and for one from before the drop with the
+    /// number `after_drop`. Reads them all in one call, because `Space::Trees` is tuned for writes and separate lookups are slow.
+    pub async fn stored_digests(
+        &self,
+        places: &[Place],
+        after_drop: u64,
+    ) -> Result<Vec<Option<u64>>, ReadError> {
         let shape = self.layout.shape();
         let mut keys: Vec<_> = places.iter().map(|place| place.tree_key(shape)).zip(0..).collect();
         keys.sort_unstable();
@@ -48,9 +102,20 @@ impl Trees {
         let read = self.disk.store.scan_each(Space::Trees, ranges, usize::MAX).await?;
         let mut digests = vec![None; places.len()];
         for ((_, at), entries) in keys.into_iter().zip(read) {
-            digests[at] = entries.first().and_then(|(key, value)| decode_digest(key, value));
+            let entry = entries.first();
+            digests[at] =
+                entry.and_then(|(key, value)| decode_digest_after(after_drop, key, value));
         }
         Ok(digests)
+    }
+
+    /// Whether a key's index entries may be without a record until the sweep. Entries that were written since the drop are not.
+    pub async fn may_have_leftovers(&self, place: &Place) -> Result<bool, ReadError> {
+        Ok(match self.unswept_drop(place) {
+            None => false,
+            Some(0) => true,
+            Some(drop) => self.stored_digests(std::slice::from_ref(place), drop).await? == [None],
+        })
     }
 
     /// Computes all digests, if the directory has none: an older release wrote it.
@@ -77,7 +142,7 @@ impl Trees {
                 };
                 let change =
                     TreeEntryChange { before: TreeEntry::Absent, after: TreeEntry::of(&summary) };
-                change.add_to(&mut batch, &Place::new(vnode, path), shape, self.runtime.time());
+                self.add_change(&mut batch, &Place::new(vnode, path), shape, change);
             }
             if !batch.is_empty() {
                 self.disk.commit(batch, Syncing::AsConfigured).await?;

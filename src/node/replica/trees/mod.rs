@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+pub use self::digests::{Digests, LeafPage};
 pub use self::upkeep::{TREE_TASK, TreeUpkeep};
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Place};
@@ -68,7 +69,7 @@ struct TreeState {
 /// The buckets of which a vnode may have digests without records.
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Unswept {
-    /// The time of each bucket's drop on this node, in milliseconds. It is 0 for the buckets of a bulk copy.
+    /// The number of each bucket's drop: the store's sequence number at that moment. It is 0 for the buckets of a bulk copy.
     buckets: BTreeMap<Bucket, u64>,
     /// Rises with each drop, so that a running sweep notices another drop of the same bucket.
     drops: u64,
@@ -170,18 +171,14 @@ impl Trees {
         self.state.lock().unswept.contains_key(&vnode)
     }
 
-    /// The buckets of which a vnode may have digests without records, and the times of their drops.
+    /// The buckets of which a vnode may have digests without records, and the numbers of their drops.
     pub fn unswept_buckets(&self, vnode: VnodeId) -> BTreeMap<Bucket, u64> {
         self.state.lock().unswept.get(&vnode).map(|it| it.buckets.clone()).unwrap_or_default()
     }
 
-    /// Whether a key may have index entries that a drop of its bucket has left behind.
-    pub fn may_have_leftovers(&self, place: &Place) -> bool {
-        let state = self.state.lock();
-        state
-            .unswept
-            .get(&place.vnode)
-            .is_some_and(|it| it.buckets.contains_key(&place.path.bucket))
+    /// The number of the drop of a key's bucket, while the key's vnode is unswept.
+    pub fn unswept_drop(&self, place: &Place) -> Option<u64> {
+        self.state.lock().unswept.get(&place.vnode)?.buckets.get(&place.path.bucket).copied()
     }
 
     /// The numbers of deleted records on this node.

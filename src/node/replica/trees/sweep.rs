@@ -56,9 +56,9 @@ impl Trees {
         vnodes: &[VnodeId],
     ) -> Result<(), CommitError> {
         let _marking = self.marking.lock().await;
-        let now_ms = self.runtime.after_all_stamps_ms();
+        let number = self.disk.store.last_sequence();
         for vnode in vnodes {
-            self.mark_unswept(&mut batch, *vnode, [(bucket.clone(), now_ms)]);
+            self.mark_unswept(&mut batch, *vnode, [(bucket.clone(), number)]);
         }
         self.disk.commit(batch, Syncing::Later).await
     }
