@@ -9,13 +9,14 @@ use tokio::time::Instant;
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
     "foreign-node",
     "forked-state",
     "keys-set-aside",
+    "lost-deletions",
     "lost-history",
     "malformed-record",
     "members-differ",

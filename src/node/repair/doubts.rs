@@ -5,7 +5,8 @@
 //! quarantine until another replica's record has been merged. Damaged indexes are rebuilt from the records.
 //! If both were damaged, or the vnodes' own metadata was, the vnodes are marked as incomplete.
 
-use std::collections::BTreeSet;
+mod returned;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,21 +16,20 @@ use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
 use crate::layout::{CurrentLayout, Layout, Place};
 use crate::parts::CoreParts;
-use crate::repair::indexed::read_page;
+use crate::repair::indexed::{Indexed, read_page};
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::replica::tree_entry::{TreeEntry, TreeEntryChange, decode_digest_after};
+use crate::replica::tree_entry::{TreeEntry, decode_digest_with_drop};
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
-use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::Estimate;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::Summary;
 use starling_storage::schema::{
-    bucket_range, dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
+    dated_prefix, parse_record_key, parse_tree_key, vnode_key, vnode_range,
 };
 use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
-use starling_types::{Bucket, KeyPath, VnodeId};
+use starling_types::{KeyPath, VnodeId};
 
 /// Whether a range may hold keys of a vnode. In the spaces of vnodes and records, the vnode's key is a prefix of each
 /// key.
@@ -71,7 +71,9 @@ impl Doubts {
     /// Rebuilds the indexes of the vnodes in which they may be damaged. Call this before the trees are read. After a
     /// crash, the store reports the same ranges again.
     pub async fn rebuild_indexes(&self) -> Result<(), DirectoryError> {
-        let mut vnodes = if self.are_none() { BTreeSet::new() } else { self.replica.trees.known() };
+        let Some(layout) = self.layout.get().filter(|_| !self.are_none()) else { return Ok(()) };
+        self.remove_returned(&layout).await;
+        let mut vnodes = self.replica.trees.known();
         vnodes.retain(|vnode| self.has_doubtful_indexes(*vnode));
         if vnodes.is_empty() {
             return Ok(());
@@ -82,7 +84,10 @@ impl Doubts {
         );
         let mut batch = Batch::default();
         for vnode in &vnodes {
-            batch.delete_prefix(Space::Trees, vnode_key(*vnode));
+            // Intact digests must outlast a crash: the next start would take their records for deleted ones.
+            if self.has_doubtful_digests(*vnode) {
+                batch.delete_prefix(Space::Trees, vnode_key(*vnode));
+            }
             batch.delete_prefix(Space::Deletes, vnode_key(*vnode));
             batch.delete_prefix(Space::Deletes, dated_prefix(*vnode));
         }
@@ -94,6 +99,10 @@ impl Doubts {
             self.replica.trees.make_digests(vnode_range(*vnode)).await?;
         }
         Ok(self.disk.store.sync().await?)
+    }
+
+    fn has_doubtful_digests(&self, vnode: VnodeId) -> bool {
+        self.ranges.iter().any(|doubt| doubt.space == Space::Trees && concerns(doubt, vnode))
     }
 
     fn has_doubtful_indexes(&self, vnode: VnodeId) -> bool {
@@ -108,7 +117,6 @@ impl Doubts {
     /// indexes are rebuilt, before the node serves.
     pub async fn settle(&self) -> Result<(), CommitError> {
         let layout = self.layout.get().expect("the layout is set before doubts are checked");
-        let has_indexes = |vnode: &VnodeId| !self.has_doubtful_indexes(*vnode);
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
@@ -121,9 +129,10 @@ impl Doubts {
             }
             match doubt.space {
                 Space::Records => {
-                    let (of_it, unindexed): (Vec<_>, Vec<_>) = of_it.partition(has_indexes);
-                    self.mark_shared(&layout, unindexed).await?;
-                    self.settle_unswept(&layout, doubt).await;
+                    let mut of_it: Vec<VnodeId> = of_it.collect();
+                    let unindexed = of_it.iter().filter(|it| self.has_doubtful_indexes(**it));
+                    self.mark_shared(&layout, unindexed.copied().collect()).await?;
+                    of_it.retain(|vnode| !self.has_doubtful_digests(*vnode));
                     self.compare_all(&of_it, doubt).await?;
                 }
                 Space::Vnodes | Space::Quarantine => {
@@ -138,71 +147,6 @@ impl Doubts {
                 // The Raft members of exact buckets handle this damage themselves.
                 Space::Exact | Space::Log => {}
             }
-        }
-        Ok(())
-    }
-
-    /// Removes dropped records that are back in unswept vnodes: the damaged file may have had their deletion. Their digests
-    /// are still there, so the comparison would not find them.
-    async fn settle_unswept(&self, layout: &Layout, doubt: &Doubtful) {
-        let held = BTreeSet::from_iter(layout.own_vnodes().into_iter().chain(layout.next_vnodes()));
-        let (work, mut estimate) = ("removing dropped records after damage", Estimate::default());
-        for (done, &vnode) in held.iter().enumerate().filter(|(_, it)| concerns(doubt, **it)) {
-            let buckets = self.replica.trees.unswept_buckets(vnode);
-            for (bucket, number) in buckets.into_iter().filter(|(_, number)| *number > 0) {
-                if self.has_doubtful_indexes(vnode) && layout.replicas_of(vnode).places() == 1 {
-                    tracing::error!(%bucket, %vnode, "the records and the digests of a dropped bucket were both damaged; dropped keys may be back");
-                    self.runtime.metrics.alarm("corrupt-record");
-                    continue;
-                }
-                self.runtime.set_start_progress(work, &estimate.describe(work, done, held.len()));
-                if let Err(error) = self.remove_dropped(vnode, &bucket, number, doubt).await {
-                    tracing::error!(%bucket, %vnode, %error, "dropped keys may be back; the next start tries again");
-                    self.are_open.store(true, Ordering::SeqCst);
-                }
-            }
-        }
-    }
-
-    /// Removes the doubtful records of a bucket, except those whose index entries were written since its drop. Rebuilt
-    /// entries tell nothing, so all doubtful records go then, and the new ones come back from other replicas.
-    async fn remove_dropped(
-        &self,
-        vnode: VnodeId,
-        bucket: &Bucket,
-        drop: u64,
-        doubt: &Doubtful,
-    ) -> anyhow::Result<()> {
-        let (trees, are_rebuilt) = (&self.replica.trees, self.has_doubtful_indexes(vnode));
-        let drop = if self.runtime.instruments.has(PlantedBug::OldDigestsVouch) { 0 } else { drop };
-        let mut cursor = self.disk.store.cursor(Space::Records, bucket_range(vnode, bucket));
-        while let Some(records) = cursor.next_page(PAGE).await? {
-            let (mut places, mut entries) = (Vec::new(), Vec::new());
-            for (key, stored) in records.iter().filter(|(key, _)| is_in(doubt, key)) {
-                // The comparison quarantines a record that can't be read.
-                let Ok(summary) = Summary::from_stored_bytes(stored) else { continue };
-                places.push(Place::new(vnode, parse_record_key(key)?.1));
-                entries.push(TreeEntry::of(&summary));
-            }
-            let (digests, mut batch) =
-                (trees.stored_digests(&places, drop).await?, Batch::default());
-            for ((place, entry), digest) in places.iter().zip(entries).zip(digests) {
-                let is_new = match entry.in_tree() {
-                    Some(_) => digest == entry.in_tree(),
-                    // A husk has no digest. The drop has removed the old entries of `Space::Deletes`.
-                    None => {
-                        self.disk.store.get(Space::Deletes, place.key().clone()).await?.is_some()
-                    }
-                };
-                if are_rebuilt {
-                    let change = TreeEntryChange { before: entry, after: TreeEntry::Absent };
-                    trees.add_change(&mut batch, place, self.layout.shape(), change);
-                }
-                if are_rebuilt || !is_new {
-                    batch.delete(Space::Records, place.key().clone());
-                }
-            }
-            self.disk.commit(batch, Syncing::Later).await?;
         }
         Ok(())
     }
@@ -250,14 +194,22 @@ impl Doubts {
         &self,
         vnode: VnodeId,
         doubt: &Doubtful,
-    ) -> Result<Vec<Place>, ReadError> {
+    ) -> anyhow::Result<Vec<Place>> {
         let (mut wrong, mut range) = (Vec::new(), vnode_range(vnode));
         loop {
             let from = (&*self.disk, &self.replica.trees);
             let (records, next) = read_page(from, vnode, &range, |key| is_in(doubt, key)).await?;
             // A husk has no digest in the tree to compare with, so pass every husk on to `settle_doubt`.
             let unlike = records.into_iter().filter(|it| !it.is_in_tree() || !it.is_right());
-            wrong.extend(unlike.map(|record| record.place));
+            let mut unreadable = Vec::new();
+            for Indexed { place, stored, .. } in unlike {
+                if Summary::from_stored_bytes(&stored).is_err() {
+                    unreadable.push((place.clone(), None));
+                }
+                wrong.push(place);
+            }
+            // A deleted large record can't be read once its value file is gone. Its key must not go into quarantine.
+            self.remove_unless_indexed(&unreadable).await?;
             match next {
                 Some(next) => range = next,
                 None => return Ok(wrong),
@@ -287,7 +239,9 @@ impl Doubts {
                 let drop =
                     self.replica.trees.unswept_drop(&place).filter(|_| index == Space::Trees);
                 let is_missing = is_in(doubt, place.key())
-                    && drop.is_none_or(|drop| decode_digest_after(drop, key, value).is_some())
+                    && drop.is_none_or(|drop| {
+                        decode_digest_with_drop(key, value).is_some_and(|it| it.1 >= drop)
+                    })
                     && self.disk.store.get(Space::Records, place.key().clone()).await?.is_none();
                 if is_missing {
                     missing.push(place);

@@ -45,7 +45,7 @@ pub(super) async fn read_page(
         Some((Place::new(vnode, path), stored))
     });
     let (places, stored): (Vec<Place>, Vec<Bytes>) = records.unzip();
-    let digests = trees.stored_digests(&places, 0).await?;
+    let digests = trees.stored_digests(&places).await?;
     let indexed = places.into_iter().zip(stored).zip(digests);
     let indexed = indexed.map(|((place, stored), digest)| Indexed { place, stored, digest });
     Ok((indexed.collect(), page.next.map(|next| range.clone().resume_at(next))))

@@ -2,13 +2,12 @@
 //! level 4 on it is stored, so that a restart repeats at most a page.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::disk::directory::DirectoryError;
 use crate::layout::{Layout, Peer};
-use starling_protocol::cluster::StateStamp;
+use starling_protocol::cluster::RingVersion;
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, Space, Store, frame};
 use starling_types::{DataIncarnation, KeyPath, LARGE_NODES_SINCE, NodeId, VnodeId};
@@ -28,11 +27,10 @@ pub enum ReadSoFar {
 /// The progress of one vnode.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Refilled {
-    /// The cluster state in which the last page was read.
-    at: StateStamp,
-    /// The layout of that state, unless the node has restarted since.
+    ring: RingVersion,
+    /// The cluster has the feature level to store it.
     #[serde(skip)]
-    layout: Option<Arc<Layout>>,
+    is_stored: bool,
     replicas: BTreeMap<(NodeId, DataIncarnation), ReadSoFar>,
 }
 
@@ -49,29 +47,26 @@ impl Refilled {
     }
 
     /// Continues `earlier` in a layout. In another ring, all replicas are read again: they may have received more data.
-    pub fn go_on(earlier: Option<Self>, layout: &Arc<Layout>) -> Self {
-        let holds = |it: &Self| {
-            it.at == layout.stamp || it.layout.as_ref().is_some_and(|it| it.has_ring_of(layout))
-        };
-        let replicas = earlier.filter(holds).map(|it| it.replicas).unwrap_or_default();
-        Self { at: layout.stamp, layout: Some(Arc::clone(layout)), replicas }
+    /// An aborted transition leaves the replicas and their data as they were.
+    pub fn go_on(earlier: Option<Self>, layout: &Layout) -> Self {
+        let ring = layout.state.ring_version();
+        let replicas = earlier.filter(|it| it.ring == ring).map(|it| it.replicas);
+        let is_stored = layout.state.features.level() >= LARGE_NODES_SINCE;
+        Self { ring, is_stored, replicas: replicas.unwrap_or_default() }
     }
 
     pub fn of(&self, peer: &Peer) -> ReadSoFar {
         self.replicas.get(&(peer.id.clone(), peer.incarnation)).cloned().unwrap_or_default()
     }
 
-    /// Notes a page. `layout` is the present one, and has the ring in which the page was read.
-    pub fn advance(&mut self, layout: Arc<Layout>, peer: &Peer, read: ReadSoFar) {
-        (self.at, self.layout) = (layout.stamp, Some(layout));
+    pub fn advance(&mut self, peer: &Peer, read: ReadSoFar) {
         self.replicas.insert((peer.id.clone(), peer.incarnation), read);
     }
 
     /// The batch that stores this progress; `None` below feature level 4.
     pub(super) fn batch(&self, vnode: VnodeId) -> Option<Batch> {
-        self.layout.as_ref().filter(|it| it.state.features.level() >= LARGE_NODES_SINCE)?;
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Refill(vnode), frame::encode(FORMAT, self));
-        Some(batch)
+        self.is_stored.then_some(batch)
     }
 }

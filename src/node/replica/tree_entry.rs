@@ -138,17 +138,16 @@ pub fn encode_digest(key: &[u8], digest: u64, after_drop: u64) -> Bytes {
 
 /// The digest in a value of `Space::Trees`; `None` if the value is damaged.
 pub fn decode_digest(key: &[u8], value: &[u8]) -> Option<u64> {
-    decode_digest_after(0, key, value)
+    decode_digest_with_drop(key, value).map(|(digest, _)| digest)
 }
 
-/// Like [`decode_digest`], but also `None` for a digest from before the drop with this number.
-pub fn decode_digest_after(drop: u64, key: &[u8], value: &[u8]) -> Option<u64> {
+/// The reverse of [`encode_digest`]: the digest and `after_drop`.
+pub fn decode_digest_with_drop(key: &[u8], value: &[u8]) -> Option<(u64, u64)> {
     let (digest, rest) = value.split_first_chunk::<8>()?;
     let (check, rest) = rest.split_first_chunk::<8>()?;
     let digest = u64::from_be_bytes(*digest);
     let after_drop = if rest.is_empty() { 0 } else { u64::from_be_bytes(rest.try_into().ok()?) };
-    (check_of(key, digest, after_drop).to_be_bytes() == *check && after_drop >= drop)
-        .then_some(digest)
+    (check_of(key, digest, after_drop).to_be_bytes() == *check).then_some((digest, after_drop))
 }
 
 fn check_of(key: &[u8], digest: u64, after_drop: u64) -> u64 {

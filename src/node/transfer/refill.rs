@@ -199,7 +199,8 @@ impl Refill {
                 }
             }
             let read = next.map_or(ReadSoFar::All, ReadSoFar::UpTo);
-            refilled.advance(self.layout.with_ring_of(layout)?, peer, read);
+            self.layout.with_ring_of(layout)?;
+            refilled.advance(peer, read);
             anyhow::ensure!(vnodes.keep_refilled(vnode, &refilled, findings).await?, MORE_MISSING);
         }
     }

@@ -274,7 +274,7 @@ impl Source {
     ) -> Result<Vec<KeyPath>, starling_storage::ReadError> {
         let places: Vec<Place> =
             entries.iter().map(|(path, _)| Place::new(vnode, path.clone())).collect();
-        let held = self.replica.trees.stored_digests(&places, 0).await?;
+        let held = self.replica.trees.stored_digests(&places).await?;
         let is_other =
             |((_, digest), held): &(&(KeyPath, u64), Option<u64>)| *held != Some(*digest);
         let lacking = entries.iter().zip(held).filter(is_other);

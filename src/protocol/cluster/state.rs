@@ -149,7 +149,7 @@ pub struct ClusterState {
 
 /// Changes whenever data has to move or to be removed, and not with the properties of buckets or with tokens. After an
 /// aborted transition it is as before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingVersion {
     layout: (RecoveryNumber, LayoutVersion),
     /// The transition's first epoch, its phase, and how many nodes it has lost.

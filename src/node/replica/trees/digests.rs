@@ -7,7 +7,7 @@ use crate::disk::directory::DirectoryError;
 use crate::layout::Place;
 use crate::replica::locks::KeyGuard;
 use crate::replica::tree_entry::{
-    Deleted, TreeEntry, TreeEntryChange, decode_digest, decode_digest_after, encode_digest,
+    Deleted, TreeEntry, TreeEntryChange, decode_digest, decode_digest_with_drop, encode_digest,
 };
 use starling_protocol::causality::Summary;
 use starling_protocol::merkle::{LeafIndex, Shape};
@@ -88,13 +88,21 @@ impl Trees {
         Ok(page)
     }
 
-    /// The stored digests of some records; `None` for a missing or damaged one, and for one from before the drop with the
-    /// number `after_drop`. Reads them all in one call, because `Space::Trees` is tuned for writes and separate lookups are slow.
-    pub async fn stored_digests(
+    /// The stored digests of some records; `None` for a missing or damaged one. Reads them all in one call, because
+    /// `Space::Trees` is tuned for writes and separate lookups are slow.
+    pub async fn stored_digests(&self, places: &[Place]) -> Result<Vec<Option<u64>>, ReadError> {
+        let stored = self.stored_digests_with_drops(places).await?;
+        Ok(stored.into_iter().map(|it| it.map(|(digest, _)| digest)).collect())
+    }
+
+    /// Like [`Self::stored_digests`], each with the number of the drop that it follows.
+    pub async fn stored_digests_with_drops(
         &self,
         places: &[Place],
-        after_drop: u64,
-    ) -> Result<Vec<Option<u64>>, ReadError> {
+    ) -> Result<Vec<Option<(u64, u64)>>, ReadError> {
+        if places.is_empty() {
+            return Ok(Vec::new());
+        }
         let shape = self.layout.shape();
         let mut keys: Vec<_> = places.iter().map(|place| place.tree_key(shape)).zip(0..).collect();
         keys.sort_unstable();
@@ -102,9 +110,8 @@ impl Trees {
         let read = self.disk.store.scan_each(Space::Trees, ranges, usize::MAX).await?;
         let mut digests = vec![None; places.len()];
         for ((_, at), entries) in keys.into_iter().zip(read) {
-            let entry = entries.first();
             digests[at] =
-                entry.and_then(|(key, value)| decode_digest_after(after_drop, key, value));
+                entries.first().and_then(|(key, value)| decode_digest_with_drop(key, value));
         }
         Ok(digests)
     }
@@ -114,7 +121,10 @@ impl Trees {
         Ok(match self.unswept_drop(place) {
             None => false,
             Some(0) => true,
-            Some(drop) => self.stored_digests(std::slice::from_ref(place), drop).await? == [None],
+            Some(drop) => {
+                let stored = self.stored_digests_with_drops(std::slice::from_ref(place)).await?;
+                stored[0].is_none_or(|(_, after_drop)| after_drop < drop)
+            }
         })
     }
 

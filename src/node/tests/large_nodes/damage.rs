@@ -85,22 +85,46 @@ async fn dropped_records_stay_away_if_their_deletion_is_lost_before_the_sweep() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_records_stay_away_if_their_digests_are_damaged_too() {
-    let mut world = large(with_partitions(1_024), None).await;
-    let damage = dropped_beside_a_slow_clock(&mut world).await;
-    // Nothing tells a swept vnode that its records were dropped.
-    let (trees, mut unswept) = (&world.member(1).node.replica.trees, Batch::default());
-    for change in damage.into_changes() {
-        let BatchEntry::Put { key, .. } = &change else { continue };
-        if trees.is_unswept(parse_record_key(key).unwrap().0) {
-            unswept.push(change);
-        }
+async fn a_second_damaged_file_costs_no_new_record_and_raises_an_alarm_if_it_had_digests() {
+    for second in [Space::Deletes, Space::Trees] {
+        let mut world = large(with_partitions(1_024), None).await;
+        let mut damage = dropped_beside_a_slow_clock(&mut world).await;
+        let trees = &world.member(1).node.replica.trees;
+        let is_unswept = |key: &Bytes| trees.is_unswept(parse_record_key(key).unwrap().0);
+        let mut changes = damage.into_changes();
+        // Without intact digests, nothing tells a swept vnode that its records were dropped.
+        changes.retain(|it| {
+            second == Space::Deletes || matches!(it, BatchEntry::Put { key, .. } if is_unswept(key))
+        });
+        damage = Batch::default();
+        changes.into_iter().for_each(|change| damage.push(change));
+        world.doubts.insert(1, vec![all_of(second)]);
+        damage_during_sweep(&mut world, damage).await;
+        assert!(stored_values(&world, 1).contains(&"kept".into()));
+        let alarms = world.member(1).node.runtime.metrics.alarms("lost-deletions");
+        assert_eq!(alarms, u64::from(second == Space::Trees));
+        sleep(Duration::from_secs(130)).await;
+        assert!(are_trees_right(&world, 1).await);
+        // The damage has replaced the record of `lost` by a dropped one, whose old digest is gone.
+        let back = stored_values(&world, 2).into_iter().filter(|it| it == "early").count();
+        assert_eq!(back as u64, alarms, "{second:?}");
+        assert!(stored_values(&world, 2).contains(&"lost".into()));
     }
-    world.doubts.insert(1, vec![all_of(Space::Trees)]);
-    damage_during_sweep(&mut world, unswept).await;
-    sleep(Duration::from_secs(130)).await;
-    assert!(are_trees_right(&world, 1).await);
-    (1..=3).for_each(|i| assert_eq!(stored_values(&world, i), ["kept", "lost"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_records_that_are_back_and_unreadable_put_no_key_into_quarantine() {
+    for waits_for_sweep in [false, true] {
+        let (mut world, mut damage) = (large(with_partitions(1_024), None).await, Batch::default());
+        for (key, _) in world.member(1).store.entries(Space::Records) {
+            damage.put(Space::Records, key, "a pointer into a value file that is gone");
+        }
+        world.member(1).node.drop_bucket(bucket()).await.unwrap();
+        assert!(!waits_for_sweep || are_trees_right(&world, 1).await);
+        damage_during_sweep(&mut world, damage).await;
+        assert_eq!(world.member(1).node.replica.quarantine.count(), 0);
+        assert_eq!(world.count(1, Space::Records), 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -120,6 +120,8 @@ async fn the_repair_of_an_incomplete_vnode_goes_on_after_a_crash() {
     let (mut world, vnode, keys) = halfway_mended(None).await;
     world.member(1).store.sync().await.unwrap();
     world.crash(1);
+    let change = BucketChange { r: Some(Level::One), ..BucketChange::default() };
+    world.member(2).node.change_bucket(Bucket::new("other").unwrap(), Some(change)).await.unwrap();
     let sent = requests(&world);
     world.start(&[1]).await;
     until_mended(&world, vnode).await;
