@@ -501,7 +501,7 @@ impl Node {
         match tokio::time::timeout(CLOSE, self.disk.store.close()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "closing the store failed"),
-            Err(_) => tracing::error!("closing the store took too long; its log has everything"),
+            Err(_) => tracing::warn!("closing the store took too long; its log has everything"),
         }
     }
 }

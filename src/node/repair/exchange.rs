@@ -16,10 +16,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::layout::{Layout, Peer};
@@ -179,11 +181,13 @@ impl Repair {
         };
         prove(equal);
         let mut failure = None;
-        let (work, mut estimate, mut handled) =
-            (format!("with {}", peer.id), Estimate::default(), 0);
-        for vnodes in differ.chunks(VNODES_AT_ONCE) {
-            handled += vnodes.len();
-            let progress = |left| report.at(estimate.describe(&work, handled - left, differ.len()));
+        let (work, estimate) = (format!("with {}", peer.id), Mutex::new(Estimate::default()));
+        for (vnodes, before) in differ.chunks(VNODES_AT_ONCE).zip((0..).step_by(VNODES_AT_ONCE)) {
+            // In thousandths of a vnode, because one vnode may take hours.
+            let progress = |leaves: usize, of: usize| {
+                let done = 1_000 * before + 1_000 * vnodes.len() * leaves / of.max(1);
+                report.at(estimate.lock().describe(&work, done, 1_000 * differ.len()));
+            };
             match exchange.vnodes(vnodes, progress).await {
                 Ok(done) => prove(done),
                 // The peer's trees become ready in this order, so it would refuse the later ones too.
@@ -201,10 +205,13 @@ impl Repair {
                 break;
             }
         }
-        let Moved { records, bytes } = exchange.moved;
-        self.proofs.moved(&peer.id, records, bytes);
-        self.runtime.metrics.repaired(&peer.id, records, bytes);
+        self.count_moved(&peer.id, exchange.moved);
         failure.map_or(Ok(()), Err)
+    }
+
+    pub(super) fn count_moved(&self, peer: &NodeId, Moved { records, bytes }: Moved) {
+        self.proofs.moved(peer, records, bytes);
+        self.runtime.metrics.repaired(peer, records, bytes);
     }
 }
 
@@ -214,6 +221,7 @@ struct Exchange<'a> {
     at: StateStamp,
     peer: &'a Arc<Peer>,
     pace: Pace,
+    /// The hashes of the trees. Each parcel counts its own traffic.
     moved: Moved,
     begun: Instant,
     /// The exchange stopped early, to let a comparison with another peer run.
@@ -229,9 +237,8 @@ pub(super) struct Moved {
 }
 
 impl Moved {
-    fn add(&mut self, other: Self) {
-        self.records += other.records;
-        self.bytes += other.bytes;
+    pub(super) const fn since(self, earlier: Self) -> Self {
+        Self { records: self.records - earlier.records, bytes: self.bytes - earlier.bytes }
     }
 }
 
@@ -264,11 +271,12 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Exchanges what differs in some vnodes. Returns the vnodes that are done. `progress` is told how many are left.
+    /// Exchanges what differs in some vnodes. Returns the vnodes that are done. `progress` is told how many
+    /// of how many leaves are done.
     async fn vnodes(
         &mut self,
         vnodes: &[VnodeId],
-        mut progress: impl FnMut(usize),
+        progress: impl Fn(usize, usize) + Sync,
     ) -> Result<Vec<VnodeId>, Failure> {
         let leaves = self.differing_leaves(vnodes).await?;
         let (equal, left): (Vec<_>, Vec<_>) =
@@ -278,8 +286,11 @@ impl<'a> Exchange<'a> {
         let mut done: Vec<VnodeId> = equal.into_iter().map(|(vnode, _)| vnode).collect();
         let mut failure = None;
         let (repair, at, peer) = (self.repair, self.at, self.peer);
+        let (all, finished) =
+            (left.iter().map(|(_, leaves)| leaves.len()).sum(), AtomicUsize::new(0));
+        let advance = |more| progress(finished.fetch_add(more, Ordering::Relaxed) + more, all);
+        advance(0);
         while !left.is_empty() {
-            progress(left.len());
             // A drop may have begun meanwhile.
             left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
             let is_quiet = !self.pace.are_clients_served();
@@ -290,7 +301,7 @@ impl<'a> Exchange<'a> {
                 let parcel = left.drain(..of_vnodes.min(left.len()));
                 let leaves = parcel
                     .flat_map(|(vnode, leaves)| leaves.into_iter().map(move |leaf| (vnode, leaf)));
-                together.push(Parcel::new(repair, at, peer).exchange(leaves.collect()));
+                together.push(Parcel::new(repair, at, peer).exchange(leaves.collect(), &advance));
             }
             let mut bytes = 0;
             // Finish all parcels before pausing: an earlier pause would stall the unfinished ones.
@@ -298,7 +309,6 @@ impl<'a> Exchange<'a> {
                 match delivered {
                     Ok(delivered) => {
                         bytes += delivered.moved.bytes;
-                        self.moved.add(delivered.moved);
                         done.extend(delivered.done);
                         failure = delivered.failure.or(failure);
                     }

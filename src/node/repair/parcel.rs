@@ -65,30 +65,37 @@ impl<'a> Parcel<'a> {
     }
 
     /// Exchanges what differs in these leaves. The leaves of one vnode have to be next to one
-    /// another.
+    /// another. `advance` is told how many more leaves are done.
     ///
     /// # Errors
     /// The peer can't be asked.
-    pub async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
+    pub async fn exchange(
+        mut self,
+        leaves: Vec<Leaf>,
+        advance: &(impl Fn(usize) + Sync),
+    ) -> Result<Delivered, Failure> {
         let vnodes: BTreeSet<VnodeId> = leaves.iter().map(|(vnode, _)| *vnode).collect();
         let mut left: Open = leaves.into_iter().map(|leaf| (leaf, KeyRange::all())).collect();
-        let mut rounds = 0;
+        let (mut rounds, mut open) = (0, left.len());
         while !left.is_empty() {
-            let records_before = self.moved.records;
+            let before = self.moved;
             let (listed, paths) = self.list(&mut left).await;
             let differing = self.narrow(listed, &paths).await?;
             let again = self.exchange_leaves(lists_of(differing), &paths).await?;
             rounds += usize::from(!again.is_empty());
             if rounds <= ROUNDS * vnodes.len() {
-                left.extend(again.into_iter().map(|leaf| (leaf, paths.clone())));
+                again.into_iter().rev().for_each(|leaf| left.push_front((leaf, paths.clone())));
             } else {
-                let why = match self.moved.records > records_before {
+                let why = match self.moved.records > before.records {
                     true => PeerFailure::Refused(Refusal::Later),
                     false => PeerFailure::WrongAnswer,
                 };
                 again.iter().for_each(|(vnode, _)| self.fail(*vnode, why.clone()));
             }
             left.retain(|((vnode, _), _)| !self.failed.contains_key(vnode));
+            self.repair.count_moved(&self.peer.id, self.moved.since(before));
+            advance(open.saturating_sub(left.len()));
+            open = open.min(left.len());
         }
         let is_done = |vnode: &VnodeId| !self.failed.contains_key(vnode);
         let done = vnodes.into_iter().filter(is_done).collect();

@@ -297,6 +297,34 @@ async fn a_leaf_that_exceeds_a_message_is_repaired_in_pages() {
     .await;
 }
 
+/// The details of all tasks with this name, on all three nodes.
+fn details(world: &World, name: &str) -> Vec<String> {
+    let tasks = (1..=3).flat_map(|i| world.member(i).node.runtime.reports.view());
+    tasks.filter(|it| it.name == name).filter_map(|it| it.detail).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_repair_of_one_large_vnode_shows_its_progress() {
+    let mut world = with_partitions(16);
+    world.acts_large = true;
+    let world = world.started().await;
+    keys_of_one_leaf(&world, 0).await;
+    world.network.isolate(&address(3));
+    world.settle().await;
+    write_all(&world, 1, &Vec::from_iter((0..600).map(|i| path("b", &format!("g/{i}")))), "v")
+        .await;
+    world.network.heal_all();
+    let slow = Duration::from_millis(200);
+    for (from, to) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
+        world.network.delay(&address(from), &address(to), slow..=slow);
+    }
+    let has_estimate =
+        |it: &World| details(it, "anti-entropy").iter().any(|it| it.ends_with("to go"));
+    world.within(60, "it shows a remaining time", has_estimate).await;
+    assert!(world.count(3, Space::Records) < 600);
+    assert!((1..=3).any(|i| world.metric(i, "starling_repair_moved_bytes_total") > 10_000.0));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_with_little_memory_repairs_one_parcel_at_a_time() {
     for (in_flight_bytes, together) in [(1 << 20, 1), (1 << 30, 4)] {

@@ -102,14 +102,23 @@ impl Refill {
                 Some("copied folders are still pushing their records".into()),
             );
         }
-        let mut left = None;
+        let (mut left, mut fetched) = (None, 0);
         for (done, vnode) in incomplete.iter().copied().enumerate() {
             if *self.runtime.phase.borrow() != Phase::Serving {
                 break;
             }
-            report.progress("fetching the records that it may lack", done, incomplete.len());
-            match self.refill_vnode(vnode).await {
-                Ok(records) => tracing::info!(%vnode, records, "the vnode is complete again"),
+            let before = fetched;
+            // The size of a vnode is unknown, so only the count moves within a large one.
+            let mut advance = |records: usize| {
+                fetched += records;
+                let work = format!("fetching the records that it may lack ({fetched} so far)");
+                report.progress(&work, done, incomplete.len());
+            };
+            advance(0);
+            match self.refill_vnode(vnode, &mut advance).await {
+                Ok(()) => {
+                    tracing::info!(%vnode, records = fetched - before, "the vnode is complete again")
+                }
                 Err(why) => {
                     tracing::debug!(%vnode, %why, "the vnode can't be repaired yet");
                     left = Some(why.to_string());
@@ -129,11 +138,14 @@ impl Refill {
         self.runtime.opened.copied_folder().is_some() && is_first && !layout.state.former.is_empty()
     }
 
-    async fn refill_vnode(self: &Arc<Self>, vnode: VnodeId) -> anyhow::Result<usize> {
+    async fn refill_vnode(
+        self: &Arc<Self>,
+        vnode: VnodeId,
+        advance: &mut impl FnMut(usize),
+    ) -> anyhow::Result<()> {
         let findings = self.replica.vnodes.findings();
         let layout = self.layout.get().expect("only a serving node repairs");
         let set = layout.replicas_of(vnode);
-        let mut records = 0;
         let others = set.indices().filter(|replica| !set.is_here(*replica));
         let others = others.map(|replica| set.peer(replica));
         let (gone, others): (Vec<&Arc<Peer>>, Vec<_>) = others.partition(|peer| peer.is_gone());
@@ -149,35 +161,36 @@ impl Refill {
         );
         let mut failure = None;
         for peer in others {
-            match self.receive_rest(&layout, vnode, peer, findings).await {
-                Ok(received) => records += received,
-                Err(why) => failure = Some(why),
-            }
+            failure = self
+                .receive_rest(&layout, (vnode, peer), findings, advance)
+                .await
+                .err()
+                .or(failure);
         }
         if let Some(why) = failure {
             return Err(why);
         }
         let is_complete = self.replica.vnodes.mark_complete(vnode, findings).await?;
         anyhow::ensure!(is_complete, MORE_MISSING);
-        Ok(records)
+        Ok(())
     }
 
-    /// Fetches and merges what is left of one peer's vnode; returns the number of records.
+    /// Fetches and merges what is left of one peer's vnode. `advance` is told the number of records in each page.
     async fn receive_rest(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        vnode: VnodeId,
-        peer: &Arc<Peer>,
+        (vnode, peer): (VnodeId, &Arc<Peer>),
         findings: u64,
-    ) -> anyhow::Result<usize> {
+        advance: &mut impl FnMut(usize),
+    ) -> anyhow::Result<()> {
         let vnodes = &self.replica.vnodes;
-        let (mut refilled, mut taken) = (Refilled::go_on(vnodes.refilled(vnode), layout), 0);
+        let mut refilled = Refilled::go_on(vnodes.refilled(vnode), layout);
         let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;
         loop {
             let after = match refilled.of(peer) {
                 ReadSoFar::Nothing => None,
                 ReadSoFar::UpTo(key) => Some(key),
-                ReadSoFar::All => return Ok(taken),
+                ReadSoFar::All => return Ok(()),
             };
             let request = Request::Page { vnode, after, max_bytes, to: None };
             let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
@@ -186,7 +199,7 @@ impl Refill {
             if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                 continue;
             }
-            taken += page.records.len();
+            advance(page.records.len());
             let (records, next) = page.carried();
             let from = (&peer.id, Syncing::AsConfigured);
             for merged in self.reach.take_from_holder(layout, vnode, records, from).await {

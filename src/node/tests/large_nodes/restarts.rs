@@ -118,6 +118,8 @@ async fn until_mended(world: &World, vnode: VnodeId) {
 #[tokio::test(start_paused = true)]
 async fn the_repair_of_an_incomplete_vnode_goes_on_after_a_crash() {
     let (mut world, vnode, keys) = halfway_mended(None).await;
+    let shown = details(&world, "mending");
+    assert!(shown[0].contains(" so far)") && !shown[0].contains("(0 so far)"), "{shown:?}");
     world.member(1).store.sync().await.unwrap();
     world.crash(1);
     let change = BucketChange { r: Some(Level::One), ..BucketChange::default() };
