@@ -7,6 +7,7 @@
 
 mod returned;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,6 +42,11 @@ fn concerns(doubt: &Doubtful, vnode: VnodeId) -> bool {
 fn has_prefix(doubt: &Doubtful, prefix: &Bytes) -> bool {
     let begin_of = |key: &Bytes| key.slice(..key.len().min(prefix.len()));
     (begin_of(&doubt.first)..=begin_of(&doubt.last)).contains(prefix)
+}
+
+/// The vnodes that this node has, or receives in the running transition.
+fn held_vnodes(layout: &Layout) -> BTreeSet<VnodeId> {
+    layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect()
 }
 
 pub struct Doubts {
@@ -129,7 +135,8 @@ impl Doubts {
             }
             match doubt.space {
                 Space::Records => {
-                    let mut of_it: Vec<VnodeId> = of_it.collect();
+                    let mut of_it = Vec::from_iter(held_vnodes(&layout));
+                    of_it.retain(|vnode| concerns(doubt, *vnode));
                     let unindexed = of_it.iter().filter(|it| self.has_doubtful_indexes(**it));
                     self.mark_shared(&layout, unindexed.copied().collect()).await?;
                     of_it.retain(|vnode| !self.has_doubtful_digests(*vnode));
@@ -140,6 +147,7 @@ impl Doubts {
                 }
                 Space::Hints => {
                     tracing::error!("some hints are lost; anti-entropy will repair the replicas");
+                    self.report_returned_hints(doubt).await;
                 }
                 Space::Meta | Space::Trees | Space::Deletes | Space::Values => {}
                 Space::Changes => self.replica.empty_feeds().await?,

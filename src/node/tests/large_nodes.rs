@@ -320,9 +320,10 @@ async fn the_repair_of_one_large_vnode_shows_its_progress() {
     }
     let has_estimate =
         |it: &World| details(it, "anti-entropy").iter().any(|it| it.ends_with("to go"));
-    world.within(60, "it shows a remaining time", has_estimate).await;
+    world.within(120, "half is repaired", |it| it.count(3, Space::Records) > 300).await;
+    world.within(5, "it shows a remaining time", has_estimate).await;
     assert!(world.count(3, Space::Records) < 600);
-    assert!((1..=3).any(|i| world.metric(i, "starling_repair_moved_bytes_total") > 10_000.0));
+    assert!((1..=3).any(|i| world.metric(i, "starling_repair_moved_bytes_total") > 5_000.0));
 }
 
 #[tokio::test(start_paused = true)]

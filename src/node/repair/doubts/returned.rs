@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use super::{Doubts, concerns, is_in};
+use super::{Doubts, concerns, held_vnodes, is_in};
 use crate::layout::{Layout, Place};
+use crate::replica::hints::Hint;
 use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::PAGE;
 use crate::runtime::instruments::PlantedBug;
@@ -22,16 +23,18 @@ pub(super) type Suspect = (Place, Option<TreeEntry>);
 impl Doubts {
     /// Removes those returned records that the comparison with the indexes would not find later.
     pub(super) async fn remove_returned(&self, layout: &Layout) {
-        let held = BTreeSet::from_iter(layout.own_vnodes().into_iter().chain(layout.next_vnodes()));
+        // A former holder hands its records over, so its vnodes count too.
+        let (held, known) = (held_vnodes(layout), self.replica.trees.known());
         let (work, mut unknown) = ("looking for deleted records that are back", BTreeSet::new());
         for doubt in self.ranges.iter().filter(|doubt| doubt.space == Space::Records) {
-            let vnodes = Vec::from_iter(held.iter().filter(|vnode| concerns(doubt, **vnode)));
+            let vnodes =
+                Vec::from_iter(held.union(&known).filter(|vnode| concerns(doubt, **vnode)));
             let mut estimate = Estimate::default();
             for (done, &&vnode) in vnodes.iter().enumerate() {
                 if self.has_doubtful_digests(vnode) {
                     unknown.insert(vnode);
                 }
-                for range in self.ranges_to_check(layout, vnode) {
+                for range in self.ranges_to_check(vnode, held.contains(&vnode)) {
                     let progress = estimate.describe(work, done, vnodes.len());
                     self.runtime.set_start_progress(work, &progress);
                     if let Err(error) = self.check_range(vnode, range, doubt).await {
@@ -50,15 +53,30 @@ impl Doubts {
         }
     }
 
-    /// A vnode that is received or rebuilt is not compared with its indexes. An unswept one still has the digests of its
-    /// dropped records.
-    fn ranges_to_check(&self, layout: &Layout, vnode: VnodeId) -> Vec<KeyRange> {
-        let is_compared = !layout.is_incoming(vnode) && !self.has_doubtful_indexes(vnode);
+    /// The comparison skips former vnodes, and can't tell anything after a rebuild. An unswept vnode still has the
+    /// digests of its dropped records.
+    fn ranges_to_check(&self, vnode: VnodeId, is_held: bool) -> Vec<KeyRange> {
+        let is_compared = is_held && !self.has_doubtful_indexes(vnode);
         if !is_compared && !self.has_doubtful_digests(vnode) {
             return vec![vnode_range(vnode)];
         }
         let dropped = self.replica.trees.unswept_buckets(vnode).into_iter();
         dropped.filter(|(_, drop)| *drop > 0).map(|(it, _)| bucket_range(vnode, &it)).collect()
+    }
+
+    /// Raises the alarm if a damaged range has hints with records. They may have been delivered before their keys were
+    /// deleted. Nothing tells them from hints that hold the only copy of a write, so all stay.
+    pub(super) async fn report_returned_hints(&self, doubt: &Doubtful) {
+        let range = KeyRange { start: doubt.first.clone(), ..KeyRange::only(doubt.last.clone()) };
+        let mut cursor = self.disk.store.cursor(Space::Hints, range);
+        while let Ok(Some(hints)) = cursor.next_page(PAGE).await {
+            if hints.iter().any(|(_, it)| Hint::decode(it).is_ok_and(|it| it.record.is_some())) {
+                tracing::error!(
+                    "a file of hints was damaged, and old hints may be delivered again: keys that were deleted or dropped lately may be back. Delete them again"
+                );
+                return self.runtime.metrics.alarm("lost-deletions");
+            }
+        }
     }
 
     async fn check_range(

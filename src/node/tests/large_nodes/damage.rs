@@ -1,12 +1,13 @@
-//! Damaged data files between the drop of a large bucket and the end of its sweep.
+//! Damaged data files after the drop of a large bucket, and in a transition.
 
 use std::cmp::Reverse;
 
 use bytes::Bytes;
 
 use super::*;
+use crate::replica::hints::Hint;
 use starling_storage::BatchEntry;
-use starling_storage::schema::parse_record_key;
+use starling_storage::schema::{hint_key, parse_record_key};
 
 fn all_of(space: Space) -> Doubtful {
     Doubtful { space, first: vec![0].into(), last: vec![0xff].into() }
@@ -167,4 +168,60 @@ async fn a_damaged_file_costs_no_intact_key_that_was_written_since_a_drop() {
     damage_during_sweep(&mut world, Batch::default()).await;
     world.within(130, "the key is everywhere", |it| it.is_everywhere(key)).await;
     assert_eq!(world.values(2, key).await, ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_holder_hands_over_no_dropped_record_that_is_back() {
+    let (mut world, mut damage) = (large(with_partitions(16), None).await, Batch::default());
+    for (key, record) in world.member(1).store.entries(Space::Records) {
+        damage.put(Space::Records, key, record);
+    }
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    write_all(&world, 1, &Vec::from_iter((0..100).map(|i| path("b2", &i.to_string()))), "v").await;
+    join_slowly(&mut world).await;
+    while world.state(1).former.iter().all(|former| former.node != id(1)) {
+        sleep(Duration::from_millis(1)).await;
+    }
+    world.doubts.insert(1, vec![all_of(Space::Deletes)]);
+    damage_during_sweep(&mut world, damage).await;
+    world.settled(120).await;
+    sleep(Duration::from_secs(130)).await;
+    (1..=4).for_each(|i| assert!(stored_values(&world, i).is_empty(), "node-{i}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_a_joining_node_loses_leave_no_wrong_tree() {
+    let (mut world, keys) = (large(with_partitions(16), None).await, keys(1_000));
+    write_all(&world, 1, &keys, "v").await;
+    join_slowly(&mut world).await;
+    world.within(30, "it is halfway", |it| it.count(4, Space::Records) > 100).await;
+    world.stop(4).await;
+    let (disk, mut damage) = (world.take_disk(4), Batch::default());
+    damage.delete_range(Space::Records, vec![0], vec![0xff]);
+    disk.commit(damage, Syncing::Always).await.unwrap();
+    world.put_disk(4, disk);
+    world.doubts.insert(4, vec![all_of(Space::Records)]);
+    world.start(&[4]).await;
+    world.settled(300).await;
+    sleep(Duration::from_secs(60)).await;
+    assert!(are_trees_right(&world, 4).await);
+    assert_converged(&world, &keys, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_file_raises_an_alarm_if_hints_with_records_may_be_back() {
+    for record in [None, Some(Bytes::from("a record"))] {
+        let (mut world, key) = (World::new(3).started().await, &keys(1)[0]);
+        let (stored_at, mut damage) =
+            (hint_key(None, world.state(1).vnode_of(key), key), Batch::default());
+        let alarms = u64::from(record.is_some());
+        damage.put(
+            Space::Hints,
+            stored_at,
+            Hint { record, is_counted: true, since_ms: 0 }.encode(),
+        );
+        world.doubts.insert(1, vec![all_of(Space::Hints)]);
+        damage_during_sweep(&mut world, damage).await;
+        assert_eq!(world.member(1).node.runtime.metrics.alarms("lost-deletions"), alarms);
+    }
 }
