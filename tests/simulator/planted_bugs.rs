@@ -40,6 +40,9 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
     } else if PlantedBug::OF_SESSIONS.contains(&bug) || PlantedBug::OF_EXACT_SESSIONS.contains(&bug)
     {
         SESSIONS_FROM..SESSIONS_FROM + 200
+    } else if bug == PlantedBug::ActorKeptOnReacquisition {
+        // Most seeds that reach it only raise an alarm.
+        0..1_000
     } else {
         0..200
     }

@@ -115,6 +115,9 @@ impl Episodes<'_> {
     }
 
     async fn fail_the_leader(&mut self) -> Played {
+        // The leader must be the only fault. It takes a while to report a member that an earlier fault has left behind.
+        sleep(ms(2_000)).await;
+        self.stage.settle(self.generation).await?;
         let (world, leader) = (&self.stage.world, self.stage.leader().await?);
         let how = self.random.random_range(0..4);
         let what = format!(
