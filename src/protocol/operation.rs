@@ -148,6 +148,9 @@ pub enum ReplicaOutcome {
     DiskFull,
     /// Nothing was sent to the replica.
     NotSent,
+    /// The operation failed before the replica's time to respond was over.
+    // Only clients get this. Older nodes can't read it, so `Timeout` stands for it between nodes.
+    Pending,
 }
 
 impl std::fmt::Display for ReplicaOutcome {

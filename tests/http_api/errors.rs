@@ -99,6 +99,10 @@ async fn an_error_includes_the_outcome_of_each_replica() {
             {"node": "c", "outcome": "disk-full"}
         ])
     );
+    let (before_its_deadline, ..) = failures().remove(8);
+    server.script.then(Step::Fails(before_its_deadline));
+    let problem = client.ask("GET", "/v1/kv/b/k", &[]).await.json();
+    assert_eq!(problem["replicas"][1], serde_json::json!({"node": "b", "outcome": "pending"}));
     for (index, context) in [(2, "of-the-key"), (3, "covers-all")] {
         let (error, ..) = failures().remove(index);
         server.script.then(Step::Fails(error));

@@ -15,7 +15,7 @@ pub use starling_api::codes::{ABOUT, About, Code};
 use starling_api::problem::{Problem, ReplicaView};
 use starling_node::operation::{
     Acks, EtagSet, ExactFailure, FindError, InvitationError, ListError, OperationError, Reached,
-    ReadFreshness, ReplicaReport, SiteError, TopologyError,
+    ReadFreshness, ReplicaOutcome, ReplicaReport, SiteError, TopologyError,
 };
 use starling_protocol::cluster::TokenError;
 use starling_protocol::document::DocumentError;
@@ -113,6 +113,13 @@ impl Failure {
     /// Adds a context token.
     pub fn with_context(self, context: &str) -> Self {
         self.with(headers::CONTEXT.clone(), answer::text(context))
+    }
+
+    fn with_optional_context(self, context: Option<String>) -> Self {
+        match context {
+            Some(context) => self.with_context(&context),
+            None => self,
+        }
     }
 
     /// Adds the session token and the staleness of a read.
@@ -251,20 +258,18 @@ impl From<OperationError> for Failure {
                 failure.with_etag(set).with_context(&context).with_answers(reached, epoch)
             }
             OperationError::Unavailable(reached)
-            | OperationError::Damaged(reached)
             | OperationError::SessionAhead(reached)
             | OperationError::Exact(
                 ExactFailure::NoMajority(reached)
                 | ExactFailure::Undecided(reached)
                 | ExactFailure::TooFewCopies(reached),
             ) => failure.with_reached(reached),
-            OperationError::Timeout { reached, context, .. }
-            | OperationError::LevelNotReached { reached, context, .. } => {
-                let failure = failure.with_reached(reached);
-                match context {
-                    Some(context) => failure.with_context(&context),
-                    None => failure,
-                }
+            OperationError::Damaged(reached) => failure.with_reached(before_deadline(reached)),
+            OperationError::Timeout { reached, context, .. } => {
+                failure.with_reached(reached).with_optional_context(context)
+            }
+            OperationError::LevelNotReached { reached, context, .. } => {
+                failure.with_reached(before_deadline(reached)).with_optional_context(context)
             }
             OperationError::Exact(ExactFailure::NotUnique(index)) => {
                 Self(Box::new(Cause { index: Some(index), ..*failure.0 }))
@@ -272,6 +277,13 @@ impl From<OperationError> for Failure {
             _ => failure,
         }
     }
+}
+
+/// Corrects the report of an operation that has failed before its deadline, and so has not waited for all replicas.
+fn before_deadline(mut reached: Reached) -> Reached {
+    let open = reached.replicas.iter_mut().filter(|it| it.outcome == ReplicaOutcome::Timeout);
+    open.for_each(|it| it.outcome = ReplicaOutcome::Pending);
+    reached
 }
 
 impl From<ListError> for Failure {
