@@ -250,6 +250,7 @@ impl Node {
         if !self.enter(state).await? {
             return Ok(());
         }
+        self.disk.raise_kept_alarms().await?;
         self.replica.trees.ensure_digests().await?;
         self.doubts.rebuild_indexes().await?;
         self.doubts.settle().await?;

@@ -63,6 +63,8 @@ const UNSWEPT_PREFIX: &[u8] = b"unswept/";
 
 const REFILL_PREFIX: &[u8] = b"refill/";
 
+const HINTLESS_PREFIX: &[u8] = b"hintless/";
+
 const SEAT_PREFIX: &[u8] = b"seat/";
 
 /// A key in `Space::Meta`.
@@ -123,6 +125,13 @@ pub enum MetaKey {
     Unswept(VnodeId),
     /// How far an incomplete vnode has read its other replicas. From feature level 4 on.
     Refill(VnodeId),
+    /// The store's sequence number when this node last told a purge that it has no hints for a partition. From feature
+    /// level 4 on.
+    Hintless(PartitionId),
+    /// The store's sequence number when the directory was last found to be an older copy. From feature level 4 on.
+    RestoredAt,
+    /// The alarms that last until an operator acknowledges them. From feature level 4 on.
+    Alarms,
 }
 
 impl MetaKey {
@@ -156,6 +165,9 @@ impl MetaKey {
             Self::SavedTrees(part) => [SAVED_TREES_PREFIX, &part.to_be_bytes()].concat().into(),
             Self::Unswept(vnode) => [UNSWEPT_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Refill(vnode) => [REFILL_PREFIX, &vnode_key(*vnode)].concat().into(),
+            Self::Hintless(it) => [HINTLESS_PREFIX, &it.get().to_be_bytes()].concat().into(),
+            Self::RestoredAt => Bytes::from_static(b"restored-at"),
+            Self::Alarms => Bytes::from_static(b"alarms"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -183,6 +195,12 @@ impl MetaKey {
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
             b"drop" => Some(Self::Drop),
+            b"restored-at" => Some(Self::RestoredAt),
+            b"alarms" => Some(Self::Alarms),
+            _ if bytes.starts_with(HINTLESS_PREFIX) => {
+                let partition = bytes[HINTLESS_PREFIX.len()..].try_into().ok()?;
+                Some(Self::Hintless(PartitionId::new(u32::from_be_bytes(partition))))
+            }
             _ if bytes.starts_with(SEAT_PREFIX) => {
                 let group = bytes[SEAT_PREFIX.len()..].try_into().ok()?;
                 Some(Self::Seat(GroupId::new(u64::from_be_bytes(group))))
@@ -548,6 +566,9 @@ mod tests {
             MetaKey::SavedTrees(1),
             MetaKey::Unswept(vnode(3, 9)),
             MetaKey::Refill(vnode(3, 9)),
+            MetaKey::Hintless(PartitionId::new(9)),
+            MetaKey::RestoredAt,
+            MetaKey::Alarms,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -15,7 +15,9 @@ use starling_storage::schema::{FORMAT, MetaKey};
 use starling_storage::{
     Batch, CommitError, Durability, ReadError, ScanLimit, Space, Store, Syncing, frame,
 };
-use starling_types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId, Release};
+use starling_types::{
+    BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId, PartitionId, Release,
+};
 
 /// The format of every value here.
 pub(super) const META_FORMAT: u8 = 1;
@@ -206,6 +208,30 @@ impl<'a> Directory<'a> {
             batch.delete(Space::Meta, MetaKey::UnreportedLoss.to_bytes());
         }
         self.store.commit(batch, Syncing::Always).await
+    }
+
+    /// A sequence number of the store. All hints of the partition that were stored before it have been removed.
+    pub(crate) async fn hintless_at(self, partition: PartitionId) -> Result<u64, DirectoryError> {
+        Ok(self.read(&MetaKey::Hintless(partition)).await?.unwrap_or_default())
+    }
+
+    /// Sets the result of [`Self::hintless_at`]; fsynced.
+    pub(crate) async fn note_hintless(
+        self,
+        partition: PartitionId,
+        sequence: u64,
+    ) -> Result<(), CommitError> {
+        self.write(MetaKey::Hintless(partition), &sequence).await
+    }
+
+    /// A sequence number of the store. The directory may have missed purges that followed the hints from before it.
+    pub(crate) async fn restored_at(self) -> Result<u64, DirectoryError> {
+        Ok(self.read(&MetaKey::RestoredAt).await?.unwrap_or_default())
+    }
+
+    /// Sets [`Self::restored_at`] to the present sequence number; fsynced.
+    pub(crate) async fn note_restored(self) -> Result<(), CommitError> {
+        self.write(MetaKey::RestoredAt, &self.store.last_sequence()).await
     }
 
     /// Retires all actors that were created before boot number `era`; fsynced.

@@ -2,6 +2,7 @@
 //! store runs into a full disk (correctness, section 8). While the disk fails or hangs, writes are rejected instead of
 //! waiting. Reads continue, and writes resume as soon as the disk recovers.
 
+pub mod alarms;
 mod deleted_runs;
 pub mod directory;
 pub mod releases;

@@ -71,6 +71,9 @@ impl Directory<'_> {
                         | MetaKey::Upgraded
                         | MetaKey::Drop
                         | MetaKey::Seat(_)
+                        | MetaKey::Hintless(_)
+                        | MetaKey::RestoredAt
+                        | MetaKey::Alarms
                 )
             );
             if !stays {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::disk::alarms::LASTING_ALARMS;
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 17] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
@@ -17,6 +18,7 @@ const KINDS: [&str; 16] = [
     "forked-state",
     "keys-set-aside",
     "lost-deletions",
+    "lost-hints",
     "lost-history",
     "malformed-record",
     "members-differ",
@@ -32,11 +34,11 @@ const KINDS: [&str; 16] = [
 /// can't expire unseen.
 const REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
 
-type Reported = BTreeMap<&'static str, (u64, Instant)>;
+type Reported = BTreeMap<&'static str, (u64, Option<Instant>)>;
 
 #[derive(Debug, Default)]
 pub struct Alarms {
-    /// How often each kind was raised, and until when that is reported.
+    /// How often each kind was raised, and until when that is reported. `None` means no end.
     reported: Mutex<Reported>,
 }
 
@@ -59,7 +61,7 @@ impl Alarms {
     pub fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
         let mut reported = self.reported.lock();
         let kinds = still_reported(&mut reported, metrics);
-        reported.values_mut().for_each(|(_, until)| *until = Instant::now());
+        reported.values_mut().for_each(|(_, until)| *until = Some(Instant::now()));
         kinds
     }
 }
@@ -69,10 +71,13 @@ fn still_reported(reported: &mut Reported, metrics: &Metrics) -> Vec<String> {
     for kind in KINDS {
         let count = metrics.alarms(kind);
         if count > reported.get(kind).map_or(0, |(before, _)| *before) {
-            reported.insert(kind, (count, now + REPORTED_FOR));
+            reported.insert(
+                kind,
+                (count, (!LASTING_ALARMS.contains(&kind)).then(|| now + REPORTED_FOR)),
+            );
         }
     }
-    let recent = reported.iter().filter(|(_, (_, until))| now < *until);
+    let recent = reported.iter().filter(|(_, (_, until))| until.is_none_or(|until| now < until));
     recent.map(|(kind, _)| (*kind).to_owned()).collect()
 }
 
@@ -106,6 +111,17 @@ mod tests {
             assert_eq!(alarms.acknowledge(&metrics), ["read-failed"]);
             assert!(alarms.lately(&metrics).is_empty());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_deletions_are_reported_until_they_are_acknowledged() {
+        let metrics = Metrics::new();
+        let alarms = Alarms::new(&metrics);
+        metrics.alarm("lost-deletions");
+        assert_eq!(alarms.lately(&metrics), ["lost-deletions"]);
+        tokio::time::advance(24 * REPORTED_FOR).await;
+        assert_eq!(alarms.acknowledge(&metrics), ["lost-deletions"]);
+        assert!(alarms.lately(&metrics).is_empty());
     }
 
     /// Collects the alarm kinds that the source files in a folder raise.

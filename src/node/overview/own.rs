@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MEMORY, Overview};
+use crate::disk::alarms::LASTING_ALARMS;
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
 use crate::view::{HintsView, PairView, TaskView};
@@ -51,6 +52,14 @@ impl Overview {
     pub fn acknowledge_alarms(&self) -> Vec<String> {
         let kinds = self.alarms.acknowledge(&self.runtime.metrics);
         *self.own.lock() = None;
+        if kinds.iter().any(|kind| LASTING_ALARMS.contains(&kind.as_str())) {
+            let disk = Arc::clone(&self.disk);
+            self.runtime.tasks.spawn(async move {
+                if let Err(error) = disk.forget_alarms().await {
+                    tracing::warn!(%error, "the next start raises the acknowledged alarm again");
+                }
+            });
+        }
         kinds
     }
 
@@ -69,7 +78,7 @@ impl Overview {
             free_bytes: store.free_bytes().ok(),
             refuses_writes: self.disk.refusal(),
             incomplete: VnodeSet::new(self.replica.vnodes.incomplete()),
-            damaged_keys: damaged.len() as u64,
+            damaged_keys: self.replica.quarantine.count() as u64,
             lost_keys: lost.len() as u64,
             lost: named.map(|unrepaired| xxh3_64(unrepaired.place.key())).collect(),
             alarms: self.alarms.lately(metrics),

@@ -5,6 +5,7 @@
 //! quarantine until another replica's record has been merged. Damaged indexes are rebuilt from the records.
 //! If both were damaged, or the vnodes' own metadata was, the vnodes are marked as incomplete.
 
+mod hints;
 mod returned;
 
 use std::collections::BTreeSet;
@@ -78,7 +79,7 @@ impl Doubts {
     /// crash, the store reports the same ranges again.
     pub async fn rebuild_indexes(&self) -> Result<(), DirectoryError> {
         let Some(layout) = self.layout.get().filter(|_| !self.are_none()) else { return Ok(()) };
-        self.remove_returned(&layout).await;
+        self.remove_returned(&layout).await?;
         let mut vnodes = self.replica.trees.known();
         vnodes.retain(|vnode| self.has_doubtful_indexes(*vnode));
         if vnodes.is_empty() {
@@ -121,13 +122,12 @@ impl Doubts {
 
     /// Checks the doubtful ranges, and quarantines keys or marks vnodes as incomplete. Call this once the
     /// indexes are rebuilt, before the node serves.
-    pub async fn settle(&self) -> Result<(), CommitError> {
+    pub async fn settle(&self) -> Result<(), DirectoryError> {
         let layout = self.layout.get().expect("the layout is set before doubts are checked");
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
-                // Mark the affected incoming vnodes as incomplete. The transition would not notice lost records,
-                // because it compares only digests, which may still be intact.
+                // A transition does not fetch again what it has stored as received.
                 let coming = layout.next_vnodes().into_iter();
                 let coming =
                     coming.filter(|vnode| layout.is_incoming(*vnode) && concerns(doubt, *vnode));
@@ -145,10 +145,7 @@ impl Doubts {
                 Space::Vnodes | Space::Quarantine => {
                     self.mark_shared(&layout, of_it.collect()).await?
                 }
-                Space::Hints => {
-                    tracing::error!("some hints are lost; anti-entropy will repair the replicas");
-                    self.report_returned_hints(doubt).await;
-                }
+                Space::Hints => self.check_hints(&layout, doubt).await?,
                 Space::Meta | Space::Trees | Space::Deletes | Space::Values => {}
                 Space::Changes => self.replica.empty_feeds().await?,
                 Space::Index => self.replica.empty_indexes().await?,

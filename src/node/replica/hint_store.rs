@@ -132,7 +132,7 @@ impl HintStore {
             let _ = record.merge(&kept);
         }
         let hint = Hint { record: Some(record.to_stored_bytes()), is_counted: true, since_ms };
-        let value = hint.encode();
+        let value = hint.encode_with_origin(self.replica.hints.origin());
         let bytes = (key.len() + value.len()) as u64;
         let replaced = before.map_or(0, |before| (key.len() + before.len()) as u64);
         let others = self.replica.hints.bytes().saturating_sub(replaced);
@@ -296,7 +296,8 @@ impl HintStore {
         }
         let _writing = self.replica.hints.writing.read().await;
         let since_ms = self.replica.runtime.time().counts_from(hint.since_ms);
-        let value = Hint { since_ms, ..hint }.encode();
+        let origin = Hint::decode_with_origin(&kept.value).ok().and_then(|(_, origin)| origin);
+        let value = Hint { since_ms, ..hint }.encode_with_origin(origin);
         let bytes = |value: &Bytes| (kept.key.len() + value.len()) as u64;
         let (before, after) = (bytes(&kept.value), bytes(&value));
         let mut batch = Batch::default();

@@ -31,10 +31,13 @@ use starling_peer::messages::Refusal;
 use starling_protocol::causality::{Dot, Record};
 use starling_storage::schema::{hint_key, hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, EngineError, KeyRange, ReadError, ScanLimit, Space, frame};
-use starling_types::{KeyPath, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
 
-/// The format of [`Hint`].
+/// The format of a [`Hint`] alone.
 const HINT_FORMAT: u8 = 1;
+
+/// The format of a [`Hint`] with its [`HintOrigin`]. It needs feature level 4.
+const ORIGIN_FORMAT: u8 = 2;
 
 /// How many hints are read at once.
 pub const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 4 << 20 };
@@ -51,6 +54,16 @@ pub struct Hint {
     pub is_counted: bool,
     /// The hint's date, in this node's `LocalTime`.
     pub since_ms: u64,
+}
+
+/// The place of a hint's record among drops and purges. After a damaged file, it shows that a hint is back which was
+/// removed before one of those (correctness, section 4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HintOrigin {
+    /// The number of the last drop that had finished when the hint was stored.
+    pub drop: u64,
+    /// The store's sequence number just before the hint was stored.
+    pub sequence: u64,
 }
 
 /// Statistics of one target's hints.
@@ -190,11 +203,25 @@ pub fn record_of_hint(value: &[u8]) -> Option<Bytes> {
 
 impl Hint {
     pub fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
-        frame::decode(value, HINT_FORMAT)
+        Ok(Self::decode_with_origin(value)?.0)
     }
 
     pub fn encode(&self) -> Bytes {
         frame::encode(HINT_FORMAT, self)
+    }
+
+    pub(crate) fn decode_with_origin(
+        value: &[u8],
+    ) -> Result<(Self, Option<HintOrigin>), frame::FrameError> {
+        if value.first() == Some(&HINT_FORMAT) {
+            return Ok((frame::decode(value, HINT_FORMAT)?, None));
+        }
+        let (hint, origin) = frame::decode(value, ORIGIN_FORMAT)?;
+        Ok((hint, Some(origin)))
+    }
+
+    pub(crate) fn encode_with_origin(&self, origin: Option<HintOrigin>) -> Bytes {
+        origin.map_or_else(|| self.encode(), |it| frame::encode(ORIGIN_FORMAT, &(self, it)))
     }
 }
 
@@ -298,17 +325,29 @@ impl Hints {
         found.map_or(true, |page| !page.entries.is_empty())
     }
 
+    /// The origin of a hint that is stored now; `None` below feature level 4. Needs the key's lock and `writing`.
+    pub(super) fn origin(&self) -> Option<HintOrigin> {
+        let layout = self.layout.get().filter(|_| self.layout.level() >= LARGE_NODES_SINCE)?;
+        let drop = layout.state.features.drops().finished();
+        Some(HintOrigin { drop, sequence: self.disk.store.last_sequence() })
+    }
+
     /// Whether no hint is kept here for any key of a partition.
     pub async fn has_no_hints(&self, vnode: VnodeId) -> Result<bool, ReadError> {
-        // Wait until the hints that are being written are on disk.
-        drop(self.writing.write().await);
+        // Wait until the hints that are being written are on disk. Later ones get this sequence number or a higher one.
+        let alone = self.writing.write().await;
+        let now = self.origin();
+        drop(alone);
         if self.keeps_hints().await && self.has_some_hint(vnode).await? {
             return Ok(false);
         }
         // Fsync, so that removed hints can't reappear after a power cut. The fsync must follow the scan, to cover every
         // removal that the scan saw.
-        let synced = self.disk.store.sync().await.inspect_err(|_| self.disk.check());
-        synced.map_err(|error| ReadError::Io {
+        let synced = match now {
+            Some(now) => self.disk.directory().note_hintless(vnode.partition, now.sequence).await,
+            None => self.disk.store.sync().await,
+        };
+        synced.inspect_err(|_| self.disk.check()).map_err(|error| ReadError::Io {
             space: Space::Hints,
             cause: EngineError::new(&error),
         })?;

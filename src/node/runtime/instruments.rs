@@ -301,6 +301,10 @@ pub enum PlantedBug {
     OldRefillKept,
     /// A copy of an exact bucket keeps the rows of an earlier attempt that the source no longer has.
     StaleRowsKept,
+    /// After a damaged file, hints from before a drop or a purge are delivered again.
+    ReturnedHintsKept,
+    /// The repair of an incomplete vnode takes an outdated record for the present one.
+    OnlyKeysCompared,
 }
 
 impl PlantedBug {

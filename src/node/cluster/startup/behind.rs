@@ -24,6 +24,7 @@ use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Learn;
 use crate::peers::calls::Outgoing;
+use crate::replica::hints::Hint;
 use crate::replica::{Disposal, former_of_this};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::Behind;
@@ -34,7 +35,7 @@ use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, KeyRange, ReadError, Space, Store, Syncing};
-use starling_types::{NodeId, PurgeNumber, VnodeId};
+use starling_types::{LARGE_NODES_SINCE, NodeId, PurgeNumber, VnodeId};
 
 /// How long a peer has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -204,10 +205,12 @@ impl Restoration {
                 overtaken.insert(*vnode);
             }
         }
-        let mut batch = Batch::default();
-        for (target, vnode) in hints.iter().filter(|(_, vnode)| overtaken.contains(vnode)) {
-            batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
+        if self.parts.layout.level() >= LARGE_NODES_SINCE {
+            disk.directory().note_restored().await?;
         }
+        let outdated = hints.iter().filter(|(_, vnode)| overtaken.contains(vnode));
+        let outdated = outdated.map(|(target, vnode)| hints_for_vnode(target.as_ref(), *vnode));
+        let mut batch = self.dropping_hints(outdated.collect()).await?;
         // The new replicas have already received the current data, so they don't need this node's former vnodes.
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
@@ -235,6 +238,29 @@ impl Restoration {
             "the data directory is an older copy: this node receives the present data from the others"
         );
         Ok(true)
+    }
+
+    /// Returns the batch that drops the hints in these ranges. Raises an alarm if any of them has counted towards a
+    /// consistency level: a purge that was only begun does not prove their delivery.
+    async fn dropping_hints(&self, ranges: Vec<KeyRange>) -> Result<Batch, RolesError> {
+        let CoreParts { layout, disk, .. } = &self.parts;
+        let (mut batch, mut counted) = (Batch::default(), 0);
+        for range in ranges {
+            batch.delete_prefix(Space::Hints, range.start.clone());
+            let mut cursor = disk.store.cursor(Space::Hints, range);
+            while let Some((_, hint)) = cursor.next_entry().await? {
+                counted += usize::from(Hint::decode(&hint).is_ok_and(|hint| hint.is_counted));
+            }
+        }
+        if counted > 0 {
+            tracing::error!(
+                hints = counted,
+                "hints of this older copy are dropped, because they could bring deleted keys back. Their writes are lost unless they were delivered after the copy was made"
+            );
+            self.parts.runtime.metrics.alarm("lost-hints");
+            disk.keep_alarms(layout.level()).await?;
+        }
+        Ok(batch)
     }
 }
 

@@ -3,6 +3,7 @@
 use super::troubles::{REFILLED, SEND_LOST_AWAY, take_back};
 use super::words::{are, count, list};
 use super::{Facts, Finding, UNREACHED};
+use crate::disk::alarms::LASTING_ALARMS;
 use crate::view::Severity;
 use starling_types::NodeId;
 
@@ -192,7 +193,11 @@ pub fn alarm(facts: &Facts) -> Option<Finding> {
     let why = lines.collect::<Vec<_>>().join(" ");
     let read = "The node's log says what happened.";
     let finding = Finding::new(Severity::Warn, "alarm", "Data may be at risk.", act);
-    let done = "Acknowledge the alarm. Otherwise it is shown for an hour.";
+    let mut kinds = facts.alarms.iter().flat_map(|(_, kinds)| kinds);
+    let done = match kinds.any(|kind| LASTING_ALARMS.contains(&kind.as_str())) {
+        true => "Acknowledge the alarm. It does not expire.",
+        false => "Acknowledge the alarm. Otherwise it is shown for an hour.",
+    };
     let acknowledge = Some("starling cluster acknowledge".into());
     Some(finding.because(why).advise("Read", read, None).advise(
         "The cause is gone",

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use super::{Doubts, concerns, held_vnodes, is_in};
+use crate::disk::directory::DirectoryError;
 use crate::layout::{Layout, Place};
-use crate::replica::hints::Hint;
 use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::PAGE;
 use crate::runtime::instruments::PlantedBug;
@@ -22,10 +22,14 @@ pub(super) type Suspect = (Place, Option<TreeEntry>);
 
 impl Doubts {
     /// Removes those returned records that the comparison with the indexes would not find later.
-    pub(super) async fn remove_returned(&self, layout: &Layout) {
+    ///
+    /// # Errors
+    /// A vnode whose digests would be rebuilt was not checked. The new digests would vouch for its returned records.
+    pub(super) async fn remove_returned(&self, layout: &Layout) -> Result<(), DirectoryError> {
         // A former holder hands its records over, so its vnodes count too.
         let (held, known) = (held_vnodes(layout), self.replica.trees.known());
         let (work, mut unknown) = ("looking for deleted records that are back", BTreeSet::new());
+        let mut unchecked = None;
         for doubt in self.ranges.iter().filter(|doubt| doubt.space == Space::Records) {
             let vnodes =
                 Vec::from_iter(held.union(&known).filter(|vnode| concerns(doubt, **vnode)));
@@ -37,20 +41,31 @@ impl Doubts {
                 for range in self.ranges_to_check(vnode, held.contains(&vnode)) {
                     let progress = estimate.describe(work, done, vnodes.len());
                     self.runtime.set_start_progress(work, &progress);
-                    if let Err(error) = self.check_range(vnode, range, doubt).await {
-                        tracing::error!(%vnode, %error, "deleted keys may be back; the next start tries again");
-                        self.are_open.store(true, Ordering::SeqCst);
+                    match self.check_range(vnode, range, doubt).await {
+                        Ok(()) => {}
+                        Err(error) if self.has_doubtful_indexes(vnode) => return Err(error),
+                        Err(error) => {
+                            self.are_open.store(true, Ordering::SeqCst);
+                            unchecked = Some(format!("vnode {vnode} can't be checked: {error}"));
+                        }
                     }
                 }
             }
         }
-        if !unknown.is_empty() {
-            tracing::error!(
-                vnodes = unknown.len(),
-                "records and their digests were both damaged: keys that were deleted or dropped lately may be back. Delete them again"
-            );
-            self.runtime.metrics.alarm("lost-deletions");
+        let both = format!("records and their digests were damaged in {} vnodes", unknown.len());
+        match unchecked.or((!unknown.is_empty()).then_some(both)) {
+            Some(cause) => self.report_lost_deletions(&cause).await,
+            None => Ok(()),
         }
+    }
+
+    pub(super) async fn report_lost_deletions(&self, cause: &str) -> Result<(), DirectoryError> {
+        tracing::error!(
+            cause,
+            "keys that were deleted or dropped before a file was damaged may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
+        );
+        self.runtime.metrics.alarm("lost-deletions");
+        Ok(self.disk.keep_alarms(self.layout.level()).await?)
     }
 
     /// The comparison skips former vnodes, and can't tell anything after a rebuild. An unswept vnode still has the
@@ -64,33 +79,18 @@ impl Doubts {
         dropped.filter(|(_, drop)| *drop > 0).map(|(it, _)| bucket_range(vnode, &it)).collect()
     }
 
-    /// Raises the alarm if a damaged range has hints with records. They may have been delivered before their keys were
-    /// deleted. Nothing tells them from hints that hold the only copy of a write, so all stay.
-    pub(super) async fn report_returned_hints(&self, doubt: &Doubtful) {
-        let range = KeyRange { start: doubt.first.clone(), ..KeyRange::only(doubt.last.clone()) };
-        let mut cursor = self.disk.store.cursor(Space::Hints, range);
-        while let Ok(Some(hints)) = cursor.next_page(PAGE).await {
-            if hints.iter().any(|(_, it)| Hint::decode(it).is_ok_and(|it| it.record.is_some())) {
-                tracing::error!(
-                    "a file of hints was damaged, and old hints may be delivered again: keys that were deleted or dropped lately may be back. Delete them again"
-                );
-                return self.runtime.metrics.alarm("lost-deletions");
-            }
-        }
-    }
-
     async fn check_range(
         &self,
         vnode: VnodeId,
         range: KeyRange,
         doubt: &Doubtful,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), DirectoryError> {
         let mut cursor = self.disk.store.cursor(Space::Records, range);
         while let Some(records) = cursor.next_page(PAGE).await? {
             let mut suspects = Vec::new();
             for (key, stored) in records.iter().filter(|(key, _)| is_in(doubt, key)) {
                 let entry = Summary::from_stored_bytes(stored).ok().map(|it| TreeEntry::of(&it));
-                suspects.push((Place::new(vnode, parse_record_key(key)?.1), entry));
+                suspects.extend(parse_record_key(key).map(|it| (Place::new(vnode, it.1), entry)));
             }
             self.remove_unless_indexed(&suspects).await?;
         }
@@ -99,7 +99,10 @@ impl Doubts {
 
     /// Removes those records of a vnode that the indexes show to be deleted or replaced. The comparison then quarantines a
     /// key whose digest is left without a record.
-    pub(super) async fn remove_unless_indexed(&self, suspects: &[Suspect]) -> anyhow::Result<()> {
+    pub(super) async fn remove_unless_indexed(
+        &self,
+        suspects: &[Suspect],
+    ) -> Result<(), DirectoryError> {
         let places: Vec<Place> = suspects.iter().map(|(place, _)| place.clone()).collect();
         let digests = self.replica.trees.stored_digests_with_drops(&places).await?;
         let mut batch = Batch::default();

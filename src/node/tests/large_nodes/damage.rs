@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use bytes::Bytes;
 
 use super::*;
-use crate::replica::hints::Hint;
+use crate::tests::handoff::key_outside_of;
 use starling_storage::BatchEntry;
-use starling_storage::schema::{hint_key, parse_record_key};
+use starling_storage::schema::parse_record_key;
 
 fn all_of(space: Space) -> Doubtful {
     Doubtful { space, first: vec![0].into(), last: vec![0xff].into() }
@@ -209,19 +209,131 @@ async fn records_that_a_joining_node_loses_leave_no_wrong_tree() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_file_raises_an_alarm_if_hints_with_records_may_be_back() {
-    for record in [None, Some(Bytes::from("a record"))] {
-        let (mut world, key) = (World::new(3).started().await, &keys(1)[0]);
-        let (stored_at, mut damage) =
-            (hint_key(None, world.state(1).vnode_of(key), key), Batch::default());
-        let alarms = u64::from(record.is_some());
-        damage.put(
-            Space::Hints,
-            stored_at,
-            Hint { record, is_counted: true, since_ms: 0 }.encode(),
-        );
-        world.doubts.insert(1, vec![all_of(Space::Hints)]);
-        damage_during_sweep(&mut world, damage).await;
-        assert_eq!(world.member(1).node.runtime.metrics.alarms("lost-deletions"), alarms);
+async fn dropped_records_that_can_not_be_checked_raise_an_alarm() {
+    let mut world = large(with_partitions(1_024), None).await;
+    let mut damage = dropped_beside_a_slow_clock(&mut world).await;
+    let (key, record) = world.member(1).store.entries(Space::Records).remove(0);
+    let unreadable = Bytes::from([&key[..], b"x"].concat());
+    damage.put(Space::Records, key, record.clone());
+    damage.put(Space::Records, unreadable.clone(), record);
+    world.crash(1);
+    let disk = world.take_disk(1);
+    disk.commit(damage, Syncing::Always).await.unwrap();
+    disk.make_unreadable(Some((Space::Records, starling_storage::KeyRange::only(unreadable))));
+    world.put_disk(1, disk);
+    world.doubts.insert(1, vec![all_of(Space::Records)]);
+    world.start(&[1]).await;
+    let node = &world.member(1).node;
+    assert!(node.runtime.metrics.alarms("lost-deletions") > 0 && !node.has_settled_doubts());
+}
+
+/// Leaves node 4 with a hint for node 3, which is down. Returns a batch that brings the hint back.
+async fn hinted(world: &mut World, key: &KeyPath, value: &'static str) -> Batch {
+    world.crash(3);
+    world.settle().await;
+    world.put(1, key, value).sloppy().level(Level::All).ok().await;
+    let ((stored_at, hint), mut back) =
+        (world.member(4).store.entries(Space::Hints).remove(0), Batch::default());
+    back.put(Space::Hints, stored_at, hint);
+    back
+}
+
+async fn deliver_hints(world: &mut World) {
+    world.start(&[3]).await;
+    world.within(30, "the hint is delivered", |it| it.count(4, Space::Hints) == 0).await;
+    world.settle().await;
+}
+
+async fn damage_hints(world: &mut World, damage: Batch) {
+    world.stop(4).await;
+    let disk = world.take_disk(4);
+    disk.commit(damage, Syncing::Always).await.unwrap();
+    world.put_disk(4, disk);
+    world.doubts.insert(4, vec![all_of(Space::Hints)]);
+    world.start(&[4]).await;
+}
+
+async fn alarms(world: &World) -> Vec<String> {
+    sleep(Duration::from_secs(2)).await;
+    world.member(4).node.overview.own_status().unwrap().alarms
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivered_hint_that_is_back_revives_no_dropped_or_purged_key() {
+    for is_dropped in [true, false] {
+        assert_finds(&[PlantedBug::ReturnedHintsKept], async |bug| {
+            let mut world = World::new(4).configure(|it| it.gc_grace = Duration::from_secs(60));
+            world.bug = bug;
+            let mut world = world.started().await;
+            let key = key_outside_of(&world, 4).await;
+            let back = hinted(&mut world, &key, "old").await;
+            deliver_hints(&mut world).await;
+            match is_dropped {
+                true => drop(world.member(1).node.drop_bucket(bucket()).await.unwrap()),
+                false => drop(world.delete(1, &key).level(Level::All).ok().await),
+            }
+            let is_gone = |it: &World| (1..=3).all(|i| it.stored(i, &key).is_none());
+            world.within(1_200, "the key is gone", is_gone).await;
+            damage_hints(&mut world, back).await;
+            sleep(Duration::from_secs(30)).await;
+            assert_eq!(alarms(&world).await, ["lost-hints"]);
+            is_gone(&world)
+        })
+        .await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_file_costs_no_hint_that_was_stored_after_a_drop_and_a_purge() {
+    let world = World::new(4).configure(|it| it.gc_grace = Duration::from_secs(60));
+    let mut world = world.started().await;
+    let key = key_outside_of(&world, 4).await;
+    world.put(1, &key, "dropped").level(Level::All).ok().await;
+    world.member(1).node.drop_bucket(bucket()).await.unwrap();
+    world.put(1, &key, "purged").level(Level::All).ok().await;
+    world.delete(1, &key).level(Level::All).ok().await;
+    world.within(1_200, "it is purged", |it| (1..=3).all(|i| it.stored(i, &key).is_none())).await;
+    hinted(&mut world, &key, "new").await;
+    damage_hints(&mut world, Batch::default()).await;
+    assert_eq!(world.count(4, Space::Hints), 1);
+    assert_eq!(alarms(&world).await, ["lost-hints"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hint_that_is_back_on_a_disk_that_has_missed_a_purge_raises_an_alarm() {
+    let world = World::new(4).configure(|it| it.gc_grace = Duration::from_secs(60));
+    let mut world = world.started().await;
+    let key = key_outside_of(&world, 4).await;
+    let back = hinted(&mut world, &key, "old").await;
+    let copy = world.member(4).store.crash();
+    deliver_hints(&mut world).await;
+    world.delete(1, &key).level(Level::All).ok().await;
+    world.within(1_200, "it is purged", |it| (1..=3).all(|i| it.stored(i, &key).is_none())).await;
+    world.stop(4).await;
+    drop(world.take_disk(4));
+    world.put_disk(4, copy);
+    world.start(&[4]).await;
+    assert_eq!(world.count(4, Space::Hints), 0);
+    assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-hints"]);
+    damage_hints(&mut world, back).await;
+    assert_eq!(alarms(&world).await, ["lost-deletions", "lost-hints"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hint_of_an_older_release_in_a_damaged_file_raises_an_alarm_until_it_is_acknowledged() {
+    let mut world = World::new(4).started().await;
+    let key = key_outside_of(&world, 4).await;
+    hinted(&mut world, &key, "v").await;
+    let (stored_at, hint) = world.member(4).store.entries(Space::Hints).remove(0);
+    let mut older = Batch::default();
+    older.put(Space::Hints, stored_at, crate::Hint::decode(&hint).unwrap().encode());
+    damage_hints(&mut world, older).await;
+    assert_eq!(world.count(4, Space::Hints), 1);
+    assert_eq!(alarms(&world).await, ["lost-deletions", "lost-hints"]);
+    world.crash(4);
+    world.start(&[4]).await;
+    assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-deletions", "lost-hints"]);
+    world.stop(4).await;
+    world.start(&[4]).await;
+    assert!(alarms(&world).await.is_empty());
 }

@@ -1,0 +1,42 @@
+//! Alarms that outlast restarts, until an operator acknowledges them.
+
+use std::collections::BTreeSet;
+
+use super::Disk;
+use super::directory::DirectoryError;
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, CommitError, Space, Syncing};
+use starling_types::{FeatureLevel, LARGE_NODES_SINCE};
+
+/// The kinds whose harm stays, although no later event raises them again.
+pub const LASTING_ALARMS: [&str; 2] = ["lost-deletions", "lost-hints"];
+
+impl Disk {
+    /// Stores those of the [`LASTING_ALARMS`] that this process has raised; fsynced. Does nothing below feature level 4.
+    /// Call this only before the node serves.
+    pub async fn keep_alarms(&self, level: FeatureLevel) -> Result<(), CommitError> {
+        if level < LARGE_NODES_SINCE {
+            return Ok(());
+        }
+        let raised = LASTING_ALARMS.into_iter().filter(|it| self.runtime.metrics.alarms(it) > 0);
+        self.directory().write(MetaKey::Alarms, &BTreeSet::from_iter(raised)).await
+    }
+
+    /// Raises the stored alarms again. Call this before [`Self::keep_alarms`].
+    pub async fn raise_kept_alarms(&self) -> Result<(), DirectoryError> {
+        let kept: Option<BTreeSet<String>> = self.directory().read(&MetaKey::Alarms).await?;
+        let kept = kept.unwrap_or_default();
+        for kind in LASTING_ALARMS.into_iter().filter(|kind| kept.contains(*kind)) {
+            tracing::error!(kind, "an alarm of an earlier start is not acknowledged yet");
+            self.runtime.metrics.alarm(kind);
+        }
+        Ok(())
+    }
+
+    /// Removes the stored alarms; fsynced.
+    pub async fn forget_alarms(&self) -> Result<(), CommitError> {
+        let mut batch = Batch::default();
+        batch.delete(Space::Meta, MetaKey::Alarms);
+        self.commit(batch, Syncing::Always).await
+    }
+}
