@@ -136,7 +136,9 @@ fn awaited<'a>(
             names.join(", ")
         )));
     }
-    let missing_of = |node: &NodeView| missing_of(node).or_else(|| unreported(cluster, node));
+    let missing_of = |node: &NodeView| {
+        missing_of(node).or_else(|| unreported(cluster, node)).or_else(|| damaged(cluster, node))
+    };
     // A node with a new disk is listed twice. The last entry is more informative.
     if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
         bail!(NotYet(missing));
@@ -161,6 +163,14 @@ fn awaited<'a>(
 fn unreported(cluster: &ClusterView, node: &NodeView) -> Option<String> {
     let is_expected = cluster.feature_level >= STARTS_SINCE.get();
     (is_expected && node.status.is_none()).then(|| format!("{} has not reported yet", node.id))
+}
+
+/// Names a node whose damaged keys count towards no read yet. No wait helps while a node is down, or if a key is lost.
+fn damaged(cluster: &ClusterView, node: &NodeView) -> Option<String> {
+    let keys = node.status.as_ref()?.damaged_keys;
+    let is_under_way = members(cluster).all(|it| it.state == NodeState::Up)
+        && cluster.verdict.as_ref().is_some_and(|it| it.code != "damaged-keys");
+    (keys > 0 && is_under_way).then(|| format!("{} is replacing damaged records", node.id))
 }
 
 fn dead_link_of(node: &NodeView) -> Option<String> {
@@ -223,6 +233,25 @@ mod tests {
         cluster.feature_level = 4;
         let error = awaited(&cluster, None).expect_err("it has no status");
         assert_eq!(error.to_string(), "a has not reported yet");
+    }
+
+    #[test]
+    fn damaged_keys_are_awaited_unless_they_are_lost() {
+        let mut damaged = node("a", "up", true);
+        damaged["status"] = json!({
+            "age_seconds": 0, "started": "", "disk_bytes": 0, "takes_writes": true, "incomplete_partitions": 0,
+            "damaged_keys": 7, "alarms": [], "hints": 0, "hint_bytes": 0, "oldest_proof_seconds": 0,
+            "overloaded": false, "requests": {"reads": 0, "writes": 0, "refused": 0, "failed": 0}, "latency_ms": {},
+        });
+        let mut cluster = cluster(&[damaged], &json!(null));
+        for (code, expected) in
+            [("alarm", Some("a is replacing damaged records")), ("damaged-keys", None)]
+        {
+            let verdict = json!({"severity": "warn", "code": code, "sentence": "", "why": "", "advice": [], "also": []});
+            cluster.verdict = serde_json::from_value(verdict).expect("a verdict");
+            let error = awaited(&cluster, None).err().map(|error| error.to_string());
+            assert_eq!(error.as_deref(), expected);
+        }
     }
 
     #[test]
