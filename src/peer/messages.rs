@@ -307,6 +307,17 @@ pub enum Request {
         /// The sender's leaves that have keys.
         leaves: Vec<(LeafIndex, u64)>,
     },
+    /// Like [`Request::Page`] for the repair of a vnode, but leaves out the records that the sender has too. Since version 15.
+    PageOfOtherRecords {
+        vnode: VnodeId,
+        /// Resume after this key.
+        after: Option<KeyPath>,
+        /// The last key to look at; `None` for no bound.
+        up_to: Option<KeyPath>,
+        max_bytes: u32,
+        /// The hashes of the sender's records in that range, 8 bytes each.
+        known: Bytes,
+    },
 }
 
 impl Request {

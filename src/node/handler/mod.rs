@@ -363,6 +363,7 @@ impl Node {
     ) -> Reply {
         match request {
             receiver @ (Request::Page { .. }
+            | Request::PageOfOtherRecords { .. }
             | Request::Digests { .. }
             | Request::DigestsOfOtherLeaves { .. }
             | Request::Husks { .. }

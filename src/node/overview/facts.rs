@@ -12,6 +12,7 @@ use crate::buckets::REMOVAL_TASK;
 use crate::exact::COPY_TASK;
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
+use crate::repair::{COMPARING_TASK, REPAIRING};
 use crate::replica::trees::TREE_TASK;
 use crate::transfer::REFILL_TASK;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
@@ -158,10 +159,14 @@ impl Look<'_> {
 
     /// The work of each node that takes the longer the more data there is, with its progress.
     fn long_work(&self) -> Vec<(NodeId, String)> {
-        let is_long = |task: &&Task| {
+        self.progress_of(|task| {
             [TREE_TASK, REMOVAL_TASK, REFILL_TASK, COPY_TASK].contains(&&*task.name)
-                && runs_long(task)
-        };
+        })
+    }
+
+    /// The progress of the chosen tasks, where they have run for long.
+    fn progress_of(&self, is_chosen: fn(&Task) -> bool) -> Vec<(NodeId, String)> {
+        let is_long = |task: &&Task| is_chosen(task) && runs_long(task);
         let of_node = self.statuses().flat_map(|(id, status)| {
             status
                 .tasks
@@ -358,6 +363,7 @@ impl Overview {
             suspects: suspects.map(|peer| peer.id.clone()).collect(),
             catching_up: look.catching_up(),
             long_work: look.long_work(),
+            repairs: look.progress_of(is_repairing),
             open: look.those(|status| status.is_open),
             at_odds: look.at_odds(),
             certificates: look.certificates(self.runtime.clock.wall_ms()),
@@ -427,11 +433,11 @@ impl Overview {
     /// Pairs of nodes whose comparison is overdue.
     fn uncompared(&self, look: &Look<'_>) -> Vec<(NodeId, NodeId)> {
         let long = LONG_UNCOMPARED.max(3 * self.runtime.settings.repair.interval);
-        let preparing = look
-            .those(|status| status.tasks.iter().any(|it| it.name == TREE_TASK && runs_long(it)));
+        let is_busy = |it: &Task| (it.name == TREE_TASK || is_repairing(it)) && runs_long(it);
+        let busy = look.those(|status| status.tasks.iter().any(is_busy));
         let is_long_up = |id: &NodeId| {
             let peer = look.layout.peer(id).filter(|_| !look.is_down(id));
-            peer.is_some_and(|peer| self.in_its_state(peer) > long) && !preparing.contains(id)
+            peer.is_some_and(|peer| self.in_its_state(peer) > long) && !busy.contains(id)
         };
         let mut found: Vec<(NodeId, NodeId)> = Vec::new();
         for (id, status) in look.statuses().filter(|(id, _)| is_long_up(id)) {
@@ -445,6 +451,10 @@ impl Overview {
         }
         found
     }
+}
+
+fn is_repairing(task: &Task) -> bool {
+    task.name == COMPARING_TASK && task.detail.as_ref().is_some_and(|it| it.starts_with(REPAIRING))
 }
 
 fn runs_long(task: &Task) -> bool {

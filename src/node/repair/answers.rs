@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::layout::Place;
 use crate::repair::Repair;
-use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, path_bytes, unpacked};
+use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, path_bytes};
 use crate::repair::parcel::Leaf;
 use crate::replica::merge::{Merged, Records};
 use crate::replica::reading::warm;
@@ -16,7 +16,7 @@ use crate::replica::tree_entry::leaf_of;
 use crate::replica::trees::LeafPage;
 use starling_peer::messages::{Answer, KeysAnswer, KeysOfVnode, Refusal, Reply, Request};
 use starling_protocol::cluster::StateStamp;
-use starling_protocol::merkle::{Comparison, LeafPart, compare, differing};
+use starling_protocol::merkle::{Comparison, LeafPart, compare, differing, unpacked};
 use starling_storage::{KeyRange, ScanLimit, Syncing};
 use starling_types::{KeyPath, NodeId, VnodeId};
 

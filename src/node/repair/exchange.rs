@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -33,8 +33,17 @@ use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Estimate, Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
-use starling_protocol::merkle::LeafIndex;
+use starling_protocol::merkle::{LeafIndex, packed};
 use starling_types::{KeyPath, NodeId, VnodeId};
+
+/// The name of the task.
+pub const COMPARING_TASK: &str = "anti-entropy";
+
+/// The task's report begins with these words once a comparison has exchanged [`MUCH`].
+pub const REPAIRING: &str = "exchanging records";
+
+/// Writes in flight make replicas differ in far fewer records, and in far fewer bytes.
+const MUCH: Moved = Moved { records: 2_000, bytes: 64 << 20 };
 
 /// How long one message may take.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +85,7 @@ pub(super) type Failure = PeerFailure;
 pub(super) struct Comparing(pub(super) Arc<Repair>);
 
 impl Recurring for Comparing {
-    const NAME: &'static str = "anti-entropy";
+    const NAME: &'static str = COMPARING_TASK;
     const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
@@ -181,11 +190,12 @@ impl Repair {
         };
         prove(equal);
         let mut failure = None;
-        let (work, estimate) = (format!("with {}", peer.id), Mutex::new(Estimate::default()));
+        let (estimate, repaired) = (Mutex::new(Estimate::default()), self.proofs.traffic(&peer.id));
         for (vnodes, before) in differ.chunks(VNODES_AT_ONCE).zip((0..).step_by(VNODES_AT_ONCE)) {
             // In thousandths of a vnode, because one vnode may take hours.
             let progress = |leaves: usize, of: usize| {
                 let done = 1_000 * before + 1_000 * vnodes.len() * leaves / of.max(1);
+                let work = describe_work(&peer.id, self.proofs.traffic(&peer.id).since(repaired));
                 report.at(estimate.lock().describe(&work, done, 1_000 * differ.len()));
             };
             match exchange.vnodes(vnodes, progress).await {
@@ -215,12 +225,20 @@ impl Repair {
     }
 }
 
+fn describe_work(peer: &NodeId, Moved { records, bytes }: Moved) -> String {
+    match records < MUCH.records && bytes < MUCH.bytes {
+        true => format!("with {peer}"),
+        false => format!("{REPAIRING} with {peer} ({records} so far)"),
+    }
+}
+
 /// One comparison with one peer.
 struct Exchange<'a> {
     repair: &'a Arc<Repair>,
     at: StateStamp,
     peer: &'a Arc<Peer>,
-    pace: Pace,
+    /// Shared by the parcels.
+    pace: tokio::sync::Mutex<Pace>,
     /// The hashes of the trees. Each parcel counts its own traffic.
     moved: Moved,
     begun: Instant,
@@ -238,7 +256,9 @@ pub(super) struct Moved {
 
 impl Moved {
     pub(super) const fn since(self, earlier: Self) -> Self {
-        Self { records: self.records - earlier.records, bytes: self.bytes - earlier.bytes }
+        // The counts of a peer begin again if it leaves the cluster meanwhile.
+        let records = self.records.saturating_sub(earlier.records);
+        Self { records, bytes: self.bytes.saturating_sub(earlier.bytes) }
     }
 }
 
@@ -246,7 +266,7 @@ impl<'a> Exchange<'a> {
     fn new(repair: &'a Arc<Repair>, layout: &Layout, peer: &'a Arc<Peer>) -> Self {
         let pace = Pace::new(&repair.runtime, repair.runtime.settings.repair.max_bytes_per_second);
         let (moved, begun) = (Moved::default(), Instant::now());
-        Self { repair, at: layout.stamp, peer, pace, moved, begun, has_yielded: false }
+        Self { repair, at: layout.stamp, peer, pace: pace.into(), moved, begun, has_yielded: false }
     }
 
     /// Whether this has taken long, and a comparison with another peer is due.
@@ -293,7 +313,7 @@ impl<'a> Exchange<'a> {
         while !left.is_empty() {
             // A drop may have begun meanwhile.
             left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
-            let is_quiet = !self.pace.are_clients_served();
+            let is_quiet = !self.pace.get_mut().are_clients_served();
             let (parcels, of_vnodes) =
                 if is_quiet { (self.parcels_together(), VNODES_IN_A_PARCEL) } else { (1, 1) };
             let mut together = Vec::new();
@@ -301,14 +321,15 @@ impl<'a> Exchange<'a> {
                 let parcel = left.drain(..of_vnodes.min(left.len()));
                 let leaves = parcel
                     .flat_map(|(vnode, leaves)| leaves.into_iter().map(move |leaf| (vnode, leaf)));
-                together.push(Parcel::new(repair, at, peer).exchange(leaves.collect(), &advance));
+                let parcel = Parcel::new(repair, (at, peer), &self.pace, &advance);
+                together.push(parcel.exchange(leaves.collect()));
             }
             let mut bytes = 0;
-            // Finish all parcels before pausing: an earlier pause would stall the unfinished ones.
+            // Most parcels need one message. They share one rest, which then stalls none of them.
             for delivered in join_all(together).await {
                 match delivered {
                     Ok(delivered) => {
-                        bytes += delivered.moved.bytes;
+                        bytes += delivered.last_bytes;
                         done.extend(delivered.done);
                         failure = delivered.failure.or(failure);
                     }
@@ -316,7 +337,7 @@ impl<'a> Exchange<'a> {
                     Err(error) => failure = Some(error),
                 }
             }
-            self.pace.rest(bytes).await;
+            self.pace.get_mut().rest(bytes).await;
             if !left.is_empty() && self.should_yield() {
                 self.has_yielded = true;
                 break;
@@ -348,7 +369,7 @@ impl<'a> Exchange<'a> {
             return Err(PeerFailure::WrongAnswer);
         }
         self.moved.bytes += bytes;
-        self.pace.rest(bytes).await;
+        self.pace.get_mut().rest(bytes).await;
         let mut asked = Vec::new();
         for (vnode, branches) in vnodes.iter().zip(places) {
             for branch in branches {
@@ -365,7 +386,7 @@ impl<'a> Exchange<'a> {
                 return Err(PeerFailure::WrongAnswer);
             }
             self.moved.bytes += bytes;
-            self.pace.rest(bytes).await;
+            self.pace.get_mut().rest(bytes).await;
             for ((vnode, branch, _), within) in part.iter().zip(places) {
                 let leaves = repair.replica.trees.with(*vnode, shape, |tree| {
                     within.iter().map(|at| tree.leaf_index(*branch, *at)).collect::<Vec<_>>()
@@ -386,18 +407,6 @@ pub(super) async fn call(
 ) -> Result<Answer, Failure> {
     let deadline = Instant::now() + repair.runtime.time_for_records(CALL_TIMEOUT);
     repair.peers.call_until_stop(at, peer, request, deadline).await
-}
-
-/// Encodes hashes for a message.
-pub(super) fn packed(hashes: &[u64]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(8 * hashes.len());
-    hashes.iter().for_each(|hash| bytes.put_u64(*hash));
-    bytes.freeze()
-}
-
-/// The reverse of [`packed`]. Trailing bytes are dropped, which shows up as a length mismatch.
-pub(super) fn unpacked(bytes: &Bytes) -> Vec<u64> {
-    bytes.chunks_exact(8).map(|mut hash| hash.get_u64()).collect()
 }
 
 /// Roughly how many bytes a key takes in a message.

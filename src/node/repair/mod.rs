@@ -28,6 +28,7 @@ use crate::runtime::Runtime;
 
 pub use self::doubts::Doubts;
 use self::exchange::Comparing;
+pub use self::exchange::{COMPARING_TASK, REPAIRING};
 use self::proofs::Proofs;
 use self::purge::Purging;
 use self::scrub::Scrubbing;

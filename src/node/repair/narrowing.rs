@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use crate::peers::calls::PeerFailure;
 use crate::repair::Repair;
-use crate::repair::exchange::{Failure, packed, unpacked};
+use crate::repair::exchange::Failure;
 use crate::repair::parcel::{Leaf, Parcel};
 use crate::replica::trees::Digests;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
-use starling_protocol::merkle::{LeafPart, PARTS, differing};
+use starling_protocol::merkle::{LeafPart, PARTS, differing, packed, unpacked};
 use starling_types::{KeyRange, LARGE_NODES_SINCE, VnodeId};
 
 /// A part with at most this many keys is listed. Its list is then about as long as the hashes of a split.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::layout::{Peer, Place};
@@ -20,6 +21,7 @@ use crate::replica::merge::Records;
 use crate::replica::reading::warm;
 use crate::replica::trees::LeafPage;
 use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
 use starling_peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::{LeafIndex, LeafPart};
@@ -43,7 +45,14 @@ pub struct Parcel<'a> {
     pub(super) repair: &'a Arc<Repair>,
     at: StateStamp,
     peer: &'a Arc<Peer>,
+    pace: &'a Mutex<Pace>,
+    /// Is told how many more leaves are done.
+    advance: &'a (dyn Fn(usize) + Sync),
     pub(super) moved: Moved,
+    /// The part of `moved` that is in the metrics.
+    counted: Moved,
+    /// The bytes of `moved` for which the parcel has rested.
+    rested_bytes: u64,
     /// Why these vnodes were not made equal.
     failed: BTreeMap<VnodeId, Failure>,
     /// Vnodes for which the peer accepts no records.
@@ -52,28 +61,31 @@ pub struct Parcel<'a> {
 
 /// The result of a parcel.
 pub struct Delivered {
-    pub moved: Moved,
+    /// The bytes of its last messages, for which nobody has rested yet.
+    pub last_bytes: u64,
     pub done: Vec<VnodeId>,
     /// Why other vnodes were not made equal.
     pub failure: Option<Failure>,
 }
 
 impl<'a> Parcel<'a> {
-    pub fn new(repair: &'a Arc<Repair>, at: StateStamp, peer: &'a Arc<Peer>) -> Self {
+    pub fn new(
+        repair: &'a Arc<Repair>,
+        (at, peer): (StateStamp, &'a Arc<Peer>),
+        pace: &'a Mutex<Pace>,
+        advance: &'a (dyn Fn(usize) + Sync),
+    ) -> Self {
         let (failed, refused) = (BTreeMap::new(), BTreeSet::new());
-        Self { repair, at, peer, moved: Moved::default(), failed, refused }
+        let (moved, counted) = (Moved::default(), Moved::default());
+        Self { repair, at, peer, pace, advance, moved, counted, rested_bytes: 0, failed, refused }
     }
 
     /// Exchanges what differs in these leaves. The leaves of one vnode have to be next to one
-    /// another. `advance` is told how many more leaves are done.
+    /// another.
     ///
     /// # Errors
     /// The peer can't be asked.
-    pub async fn exchange(
-        mut self,
-        leaves: Vec<Leaf>,
-        advance: &(impl Fn(usize) + Sync),
-    ) -> Result<Delivered, Failure> {
+    pub async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
         let vnodes: BTreeSet<VnodeId> = leaves.iter().map(|(vnode, _)| *vnode).collect();
         let mut left: Open = leaves.into_iter().map(|leaf| (leaf, KeyRange::all())).collect();
         let (mut rounds, mut open) = (0, left.len());
@@ -93,13 +105,29 @@ impl<'a> Parcel<'a> {
                 again.iter().for_each(|(vnode, _)| self.fail(*vnode, why.clone()));
             }
             left.retain(|((vnode, _), _)| !self.failed.contains_key(vnode));
-            self.repair.count_moved(&self.peer.id, self.moved.since(before));
-            advance(open.saturating_sub(left.len()));
+            self.report(open.saturating_sub(left.len()));
             open = open.min(left.len());
+            if !left.is_empty() {
+                self.rest().await;
+            }
         }
         let is_done = |vnode: &VnodeId| !self.failed.contains_key(vnode);
         let done = vnodes.into_iter().filter(is_done).collect();
-        Ok(Delivered { moved: self.moved, done, failure: self.failed.into_values().next() })
+        let last_bytes = self.moved.bytes - self.rested_bytes;
+        Ok(Delivered { last_bytes, done, failure: self.failed.into_values().next() })
+    }
+
+    /// Counts the traffic so far, and reports that more leaves are done.
+    fn report(&mut self, leaves: usize) {
+        self.repair.count_moved(&self.peer.id, self.moved.since(self.counted));
+        self.counted = self.moved;
+        (self.advance)(leaves);
+    }
+
+    /// Rests between two messages. A vnode may have gigabytes, so a rest after the parcel would come too late.
+    async fn rest(&mut self) {
+        let before = std::mem::replace(&mut self.rested_bytes, self.moved.bytes);
+        self.pace.lock().await.rest(self.moved.bytes - before).await;
     }
 
     /// Takes the next leaves, and lists this node's keys in them until they fill a message. Also returns the range of paths
@@ -230,6 +258,8 @@ impl<'a> Parcel<'a> {
             batch.entry(place.vnode).or_default().push((place.path, carried));
             if size >= RECORD_BYTES {
                 self.give(std::mem::take(&mut batch)).await?;
+                self.report(0);
+                self.rest().await;
                 size = 0;
             }
         }

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::repair::exchange::Moved;
 use crate::replica::uncompared::Uncompared;
 use crate::runtime::Runtime;
 use crate::view::PairView;
@@ -130,6 +131,12 @@ impl Proofs {
         let pair = pairs.entry(node.clone()).or_default();
         pair.records_repaired += records;
         pair.bytes_moved += bytes;
+    }
+
+    /// The traffic of all exchanges with a node.
+    pub(super) fn traffic(&self, node: &NodeId) -> Moved {
+        let of = |pair: &Pair| Moved { records: pair.records_repaired, bytes: pair.bytes_moved };
+        self.lock().get(node).map(of).unwrap_or_default()
     }
 
     /// The age of the oldest proof among all vnodes that are shared with others.

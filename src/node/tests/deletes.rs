@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::topology::join;
 use super::world::{World, address, id, keys, path, values_of};
 use crate::layout::Place;
-use starling_peer::messages::{Answer, Carried, PurgeAnswer, PurgeOrder, Refusal};
+use starling_peer::messages::{Answer, Carried, PurgeAnswer, PurgeOrder, Refusal, Request};
 use starling_protocol::causality::Liveness;
 use starling_storage::Space;
 use starling_storage::schema::record_key;
@@ -186,8 +186,8 @@ async fn husks_are_sent_to_a_replica_under_repair() {
     let husk = a_husk(&world).await;
     hold(&world, 1, &key, husk).await;
     let (node, vnode) = (&world.member(1).node, world.state(1).vnode_of(&key));
-    let page =
-        node.transfer.source.answer_page(vnode, None, 1 << 20, None).await.expect("readable");
+    let request = Request::Page { vnode, after: None, max_bytes: 1 << 20, to: None };
+    let page = node.transfer.source.answer_receiver(request).await.expect("readable");
     let Answer::Page(page) = page else { panic!("{page:?}") };
     assert!(page.records.iter().any(|(path, _)| *path == key));
 }

@@ -383,7 +383,8 @@ async fn about_to_copy(bug: Option<PlantedBug>) -> (World, Bulk, Vec<(KeyPath, C
     sleep(Duration::from_secs(1)).await;
     let (layout, source) = (world.member(4).node.layout.get().unwrap(), &world.member(1).node);
     let vnode = layout.next_vnodes().pop().unwrap();
-    let answer = source.transfer.source.answer_page(vnode, None, 1 << 20, None).await;
+    let request = Request::Page { vnode, after: None, max_bytes: 1 << 20, to: None };
+    let answer = source.transfer.source.answer_receiver(request).await;
     let Ok(Answer::Page(page)) = answer else { panic!("{answer:?}") };
     let (mut bulk, records) = (Bulk::begin(&layout, vnode).unwrap(), page.carried().0);
     let others = world.member(4).node.replica.gather(&mut bulk, &layout, records.clone(), &id(1));

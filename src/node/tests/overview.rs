@@ -240,6 +240,34 @@ async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_repair_keeps_its_speed_limit_and_is_reported() {
+    let world = World::new(2).configure(|settings| {
+        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, 1 << 20);
+        settings.replication_factor = 2.try_into().unwrap();
+    });
+    let mut world = world.started().await;
+    world.stop(2).await;
+    world.settle().await;
+    let value = "v".repeat(4_000);
+    for key in keys(4_000) {
+        world.put(1, &key, &value).level(Level::One).ok().await;
+    }
+    world.start(&[2]).await;
+    let (mut said, mut records) = (Vec::new(), 0);
+    while records < 4_000 {
+        said.push(sentence(&world, 1).await);
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let before = std::mem::replace(&mut records, world.count(2, Space::Records));
+        assert!(records - before < 1_000, "{before} to {records} records at once");
+    }
+    let is_repair = |it: &String| {
+        it.starts_with("Copies differ. node-") && it.contains(" is exchanging records with node-")
+    };
+    assert!(said.iter().any(is_repair), "{said:?}");
+    says(&world, 1, WELL).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn nodes_of_the_first_release_report_no_status() {
     let hold = Duration::from_secs(600);
     let world = World::new(3).configure(|settings| settings.upgrade_hold = hold);

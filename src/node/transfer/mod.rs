@@ -6,6 +6,7 @@
 mod epochs;
 mod handover;
 pub mod incoming;
+mod quarantined;
 mod receive;
 mod reconcile;
 mod refill;
@@ -41,6 +42,7 @@ pub struct Source {
 pub struct Refill {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
+    disk: Arc<Disk>,
     replica: Arc<Replica>,
     reach: Reach,
     /// The damaged records that could not be replaced at the last try.
@@ -96,6 +98,7 @@ impl Transfer {
         let refill = Arc::new(Refill {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
+            disk: Arc::clone(&disk),
             replica: Arc::clone(&replica),
             reach: reach.clone(),
             unrepaired: Mutex::default(),

@@ -1,25 +1,28 @@
-//! Repairs incomplete vnodes by fetching all records of the other replicas (correctness, section 3, incomplete vnodes).
+//! Repairs incomplete vnodes with the records of the other replicas (correctness, section 3, incomplete vnodes).
 //!
 //! Every other replica is read from beginning to end, even if it is incomplete itself. Afterwards this vnode has all
 //! surviving data, and counts towards R again. Writes arrive as usual meanwhile. Records are merged, never overwritten.
+//!
+//! From feature level 4 on, both sides hash their records page by page, and only those that differ are sent.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use crate::layout::{Layout, Peer, Place};
+use crate::layout::{Layout, Peer};
 use crate::peers::calls::PeerFailure;
 use crate::replica::refilled::{ReadSoFar, Refilled};
 use crate::runtime::Phase;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
-use crate::transfer::{Refill, Unrepaired};
-use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use crate::transfer::Refill;
+use crate::transfer::source::{hash_of, page_of, records_between};
+use starling_peer::messages::{Answer, Page, Refusal, Request};
 use starling_protocol::cluster::Role;
-use starling_storage::Syncing;
-use starling_types::VnodeId;
+use starling_protocol::merkle::packed;
+use starling_storage::schema::parse_record_key;
+use starling_storage::{Space, Syncing};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
 
 /// The name of the task.
 pub const REFILL_TASK: &str = "mending";
@@ -30,13 +33,25 @@ const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// The retry delay if only damaged keys are left. It is longer, because their other copies may be damaged too.
 const RETRY_KEYS_EVERY: Duration = Duration::from_secs(10);
 
-/// How long it may take to merge the fetched records.
-pub const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The size of one page.
 const PAGE_BYTES: usize = 1 << 20;
 
 const MORE_MISSING: &str = "more data was found missing during the repair";
+
+/// How many records of one page were checked, and how many were fetched.
+#[derive(Default)]
+struct PageCounts {
+    checked: usize,
+    fetched: usize,
+}
+
+/// A page of this node's records.
+struct OwnPage {
+    keys: Vec<Bytes>,
+    hashes: Vec<u64>,
+    /// The last key, if more records follow.
+    up_to: Option<KeyPath>,
+}
 
 struct RefillRounds {
     refill: Arc<Refill>,
@@ -70,7 +85,7 @@ impl Recurring for RefillRounds {
             tracing::warn!(vnodes, why, "vnodes can't be repaired yet");
         }
         self.logged_reason = why;
-        let keys = self.refill.repair_quarantined().await;
+        let keys = self.refill.repair_quarantined(report).await;
         self.left = Some((vnodes, keys));
         match (vnodes, keys) {
             (0, 0) => RoundOutcome::Done,
@@ -102,19 +117,20 @@ impl Refill {
                 Some("copied folders are still pushing their records".into()),
             );
         }
-        let (mut left, mut fetched) = (None, 0);
+        let (mut left, mut checked, mut fetched) = (None, 0, 0);
         for (done, vnode) in incomplete.iter().copied().enumerate() {
             if *self.runtime.phase.borrow() != Phase::Serving {
                 break;
             }
             let before = fetched;
             // The size of a vnode is unknown, so only the count moves within a large one.
-            let mut advance = |records: usize| {
-                fetched += records;
-                let work = format!("fetching the records that it may lack ({fetched} so far)");
+            let mut advance = |page: PageCounts| {
+                (checked, fetched) = (checked + page.checked, fetched + page.fetched);
+                let counts = format!("{checked} checked, {fetched} fetched");
+                let work = format!("looking for records that it lacks ({counts})");
                 report.progress(&work, done, incomplete.len());
             };
-            advance(0);
+            advance(PageCounts::default());
             match self.refill_vnode(vnode, &mut advance).await {
                 Ok(()) => {
                     tracing::info!(%vnode, records = fetched - before, "the vnode is complete again")
@@ -141,7 +157,7 @@ impl Refill {
     async fn refill_vnode(
         self: &Arc<Self>,
         vnode: VnodeId,
-        advance: &mut impl FnMut(usize),
+        advance: &mut impl FnMut(PageCounts),
     ) -> anyhow::Result<()> {
         let findings = self.replica.vnodes.findings();
         let layout = self.layout.get().expect("only a serving node repairs");
@@ -175,31 +191,32 @@ impl Refill {
         Ok(())
     }
 
-    /// Fetches and merges what is left of one peer's vnode. `advance` is told the number of records in each page.
+    /// Fetches and merges what is left of one peer's vnode. `advance` is told about each page.
     async fn receive_rest(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         (vnode, peer): (VnodeId, &Arc<Peer>),
         findings: u64,
-        advance: &mut impl FnMut(usize),
+        advance: &mut impl FnMut(PageCounts),
     ) -> anyhow::Result<()> {
         let vnodes = &self.replica.vnodes;
         let mut refilled = Refilled::go_on(vnodes.refilled(vnode), layout);
-        let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;
         loop {
             let after = match refilled.of(peer) {
                 ReadSoFar::Nothing => None,
                 ReadSoFar::UpTo(key) => Some(key),
                 ReadSoFar::All => return Ok(()),
             };
-            let request = Request::Page { vnode, after, max_bytes, to: None };
-            let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
-                return Err(PeerFailure::WrongAnswer.into());
-            };
+            let (page, own) = self.fetch_page(layout, (vnode, peer), after).await?;
             if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                 continue;
             }
-            advance(page.records.len());
+            // The merge of a record does this too, but a page may have none.
+            if page.purge > vnodes.purge_number(vnode) {
+                self.replica.meet_purge_number(vnode, page.purge).await?;
+            }
+            let fetched = page.records.len();
+            advance(PageCounts { checked: own.max(fetched), fetched });
             let (records, next) = page.carried();
             let from = (&peer.id, Syncing::AsConfigured);
             for merged in self.reach.take_from_holder(layout, vnode, records, from).await {
@@ -217,88 +234,53 @@ impl Refill {
             anyhow::ensure!(vnodes.keep_refilled(vnode, &refilled, findings).await?, MORE_MISSING);
         }
     }
-}
 
-impl Refill {
-    /// Tries to repair every key in quarantine; returns how many are left.
-    async fn repair_quarantined(self: &Arc<Self>) -> usize {
-        let mut left = Vec::new();
-        let before = self.unrepaired();
-        // Log each key only once: a whole data file's keys may be damaged.
-        let logged_reason: HashMap<&Bytes, bool> =
-            before.iter().map(|unrepaired| (unrepaired.place.key(), unrepaired.is_lost)).collect();
-        for place in self.replica.quarantine.places() {
-            let is_lost = match self.repair_key(&place).await {
-                Ok(true) => {
-                    tracing::info!(key = ?place.path, "a damaged record was replaced by another replica's");
-                    continue;
-                }
-                Ok(false) if logged_reason.get(place.key()) == Some(&true) => true,
-                Err(_) if logged_reason.get(place.key()) == Some(&false) => false,
-                Ok(false) => {
-                    tracing::error!(key = ?place.path, "no replica has an undamaged record of this key; see `starling cluster repair --accept-loss`");
-                    true
-                }
-                Err(why) => {
-                    tracing::warn!(key = ?place.path, %why, "a damaged record can't be replaced yet");
-                    false
-                }
-            };
-            left.push(Unrepaired { place, is_lost });
-        }
-        *self.unrepaired.lock() = left;
-        self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
-        self.replica.quarantine.count()
-    }
-
-    /// The damaged records that could not be replaced at the last try.
-    pub fn unrepaired(&self) -> Vec<Unrepaired> {
-        let mut left = self.unrepaired.lock().clone();
-        // Skip keys that have left quarantine since, by a new write or an accepted loss.
-        left.retain(|unrepaired| self.replica.quarantine.has(&unrepaired.place));
-        left
-    }
-
-    /// Merges every other replica's record of a key; returns whether there was any.
-    async fn repair_key(self: &Arc<Self>, place: &Place) -> anyhow::Result<bool> {
-        let layout = self.layout.get().expect("only a serving node repairs");
-        let set = layout.replicas_of(place.vnode);
-        let mut found = false;
-        let others = set.indices().filter(|replica| !set.is_here(*replica));
-        for replica in others.filter(|replica| !set.peer(*replica).is_gone()) {
-            let peer = set.peer(replica);
-            if let Some(carried) = self.take(&layout, peer, place).await? {
-                let deadline = Instant::now() + MERGE_TIMEOUT;
-                let (refill, place) = (Arc::clone(self), place.clone());
-                let (at, from) = (set.at, peer.id.clone());
-                let merging = async move {
-                    refill.replica.merge(&at, &place, carried, &from, deadline).await
-                };
-                self.runtime.tasks.in_foreground(merging).await?;
-                found = true;
-            }
-        }
-        if found {
-            self.replica.release(place).await?;
-        }
-        Ok(found)
-    }
-
-    pub async fn take(
+    /// Fetches a page of a peer's records that may be missing here. Also returns the number of this node's records in the
+    /// page's range.
+    async fn fetch_page(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
-        peer: &Arc<Peer>,
-        place: &Place,
-    ) -> anyhow::Result<Option<Carried>> {
-        loop {
-            let request = Request::Take { path: place.path.clone(), table: place.vnode.table };
-            let Answer::Taken(taken) = self.reach.ask_holder(layout, peer, request).await? else {
-                return Err(PeerFailure::WrongAnswer.into());
-            };
-            let Some(carried) = taken else { return Ok(None) };
-            if !self.reach.must_fetch_again(layout, peer, place.vnode, carried.purge).await? {
-                return Ok(Some(carried));
+        (vnode, peer): (VnodeId, &Arc<Peer>),
+        after: Option<KeyPath>,
+    ) -> anyhow::Result<(Page, usize)> {
+        let max_bytes = self.runtime.instruments.page_bytes(PAGE_BYTES) as u32;
+        let (request, up_to, own) = match self.own_page(vnode, after.as_ref(), max_bytes).await {
+            Some(OwnPage { keys, hashes, up_to: end }) => {
+                let (known, up_to) = (packed(&hashes), end.clone());
+                (Request::PageOfOtherRecords { vnode, after, up_to, max_bytes, known }, end, keys)
             }
+            None => (Request::Page { vnode, after, max_bytes, to: None }, None, Vec::new()),
+        };
+        let Answer::Page(mut page) = self.reach.ask_holder(layout, peer, request).await? else {
+            return Err(PeerFailure::WrongAnswer.into());
+        };
+        page.next = page.next.or(up_to);
+        let range = records_between(vnode, None, page.next.as_ref());
+        Ok((page, own.partition_point(|key| range.contains(key))))
+    }
+
+    /// Hashes this node's next records. `None` below feature level 4, and if they can't be read.
+    async fn own_page(
+        &self,
+        vnode: VnodeId,
+        after: Option<&KeyPath>,
+        max_bytes: u32,
+    ) -> Option<OwnPage> {
+        if self.layout.level() < LARGE_NODES_SINCE {
+            return None;
         }
+        let (store, range) = (&self.disk.store, records_between(vnode, after, None));
+        let page = store.scan(Space::Records, range, page_of(max_bytes)).await.ok()?;
+        let up_to = match page.next {
+            Some(_) => Some(parse_record_key(&page.entries.last()?.0).ok()?.1),
+            None => None,
+        };
+        let instruments = &self.runtime.instruments;
+        let hashes = page.entries.iter().map(|(key, it)| hash_of(instruments, key, it)).collect();
+        Some(OwnPage {
+            keys: page.entries.into_iter().map(|(key, _)| key).collect(),
+            hashes,
+            up_to,
+        })
     }
 }

@@ -1,19 +1,22 @@
 //! The sending side of a vnode transfer. Also responds to a former holder that is about to drop a vnode, and asks which
 //! records this node still lacks (correctness, section 7, rules 11, 12 and 15).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::layout::{Layout, Place};
 use crate::replica::edit::{ChangeTerms, Look};
 use crate::replica::tree_entry::{Deleted, DeletedKind, decode_digest, leaf_of};
-use crate::runtime::instruments::PlantedBug;
+use crate::runtime::instruments::{Instruments, PlantedBug};
 use crate::transfer::Source;
 use starling_peer::messages::{
     Answer, DigestPage, Page, PurgeAnswer, Refusal, Reply, Request, SameRoot,
 };
 use starling_protocol::causality::{DecodeError, Summary};
-use starling_protocol::merkle::LeafIndex;
+use starling_protocol::merkle::{LeafIndex, unpacked};
 use starling_storage::schema::{
     leaf_range, parse_record_key, parse_tree_key, record_key, tree_key, vnode_range,
 };
@@ -43,7 +46,16 @@ impl Source {
                 if to.is_some() {
                     self.refuse_as_source(vnode)?;
                 }
-                self.answer_page(vnode, after, max_bytes, to).await
+                let range = records_between(vnode, after.as_ref(), None);
+                self.answer_page((vnode, range), max_bytes, to, |_, _| true).await
+            }
+            Request::PageOfOtherRecords { vnode, after, up_to, max_bytes, known } => {
+                let range = records_between(vnode, after.as_ref(), up_to.as_ref());
+                let known = BTreeSet::from_iter(unpacked(&known));
+                let is_other = |key: &Bytes, stored: &Bytes| {
+                    !known.contains(&hash_of(&self.runtime.instruments, key, stored))
+                };
+                self.answer_page((vnode, range), max_bytes, None, is_other).await
             }
             Request::Digests { vnode, to, after, root } => {
                 let is_same = || root.is_some() && root == self.replica.trees.known_root(vnode);
@@ -213,10 +225,7 @@ impl Source {
     ) -> Result<Page, Refusal> {
         let layout = self.layout.get().expect("only a node in a layout is asked");
         let purge = self.replica.vnodes.purge_number(vnode);
-        let mut range = vnode_range(vnode);
-        if let Some(after) = after {
-            range = range.resume_behind(&record_key(vnode, &after));
-        }
+        let range = records_between(vnode, after.as_ref(), None);
         let page = self.disk.store.scan(Space::Deletes, range, PAGE).await;
         let page = page.map_err(|_| Refusal::StoreFailed)?;
         let (mut records, mut last) = (Vec::new(), None);
@@ -246,6 +255,35 @@ impl Source {
         }
         Ok(Answer::Fetched { records })
     }
+}
+
+/// The range of a vnode's records after one key, up to and including another.
+pub(super) fn records_between(
+    vnode: VnodeId,
+    after: Option<&KeyPath>,
+    up_to: Option<&KeyPath>,
+) -> KeyRange {
+    let mut range = vnode_range(vnode);
+    if let Some(last) = up_to {
+        range.end = KeyRange::only(record_key(vnode, last)).end;
+    }
+    match after {
+        Some(after) => range.resume_behind(&record_key(vnode, after)),
+        None => range,
+    }
+}
+
+/// Hashes a record as it is stored. A digest would not do: it may outlive its record, and a husk has none.
+pub(super) fn hash_of(instruments: &Instruments, key: &[u8], stored: &[u8]) -> u64 {
+    match instruments.has(PlantedBug::OnlyKeysCompared) {
+        true => xxh3_64(key),
+        false => xxh3_64_with_seed(stored, xxh3_64(key)),
+    }
+}
+
+/// The limit of a page of records.
+pub(super) fn page_of(max_bytes: u32) -> ScanLimit {
+    ScanLimit { entries: 4_096, bytes: max_bytes.min(MAX_PAGE_BYTES) as usize }
 }
 
 /// Whether a deleted record is a husk. Also true if its index entry is damaged, because sending an extra record is
@@ -281,21 +319,17 @@ impl Source {
         Ok(lacking.map(|((path, _), _)| path.clone()).collect())
     }
 
-    /// Sends a page of a vnode's records.
-    pub async fn answer_page(
+    /// Reads a page of a vnode's records, and sends the wanted ones. `is_wanted` gets the stored key and value.
+    async fn answer_page(
         self: &Arc<Self>,
-        vnode: VnodeId,
-        after: Option<KeyPath>,
+        (vnode, range): (VnodeId, KeyRange),
         max_bytes: u32,
         to: Option<ReplicationFactor>,
+        is_wanted: impl Fn(&Bytes, &Bytes) -> bool,
     ) -> Reply {
         self.layout.owned(vnode)?;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        let mut range = vnode_range(vnode);
-        if let Some(after) = after {
-            range = range.resume_behind(&record_key(vnode, &after));
-        }
-        let limit = ScanLimit { entries: 4_096, bytes: max_bytes.min(MAX_PAGE_BYTES) as usize };
+        let limit = page_of(max_bytes);
         let purge = self.replica.vnodes.purge_number(vnode);
         let page = match self.disk.store.scan(Space::Records, range, limit).await {
             Ok(page) => page,
@@ -316,7 +350,8 @@ impl Source {
             match Summary::from_stored_bytes(&stored) {
                 // Send husks too. If all other replicas have replaced a key's tombstones by a husk, only the husk tells
                 // the receiver that the key was deleted.
-                Ok(_) => records.push((path, stored)),
+                Ok(_) if is_wanted(&key, &stored) => records.push((path, stored)),
+                Ok(_) => {}
                 // The record is intact, but this release can't read it. Fail instead of skipping it, or the receiver
                 // would take its copy of the vnode for complete.
                 Err(error @ DecodeError::NewerFormat { .. }) => {

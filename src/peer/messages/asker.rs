@@ -75,6 +75,7 @@ impl Request {
             | Self::Parts(..)
             | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. }
+            | Self::PageOfOtherRecords { .. }
             | Self::Progress
             | Self::Upgrade(_)
             | Self::Mint(_)

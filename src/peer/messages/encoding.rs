@@ -153,7 +153,8 @@ impl Versioned for Request {
             | Self::UsedNames(_)
             | Self::Parts(..)
             | Self::KeysOfParts(..)
-            | Self::DigestsOfOtherLeaves { .. } => 15,
+            | Self::DigestsOfOtherLeaves { .. }
+            | Self::PageOfOtherRecords { .. } => 15,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,

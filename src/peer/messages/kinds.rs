@@ -11,7 +11,7 @@ impl Request {
             Self::Merge { .. } => ("merge", Lane::Data),
             Self::Write(_) | Self::Mint(_) | Self::MintExtended(_) => ("write", Lane::Data),
             Self::Inspect { .. } => ("inspect", Lane::Data),
-            Self::Page { .. } => ("page", Lane::Background),
+            Self::Page { .. } | Self::PageOfOtherRecords { .. } => ("page", Lane::Background),
             Self::Hint { .. } => ("hint", Lane::Data),
             Self::Take { .. } => ("take", Lane::Data),
             Self::Roots(_) => ("roots", Lane::Background),

@@ -17,4 +17,4 @@ mod tree;
 pub use lists::{Comparison, compare};
 pub use parts::{LeafPart, PARTS};
 pub use shape::{LeafIndex, Shape};
-pub use tree::{Tree, change_hash, differing, entry_hash};
+pub use tree::{Tree, change_hash, differing, entry_hash, packed, unpacked};

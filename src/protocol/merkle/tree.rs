@@ -1,5 +1,6 @@
 //! One hash tree: its leaves, branches and root.
 
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::shape::{LeafIndex, Shape};
@@ -113,6 +114,18 @@ pub fn differing(mine: &[u64], theirs: &[u64]) -> Option<Vec<u32>> {
     let places = || (0..).zip(mine.iter().zip(theirs));
     (mine.len() == theirs.len())
         .then(|| places().filter(|(_, (a, b))| a != b).map(|(place, _)| place).collect())
+}
+
+/// Encodes hashes for a message.
+pub fn packed(hashes: &[u64]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(8 * hashes.len());
+    hashes.iter().for_each(|hash| bytes.put_u64(*hash));
+    bytes.freeze()
+}
+
+/// The reverse of [`packed`]. Trailing bytes are dropped, which shows up as a length mismatch.
+pub fn unpacked(bytes: &Bytes) -> Vec<u64> {
+    bytes.chunks_exact(8).map(|mut hash| hash.get_u64()).collect()
 }
 
 #[cfg(test)]

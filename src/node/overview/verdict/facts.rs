@@ -62,6 +62,8 @@ pub struct Facts {
     pub catching_up: Vec<NodeId>,
     /// Nodes with long background work, and its progress.
     pub long_work: Vec<(NodeId, String)>,
+    /// Nodes that exchange many differing records with another one, and their progress.
+    pub repairs: Vec<(NodeId, String)>,
     /// Nodes that accept unauthenticated requests from other machines.
     pub open: Vec<NodeId>,
     /// A node, and another one that rejects its context tokens.

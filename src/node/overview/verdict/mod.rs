@@ -81,6 +81,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     topology::dropping,
     exact::unsettled,
     troubles::too_few_nodes,
+    troubles::repairing,
     troubles::not_compared,
     certificates::expires,
     tokens::expires,

@@ -173,6 +173,16 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("How", "Start a node with `--join`, and add it to the cluster.", command))
 }
 
+pub fn repairing(facts: &Facts) -> Option<Finding> {
+    let (id, work) = facts.repairs.first()?;
+    let why = "Until that ends, some writes have only the copies that their consistency level required. Requests are \
+               still served.";
+    let finding =
+        Finding::new(Severity::Info, "repairing", "Copies differ.", format!("{id} is {work}."));
+    let command = Some("starling cluster repair --wait".into());
+    Some(finding.because(why).advise("Wait", "It ends when all copies are equal.", command))
+}
+
 pub fn not_compared(facts: &Facts) -> Option<Finding> {
     let (one, other) = facts.uncompared.first()?;
     let act = format!("{one} can't compare with {other}.");

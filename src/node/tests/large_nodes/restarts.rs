@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::operation::BucketPatch;
+use starling_peer::messages::Reply;
 use starling_storage::schema::CopyKeys;
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +120,7 @@ async fn until_mended(world: &World, vnode: VnodeId) {
 async fn the_repair_of_an_incomplete_vnode_goes_on_after_a_crash() {
     let (mut world, vnode, keys) = halfway_mended(None).await;
     let shown = details(&world, "mending");
-    assert!(shown[0].contains(" so far)") && !shown[0].contains("(0 so far)"), "{shown:?}");
+    assert!(shown[0].contains(" fetched)") && !shown[0].contains(" 0 fetched)"), "{shown:?}");
     world.member(1).store.sync().await.unwrap();
     world.crash(1);
     let change = BucketChange { r: Some(Level::One), ..BucketChange::default() };
@@ -128,7 +129,7 @@ async fn the_repair_of_an_incomplete_vnode_goes_on_after_a_crash() {
     world.start(&[1]).await;
     until_mended(&world, vnode).await;
     let after = |(_, sent): &(Instant, Envelope)| match &sent.request {
-        Request::Page { after, .. } => Some(after.clone()),
+        Request::PageOfOtherRecords { after, .. } => Some(after.clone()),
         _ => None,
     };
     let first = sent.lock().iter().find_map(after).unwrap().expect("it does not begin again");
@@ -154,6 +155,39 @@ async fn another_loss_begins_the_repair_of_a_vnode_again() {
             are_back &= world.count(1, Space::Records) == keys.len();
         }
         are_back
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_vnode_fetches_only_the_records_that_are_missing_or_outdated() {
+    assert_finds(&[PlantedBug::OnlyKeysCompared], async |bug| {
+        let (world, vnode, keys) = halfway_mended(bug).await;
+        until_mended(&world, vnode).await;
+        let (node, store) = (&world.member(1).node, &world.member(1).store);
+        let (old, mut damage) = (store.entries(Space::Records), Batch::default());
+        world.put(1, &keys[40], "new").level(Level::All).ok().await;
+        let whole = store.entries(Space::Records);
+        // The digests stay as they are, so they vouch for these records.
+        damage.put(Space::Records, old[40].0.clone(), old[40].1.clone());
+        for lost in [0, 70, old.len() - 1] {
+            damage.delete(Space::Records, old[lost].0.clone());
+        }
+        store.commit(damage, Syncing::Always).await.unwrap();
+        let fetched = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&fetched);
+        world.network.set_witness(Arc::new(move |_, _, happening, message| {
+            if let Ok(Ok(Answer::Page(page))) = decode::<Reply>(message, Release::THIS.messages)
+                && happening == Happening::Answered
+            {
+                counter.fetch_add(page.records.len(), Ordering::Relaxed);
+            }
+        }));
+        node.replica.mark_incomplete(vnode).await.unwrap();
+        until_mended(&world, vnode).await;
+        let is_whole = store.entries(Space::Records) == whole;
+        assert!(!is_whole || fetched.load(Ordering::Relaxed) == 4, "{fetched:?}");
+        is_whole
     })
     .await;
 }

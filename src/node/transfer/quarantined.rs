@@ -1,0 +1,120 @@
+//! Replaces the records of keys in quarantine by those of the other replicas (correctness, section 8).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+
+use crate::layout::{Layout, Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::runtime::runner::Report;
+use crate::transfer::{Refill, Unrepaired};
+use starling_peer::messages::{Answer, Carried, Request};
+
+/// How long it may take to merge a fetched record.
+const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most keys that are repaired at once.
+const KEYS_TOGETHER: usize = 16;
+
+impl Refill {
+    /// Tries to repair every key in quarantine; returns how many are left.
+    pub(super) async fn repair_quarantined(self: &Arc<Self>, report: &Report) -> usize {
+        let mut left = Vec::new();
+        let before = self.unrepaired();
+        // Log each key only once: a whole data file's keys may be damaged.
+        let logged_reason: HashMap<&Bytes, bool> =
+            before.iter().map(|unrepaired| (unrepaired.place.key(), unrepaired.is_lost)).collect();
+        let places = self.replica.quarantine.places();
+        let all = places.len();
+        let repair = |place: Place| {
+            let refill = Arc::clone(self);
+            async move { (refill.repair_key(&place).await, place) }
+        };
+        let mut repairs =
+            stream::iter(places).map(repair).buffered(self.keys_together()).enumerate();
+        while let Some((done, (repaired, place))) = repairs.next().await {
+            report.progress("replacing damaged records", done, all);
+            let is_lost = match repaired {
+                Ok(true) => {
+                    tracing::info!(key = ?place.path, "a damaged record was replaced by another replica's");
+                    continue;
+                }
+                Ok(false) if logged_reason.get(place.key()) == Some(&true) => true,
+                Err(_) if logged_reason.get(place.key()) == Some(&false) => false,
+                Ok(false) => {
+                    tracing::error!(key = ?place.path, "no replica has an undamaged record of this key; see `starling cluster repair --accept-loss`");
+                    true
+                }
+                Err(why) => {
+                    tracing::warn!(key = ?place.path, %why, "a damaged record can't be replaced yet");
+                    false
+                }
+            };
+            left.push(Unrepaired { place, is_lost });
+        }
+        *self.unrepaired.lock() = left;
+        self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
+        self.replica.quarantine.count()
+    }
+
+    /// How many keys are repaired at once, so that they share fsyncs. Each may bring a value of the largest size.
+    fn keys_together(&self) -> usize {
+        let settings = &self.runtime.settings;
+        (settings.max_in_flight_bytes / (2 * settings.max_value_bytes)).clamp(1, KEYS_TOGETHER)
+    }
+
+    /// The damaged records that could not be replaced at the last try.
+    pub fn unrepaired(&self) -> Vec<Unrepaired> {
+        let mut left = self.unrepaired.lock().clone();
+        // Skip keys that have left quarantine since, by a new write or an accepted loss.
+        left.retain(|unrepaired| self.replica.quarantine.has(&unrepaired.place));
+        left
+    }
+
+    /// Merges every other replica's record of a key; returns whether there was any.
+    async fn repair_key(self: &Arc<Self>, place: &Place) -> anyhow::Result<bool> {
+        let layout = self.layout.get().expect("only a serving node repairs");
+        let set = layout.replicas_of(place.vnode);
+        let mut found = false;
+        let others = set.indices().filter(|replica| !set.is_here(*replica));
+        for replica in others.filter(|replica| !set.peer(*replica).is_gone()) {
+            let peer = set.peer(replica);
+            if let Some(carried) = self.take(&layout, peer, place).await? {
+                let deadline = Instant::now() + MERGE_TIMEOUT;
+                let (refill, place) = (Arc::clone(self), place.clone());
+                let (at, from) = (set.at, peer.id.clone());
+                let merging = async move {
+                    refill.replica.merge(&at, &place, carried, &from, deadline).await
+                };
+                self.runtime.tasks.in_foreground(merging).await?;
+                found = true;
+            }
+        }
+        if found {
+            self.replica.release(place).await?;
+        }
+        Ok(found)
+    }
+
+    pub async fn take(
+        self: &Arc<Self>,
+        layout: &Arc<Layout>,
+        peer: &Arc<Peer>,
+        place: &Place,
+    ) -> anyhow::Result<Option<Carried>> {
+        loop {
+            let request = Request::Take { path: place.path.clone(), table: place.vnode.table };
+            let Answer::Taken(taken) = self.reach.ask_holder(layout, peer, request).await? else {
+                return Err(PeerFailure::WrongAnswer.into());
+            };
+            let Some(carried) = taken else { return Ok(None) };
+            if !self.reach.must_fetch_again(layout, peer, place.vnode, carried.purge).await? {
+                return Ok(Some(carried));
+            }
+        }
+    }
+}
