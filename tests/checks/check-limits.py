@@ -2,7 +2,8 @@
 
 Each request is sent alone, and then a hundred times at once. Alone, it has to get its expected status. In the
 crowd it may also get 429, 503 or 504. The node has to stay within its memory, and has to answer another
-client's GET meanwhile.
+client's GET meanwhile. That client retries only while the node limits the number of its requests, which
+depends on the speed of the machine. It must never be refused for lack of memory.
 
 The node runs in a mount namespace in which /proc/meminfo shows 512 MiB, so it plans its memory as on such a
 machine. Nothing ends the node beyond that size, so this check can report how much it took.
@@ -31,7 +32,10 @@ MEMORY = 512 * MIB
 CROWD = 100
 # This finds a node that has stopped answering. It measures no speed: the usual wait is below a second.
 LONGEST_WAIT_SECONDS = 15
+# A crowd can leave a gigabyte of index rows to write. On a busy machine, that takes over a minute.
+LONGEST_BACKLOG_SECONDS = 300
 BUSY = {429, 503, 504}
+TOO_MANY_IN_FLIGHT = b"requests in flight"
 # The node refuses a large body before it has read it, and then closes the connection.
 CLOSED = 0
 
@@ -111,12 +115,22 @@ class Node:
 
     def must(self, request: Request) -> bytes:
         """Sends a request alone. An earlier crowd, or the build of an index, may still delay it."""
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + LONGEST_BACKLOG_SECONDS
         while (response := self.send(request))[0] in BUSY and time.monotonic() < deadline:
             time.sleep(0.1)
         if response[0] not in request.expected:
             sys.exit(f"{request.method} {request.path[:60]} got {response}")
         return response[1]
+
+    def ask_as_another_client(self) -> tuple[int, float]:
+        """Returns the status of a small GET, and the seconds that it took with its retries."""
+        asked = time.monotonic()
+        while True:
+            status, body = self.send(Request("GET", "kv/other/key"))
+            seconds = time.monotonic() - asked
+            if status != 429 or TOO_MANY_IN_FLIGHT not in body or seconds > LONGEST_WAIT_SECONDS:
+                return status, seconds
+            time.sleep(0.1)
 
     def configure(self, bucket: str, **properties: Any) -> None:
         self.must(Request("PATCH", f"buckets/{bucket}", encoded(properties), expected=(200, 202)))
@@ -311,8 +325,7 @@ def check(node: Node, name: str, requests: Requests) -> list[str]:
     with ThreadPoolExecutor(CROWD) as pool:
         crowd = [pool.submit(node.send, requests(client)) for client in range(CROWD)]
         while not others or wait(crowd, timeout=0.05).not_done:
-            asked = time.monotonic()
-            others.append((node.send(Request("GET", "kv/other/key"))[0], time.monotonic() - asked))
+            others.append(node.ask_as_another_client())
     if node.process.poll() is not None:
         sys.exit(f"{name}: the node has ended")
     statuses, peak = Counter(sent.result()[0] for sent in crowd), node.peak_bytes()
