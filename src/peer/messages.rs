@@ -63,7 +63,8 @@ pub use mint::{ExtendedMint, Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{
-    Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport, lacks_unnoticed,
+    DeletedUnder, Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
+    lacks_unnoticed,
 };
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use unbundled::BundleForm;

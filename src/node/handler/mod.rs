@@ -262,7 +262,7 @@ impl Node {
             {
                 Err(Refusal::OtherIncarnation)
             }
-            Request::PurgeNumbers => self.restoration.answer_purge_numbers(),
+            Request::PurgeNumbers => self.restoration.answer_purge_numbers().await,
             Request::Survey(caller) => self.first_state.answer_survey(caller),
             Request::State => epochs.answer_state(None),
             Request::StateAfter(known) => epochs.answer_state(Some(known)),

@@ -136,13 +136,18 @@ impl Repair {
                 if self.replica.vnodes.purge_number(vnode) != number {
                     return Err(Refusal::StalePurge(self.replica.vnodes.purge_number(vnode)));
                 }
+                if !self.runtime.instruments.has(PlantedBug::DeletionNotNoted)
+                    && !self.replica.vnodes.note_deletion(vnode, number).await.map_err(failed)?
+                {
+                    return Err(Refusal::Later);
+                }
                 self.raise_floor_above(vnode, &keys).await?;
                 self.delete_husks(at, vnode, &keys).await
             }
             PurgeOrder::Promise(number) => {
                 let promised =
-                    self.replica.vnodes.promise_purge(vnode, number).await.map_err(failed)?;
-                let promised = match promised {
+                    self.replica.vnodes.promise_purge(vnode, number, self.layout.level());
+                let promised = match promised.await.map_err(failed)? {
                     true => Ok(()),
                     false => Err(self.replica.vnodes.promised_purge(vnode)),
                 };

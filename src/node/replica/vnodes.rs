@@ -3,15 +3,19 @@
 //! - the floor: that actor's highest counter in any purged record;
 //! - its purge number, which fences off records that were read before a purge, and the highest number that it has
 //!   promised;
+//! - the purge number under which it has last deleted keys;
 //! - whether it may lack acknowledged data.
 //!
 //! An actor is persisted and fsynced before its first dot. It is valid only in the *era* in which it was created: an
 //! unclean stop begins a new era, which retires all actors at once.
 
+mod purges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -22,12 +26,16 @@ use crate::replica::refilled::Refilled;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::seams::Randomness;
+use starling_peer::messages::DeletedUnder;
 use starling_storage::schema::{MetaKey, parse_vnode_key, vnode_key};
 use starling_storage::{Batch, CommitError, Space, Syncing, frame};
 use starling_types::{ActorId, BootNumber, PurgeNumber, VnodeId};
 
 /// The format of [`Meta`]. Format 1 had no purge numbers.
 const VNODE_FORMAT: u8 = 2;
+
+/// The format of a [`Meta`] that tracks deletions. These follow the other fields.
+const FORMAT_WITH_DELETIONS: u8 = 3;
 
 /// The persistent metadata of a vnode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,15 +51,31 @@ struct Meta {
     purge: PurgeNumber,
     /// The highest purge number to which this node has promised to advance.
     promised: PurgeNumber,
+    /// Tracked from the first promise at feature level 4. `None` means that keys may have been deleted under `purge`.
+    #[serde(skip)]
+    deleted: Option<DeletedUnder>,
 }
 
 impl Meta {
     fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
-        if value.first() != Some(&1) {
-            return frame::decode(value, VNODE_FORMAT);
+        match value.first() {
+            Some(1) => {
+                let (actor, floor, is_incomplete) = frame::decode(value, 1)?;
+                Ok(Self { actor, floor, is_incomplete, ..Self::default() })
+            }
+            Some(&FORMAT_WITH_DELETIONS) => {
+                let (meta, deleted) = frame::decode(value, FORMAT_WITH_DELETIONS)?;
+                Ok(Self { deleted: Some(deleted), ..meta })
+            }
+            _ => frame::decode(value, VNODE_FORMAT),
         }
-        let (actor, floor, is_incomplete) = frame::decode(value, 1)?;
-        Ok(Self { actor, floor, is_incomplete, ..Self::default() })
+    }
+
+    fn encode(&self) -> Bytes {
+        match self.deleted {
+            Some(deleted) => frame::encode(FORMAT_WITH_DELETIONS, &(self, deleted)),
+            None => frame::encode(VNODE_FORMAT, self),
+        }
     }
 }
 
@@ -332,41 +356,6 @@ impl Vnodes {
         self.findings.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The purge number under which this vnode's records are read.
-    pub fn purge_number(&self, vnode: VnodeId) -> PurgeNumber {
-        self.meta(vnode).purge
-    }
-
-    /// The vnode's purge number when this process started. Hints sent before the restart carried at most this number.
-    pub fn purge_before(&self, vnode: VnodeId) -> PurgeNumber {
-        self.purges_before.get(&vnode).copied().unwrap_or_default()
-    }
-
-    /// The highest purge number that was promised for this vnode.
-    pub fn promised_purge(&self, vnode: VnodeId) -> PurgeNumber {
-        let meta = self.meta(vnode);
-        meta.promised.max(meta.purge)
-    }
-
-    /// Copies an old replica's current and promised purge numbers to a vnode that is being received. Fsyncs if they
-    /// change.
-    pub async fn take_purge(
-        &self,
-        vnode: VnodeId,
-        number: PurgeNumber,
-        promised: PurgeNumber,
-    ) -> Result<(), CommitError> {
-        if number <= self.purge_number(vnode) && promised <= self.promised_purge(vnode) {
-            return Ok(());
-        }
-        let changing = self.changing.lock().await;
-        let take = |meta: &mut Meta| {
-            meta.purge = meta.purge.max(number);
-            meta.promised = meta.promised.max(promised).max(number);
-        };
-        self.change(&changing, vnode, take).await
-    }
-
     /// The vnodes that have metadata.
     pub fn known(&self) -> BTreeSet<VnodeId> {
         self.with(|metas| metas.keys().copied().collect())
@@ -376,51 +365,6 @@ impl Vnodes {
     pub fn forget(&self, vnode: VnodeId) {
         self.with(|metas| metas.remove(&vnode));
         self.refilled.lock().remove(&vnode);
-    }
-
-    /// How a record that was read under this purge number compares with the vnode.
-    pub fn purge_standing(&self, vnode: VnodeId, number: PurgeNumber) -> PurgeStanding {
-        let Meta { purge, promised, .. } = self.meta(vnode);
-        if number == purge {
-            PurgeStanding::Current
-        } else if number < purge {
-            PurgeStanding::Stale
-        } else if number <= promised {
-            PurgeStanding::Ahead
-        } else {
-            PurgeStanding::Unpromised
-        }
-    }
-
-    /// Promises to advance to a purge number, fsynced. Returns false if that or a higher one was promised before.
-    pub async fn promise_purge(
-        &self,
-        vnode: VnodeId,
-        number: PurgeNumber,
-    ) -> Result<bool, CommitError> {
-        let changing = self.changing.lock().await;
-        if number <= self.promised_purge(vnode) {
-            return Ok(false);
-        }
-        self.change(&changing, vnode, |meta| meta.promised = number).await?;
-        Ok(true)
-    }
-
-    /// Advances to a purge number, fsynced. Does nothing if the vnode has reached it already.
-    pub async fn enter_purge(
-        &self,
-        vnode: VnodeId,
-        number: PurgeNumber,
-    ) -> Result<(), CommitError> {
-        if number <= self.purge_number(vnode) {
-            return Ok(());
-        }
-        let changing = self.changing.lock().await;
-        let enter = |meta: &mut Meta| {
-            meta.purge = meta.purge.max(number);
-            meta.promised = meta.promised.max(number);
-        };
-        self.change(&changing, vnode, enter).await
     }
 
     /// Raises the floors of actors to these counters, fsynced. Memory is updated first, because a floor in memory may
@@ -475,7 +419,7 @@ impl Vnodes {
         metas: &[(VnodeId, Meta)],
     ) -> Result<(), CommitError> {
         for (vnode, meta) in metas {
-            batch.put(Space::Vnodes, vnode_key(*vnode), frame::encode(VNODE_FORMAT, meta));
+            batch.put(Space::Vnodes, vnode_key(*vnode), meta.encode());
         }
         self.disk.commit(batch, Syncing::Always).await
     }

@@ -305,6 +305,10 @@ pub enum PlantedBug {
     ReturnedHintsKept,
     /// The repair of an incomplete vnode takes an outdated record for the present one.
     OnlyKeysCompared,
+    /// A replica does not note that a purge has deleted keys, so a restored disk keeps them.
+    DeletionNotNoted,
+    /// A running purge deletes keys after a restored node was told that it had deleted none.
+    DeletedAfterAnswer,
 }
 
 impl PlantedBug {

@@ -215,7 +215,13 @@ async fn fence_halfway(world: &World, key: &KeyPath) -> VnodeId {
     let (vnode, number) = (world.state(1).vnode_of(key), PurgeNumber::new(1));
     for i in 1..=3 {
         let node = &world.member(i).node;
-        assert!(node.replica.vnodes.promise_purge(vnode, number).await.expect("kept"));
+        assert!(
+            node.replica
+                .vnodes
+                .promise_purge(vnode, number, node.layout.level())
+                .await
+                .expect("kept")
+        );
     }
     let node = &world.member(1).node;
     node.replica.vnodes.enter_purge(vnode, number).await.expect("kept");

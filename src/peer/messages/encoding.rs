@@ -229,7 +229,8 @@ impl Versioned for Reply {
                 | Answer::Delta(_)
                 | Answer::Candidates(_)
                 | Answer::Offers(..)
-                | Answer::UsedNames(..),
+                | Answer::UsedNames(..)
+                | Answer::PurgesAndDeletions(..),
             ) => 15,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,

@@ -146,6 +146,15 @@ pub struct PurgeNumbers {
     pub vnodes: Vec<(VnodeId, PurgeNumber, PurgeNumber)>,
 }
 
+/// The greatest purge number under which a replica has deleted keys. A purge that has only begun does not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedUnder {
+    /// The replica has deleted keys under this number, unless it is 0.
+    pub surely: PurgeNumber,
+    /// It has deleted none under a greater number.
+    pub at_most: PurgeNumber,
+}
+
 /// The response to a node that is looking for peers to form a cluster with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Newcomer {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! found    a peer remembers a later state of this disk; the node restarts with a higher boot number and new actors
-//!   ▼      an up-to-date majority reports the newest cluster state, and how far each vnode was purged
+//!   ▼      an up-to-date majority reports the newest cluster state, and under which purge numbers keys were deleted
 //! sorted   vnodes that missed a purge are emptied, all are marked incomplete; the node serves, but does not vote
 //!   ▼      the others decide the next epoch
 //! done     the incomplete vnodes are filled as usual
@@ -24,14 +24,13 @@ use crate::layout::{Layout, Peer};
 use crate::parts::CoreParts;
 use crate::peers::Learn;
 use crate::peers::calls::Outgoing;
-use crate::replica::hints::Hint;
 use crate::replica::{Disposal, former_of_this};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::opened::Behind;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use crate::transfer::roles::RolesError;
-use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
+use starling_peer::messages::{Answer, DeletedUnder, PurgeNumbers, Refusal, Reply, Request};
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, KeyRange, ReadError, Space, Store, Syncing};
@@ -46,30 +45,58 @@ const ASK_AGAIN: Duration = Duration::from_millis(250);
 /// The purge numbers reported by the peers that have the same cluster state as this node.
 struct ReportedPurges<'a> {
     layout: &'a Layout,
-    by_node: BTreeMap<NodeId, PurgeNumbers>,
+    by_node: BTreeMap<NodeId, (PurgeNumbers, BTreeMap<VnodeId, DeletedUnder>)>,
+}
+
+/// One replica's report about a vnode.
+#[derive(Clone, Copy)]
+struct Purges {
+    current: PurgeNumber,
+    promised: PurgeNumber,
+    deleted: DeletedUnder,
+}
+
+/// Whether keys of a vnode were purged after the copy was made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MissedPurge {
+    No,
+    /// A purge has begun, and some replica doesn't know whether it has deleted keys.
+    Maybe,
+    /// Before that purge deleted keys, this node confirmed that it had delivered its hints.
+    Yes,
 }
 
 impl ReportedPurges<'_> {
-    /// The current and promised purge numbers of each of the vnode's other replicas; `None` for a replica that has not
-    /// responded.
-    fn of(&self, vnode: VnodeId) -> Vec<Option<(PurgeNumber, PurgeNumber)>> {
-        let numbers = |peer: &Arc<Peer>| {
-            let vnodes = &self.by_node.get(&peer.id)?.vnodes;
+    /// The report of each of the vnode's other replicas; `None` for a replica that has not responded.
+    fn of(&self, vnode: VnodeId) -> Vec<Option<Purges>> {
+        let report = |peer: &Arc<Peer>| {
+            let (PurgeNumbers { vnodes, .. }, deletions) = self.by_node.get(&peer.id)?;
             let found = vnodes.binary_search_by_key(&vnode, |(vnode, ..)| *vnode);
-            Some(found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2)))
+            let (current, promised) =
+                found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2));
+            let untracked = DeletedUnder { surely: PurgeNumber::default(), at_most: current };
+            let deleted = deletions.get(&vnode).copied().unwrap_or(untracked);
+            Some(Purges { current, promised, deleted })
         };
         let holders = self.layout.present_holders(vnode);
-        holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(numbers).collect()
+        holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(report).collect()
     }
 
-    /// Whether this node has missed a purge of `vnode`: all other replicas have a higher purge number than `own`.
-    /// `None` if the result depends on a replica that has not responded.
-    fn is_overtaken(&self, vnode: VnodeId, own: PurgeNumber) -> Option<bool> {
+    /// Compares the reports with this node's `own` purge number. `None` if the result depends on a replica that has not
+    /// responded.
+    fn missed_purge(&self, vnode: VnodeId, own: PurgeNumber) -> Option<MissedPurge> {
         let others = self.of(vnode);
-        if others.is_empty() || others.iter().flatten().any(|(purge, _)| *purge <= own) {
-            return Some(false);
+        if others.iter().flatten().any(|it| it.current <= own) {
+            return Some(MissedPurge::No);
         }
-        others.iter().all(Option::is_some).then_some(true)
+        let others: Vec<Purges> = others.into_iter().collect::<Option<_>>()?;
+        Some(if others.iter().any(|it| it.deleted.surely > own) {
+            MissedPurge::Yes
+        } else if others.iter().any(|it| it.deleted.at_most > own) {
+            MissedPurge::Maybe
+        } else {
+            MissedPurge::No
+        })
     }
 }
 
@@ -118,14 +145,23 @@ impl Restoration {
     }
 
     /// Reports this node's purge numbers to a peer that is behind.
-    pub fn answer_purge_numbers(&self) -> Reply {
+    pub async fn answer_purge_numbers(&self) -> Reply {
         self.greetings.refuse_if_ended()?;
         let stamp = self.parts.layout.get().ok_or(Refusal::NotServing)?.stamp;
         let vnodes = &self.parts.replica.vnodes;
+        // The peer keeps its records if no key was deleted, so a running purge must not delete one after this answer.
+        if !self.parts.runtime.instruments.has(PlantedBug::DeletedAfterAnswer) {
+            vnodes.end_begun_purges().await.map_err(|_| Refusal::StoreFailed)?;
+        }
         let numbers = |vnode| (vnode, vnodes.purge_number(vnode), vnodes.promised_purge(vnode));
-        let vnodes = vnodes.known().into_iter().map(numbers).collect();
+        let (vnodes, deletions) =
+            (vnodes.known().into_iter().map(numbers).collect(), vnodes.deletions());
         let is_behind = self.greetings.past.behind().is_some();
-        Ok(Answer::PurgeNumbers(Box::new(PurgeNumbers { stamp, is_behind, vnodes })))
+        let purges = Box::new(PurgeNumbers { stamp, is_behind, vnodes });
+        Ok(match deletions.is_empty() {
+            true => Answer::PurgeNumbers(purges),
+            false => Answer::PurgesAndDeletions(purges, deletions),
+        })
     }
 
     /// Drops this node's unsafe data (see `sort`) if an up-to-date majority responds. Returns false if the caller must
@@ -134,7 +170,7 @@ impl Restoration {
         let layout = self.parts.layout.get().expect("the layout is set before greetings begin");
         let purges = self.ask_all(&layout).await;
         let is_sound = |peer: &&Arc<Peer>| {
-            purges.by_node.get(&peer.id).is_some_and(|purges| !purges.is_behind)
+            purges.by_node.get(&peer.id).is_some_and(|(purges, _)| !purges.is_behind)
         };
         let has_majority =
             voting_peers(&layout).filter(is_sound).count() > layout.state.voters().count() / 2;
@@ -173,9 +209,13 @@ impl Restoration {
         }
         let mut by_node = BTreeMap::new();
         for (peer, answer) in join_all(asked).await {
-            let Ok(Answer::PurgeNumbers(purges)) = answer else { continue };
+            let (purges, deletions) = match answer {
+                Ok(Answer::PurgeNumbers(purges)) => (purges, BTreeMap::new()),
+                Ok(Answer::PurgesAndDeletions(purges, it)) => (purges, BTreeMap::from_iter(it)),
+                _ => continue,
+            };
             match layout.stamp.standing_of(&purges.stamp) {
-                Standing::Same => drop(by_node.insert(peer.id.clone(), *purges)),
+                Standing::Same => drop(by_node.insert(peer.id.clone(), (*purges, deletions))),
                 Standing::Ahead => {
                     Arc::clone(&self.epochs)
                         .learn_from(peer.address(), Instant::now() + ASK_TIMEOUT)
@@ -195,22 +235,26 @@ impl Restoration {
         let held: BTreeSet<VnodeId> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
         let hints = hinted_vnodes(&*disk.store).await?;
-        let mut overtaken = BTreeSet::new();
+        let (mut overtaken, mut unproven) = (BTreeSet::new(), BTreeSet::new());
         for vnode in held.iter().chain(hints.iter().map(|(_, vnode)| vnode)) {
-            let Some(is_overtaken) = purges.is_overtaken(*vnode, vnodes.purge_number(*vnode))
-            else {
+            let Some(missed) = purges.missed_purge(*vnode, vnodes.purge_number(*vnode)) else {
                 return Ok(false);
             };
-            if is_overtaken && !runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
+            if missed != MissedPurge::No && !runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
                 overtaken.insert(*vnode);
+                unproven.extend((missed == MissedPurge::Maybe).then_some(*vnode));
             }
         }
         if self.parts.layout.level() >= LARGE_NODES_SINCE {
             disk.directory().note_restored().await?;
         }
-        let outdated = hints.iter().filter(|(_, vnode)| overtaken.contains(vnode));
-        let outdated = outdated.map(|(target, vnode)| hints_for_vnode(target.as_ref(), *vnode));
-        let mut batch = self.dropping_hints(outdated.collect()).await?;
+        if hints.iter().any(|(_, vnode)| unproven.contains(vnode)) {
+            self.report_lost_hints().await?;
+        }
+        let mut batch = Batch::default();
+        for (target, vnode) in hints.iter().filter(|(_, vnode)| overtaken.contains(vnode)) {
+            batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
+        }
         // The new replicas have already received the current data, so they don't need this node's former vnodes.
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
@@ -228,8 +272,7 @@ impl Restoration {
         for vnode in &held {
             // The older directory has forgotten which purges this node agreed to. Those purges would then look as if
             // they ran without its consent, and raise a false alarm. So adopt the peers' highest promised purge number.
-            let promised =
-                purges.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
+            let promised = purges.of(*vnode).into_iter().flatten().map(|it| it.promised).max();
             vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;
         }
         runtime.due.refill_now();
@@ -240,27 +283,14 @@ impl Restoration {
         Ok(true)
     }
 
-    /// Returns the batch that drops the hints in these ranges. Raises an alarm if any of them has counted towards a
-    /// consistency level: a purge that was only begun does not prove their delivery.
-    async fn dropping_hints(&self, ranges: Vec<KeyRange>) -> Result<Batch, RolesError> {
-        let CoreParts { layout, disk, .. } = &self.parts;
-        let (mut batch, mut counted) = (Batch::default(), 0);
-        for range in ranges {
-            batch.delete_prefix(Space::Hints, range.start.clone());
-            let mut cursor = disk.store.cursor(Space::Hints, range);
-            while let Some((_, hint)) = cursor.next_entry().await? {
-                counted += usize::from(Hint::decode(&hint).is_ok_and(|hint| hint.is_counted));
-            }
-        }
-        if counted > 0 {
-            tracing::error!(
-                hints = counted,
-                "hints of this older copy are dropped, because they could bring deleted keys back. Their writes are lost unless they were delivered after the copy was made"
-            );
-            self.parts.runtime.metrics.alarm("lost-hints");
-            disk.keep_alarms(layout.level()).await?;
-        }
-        Ok(batch)
+    /// Raises the alarm for hints that are dropped without a proof of their delivery. Each stands for a write that some
+    /// replica lacked, and the emptied vnode may have had its only record.
+    async fn report_lost_hints(&self) -> Result<(), RolesError> {
+        tracing::error!(
+            "this older copy has writes that some replicas lacked. They are dropped, because they could bring deleted keys back. They are lost unless another node has them"
+        );
+        self.parts.runtime.metrics.alarm("lost-hints");
+        Ok(self.parts.disk.keep_alarms(self.parts.layout.level()).await?)
     }
 }
 

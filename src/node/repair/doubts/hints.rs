@@ -59,8 +59,12 @@ impl Doubts {
     ) -> Result<BTreeSet<Bucket>, DirectoryError> {
         let range = KeyRange { start: doubt.first.clone(), ..KeyRange::only(doubt.last.clone()) };
         let mut cursor = self.disk.store.cursor(Space::Hints, range);
-        let mut unknown = BTreeSet::new();
+        let restored_at = self.disk.directory().restored_at().await?;
+        let (work, mut checked, mut unknown) =
+            ("looking for delivered hints that are back", 0, BTreeSet::new());
         while let Some(hints) = cursor.next_page(PAGE).await? {
+            self.runtime.set_start_progress(work, &format!("{work}: {checked} checked so far"));
+            checked += hints.len();
             let mut batch = Batch::default();
             for (key, value) in hints {
                 // A hint without a record only sends this node's present record. A damaged hint is never delivered.
@@ -69,7 +73,7 @@ impl Doubts {
                 else {
                     continue;
                 };
-                match self.standing_of(layout, (vnode, &path.bucket), origin).await? {
+                match self.standing_of(layout, (vnode, &path.bucket), origin, restored_at).await? {
                     HintStanding::Harmless => {}
                     HintStanding::Returned => batch.delete(Space::Hints, key),
                     HintStanding::Unknown => drop(unknown.insert(path.bucket)),
@@ -90,6 +94,7 @@ impl Doubts {
         layout: &Layout,
         (vnode, bucket): (VnodeId, &Bucket),
         origin: Option<HintOrigin>,
+        restored_at: u64,
     ) -> Result<HintStanding, DirectoryError> {
         let Some(origin) = origin else { return Ok(HintStanding::Unknown) };
         if self.runtime.instruments.has(PlantedBug::ReturnedHintsKept) {
@@ -104,7 +109,7 @@ impl Doubts {
         let is_dropped =
             last_drop.is_some_and(|it| origin.drop < it && it <= self.replica.last_drop());
         let hintless_at = self.disk.directory().hintless_at(vnode.partition).await?;
-        let may_have_missed_purges = origin.sequence < self.disk.directory().restored_at().await?;
+        let may_have_missed_purges = origin.sequence < restored_at;
         // The cluster remembers only the buckets of its last drops.
         let may_be_forgotten = last_drop.is_none() && drops.since(origin.drop).is_none();
         Ok(if is_dropped || origin.sequence < hintless_at {

@@ -227,6 +227,19 @@ async fn dropped_records_that_can_not_be_checked_raise_an_alarm() {
     assert!(node.runtime.metrics.alarms("lost-deletions") > 0 && !node.has_settled_doubts());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_start_fails_instead_of_rebuilding_digests_of_records_that_it_can_not_check() {
+    let mut world = large(with_partitions(16), None).await;
+    world.crash(1);
+    let disk = world.take_disk(1);
+    let (key, _) = disk.entries(Space::Records).remove(0);
+    disk.make_unreadable(Some((Space::Records, starling_storage::KeyRange::only(key))));
+    world.put_disk(1, disk);
+    world.doubts.insert(1, vec![all_of(Space::Records), all_of(Space::Deletes)]);
+    assert!(world.try_start(&[1]).await[0].is_err());
+    assert!(!world.serves(1));
+}
+
 /// Leaves node 4 with a hint for node 3, which is down. Returns a batch that brings the hint back.
 async fn hinted(world: &mut World, key: &KeyPath, value: &'static str) -> Batch {
     world.crash(3);
@@ -314,7 +327,7 @@ async fn a_hint_that_is_back_on_a_disk_that_has_missed_a_purge_raises_an_alarm()
     world.put_disk(4, copy);
     world.start(&[4]).await;
     assert_eq!(world.count(4, Space::Hints), 0);
-    assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-hints"]);
+    assert!(alarms(&world).await.is_empty(), "the purge proves that the hint was delivered");
     damage_hints(&mut world, back).await;
     assert_eq!(alarms(&world).await, ["lost-deletions", "lost-hints"]);
 }
