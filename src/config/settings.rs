@@ -191,7 +191,7 @@ pub struct HintSettings {
 pub struct RepairSettings {
     /// `repair.interval`: how often a node compares its replicas with each peer that shares them. Default 60 s.
     pub interval: Duration,
-    /// `repair.max_bytes_per_second`: the rate limit of the comparisons that a node begins; 0: no limit. Default 64 MiB.
+    /// `repair.max_bytes_per_second`: the rate limit of anti-entropy; 0: no limit. Default 64 MiB.
     pub max_bytes_per_second: u64,
     /// `repair.scrub_interval`: every record is checked against its checksum and its hash tree within this time.
     /// Default 7 days.

@@ -12,7 +12,7 @@ use crate::buckets::REMOVAL_TASK;
 use crate::exact::COPY_TASK;
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
-use crate::repair::{COMPARING_TASK, REPAIRING};
+use crate::repair::REPAIR_TASK;
 use crate::replica::trees::TREE_TASK;
 use crate::transfer::REFILL_TASK;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
@@ -159,14 +159,10 @@ impl Look<'_> {
 
     /// The work of each node that takes the longer the more data there is, with its progress.
     fn long_work(&self) -> Vec<(NodeId, String)> {
-        self.progress_of(|task| {
+        let is_long = |task: &&Task| {
             [TREE_TASK, REMOVAL_TASK, REFILL_TASK, COPY_TASK].contains(&&*task.name)
-        })
-    }
-
-    /// The progress of the chosen tasks, where they have run for long.
-    fn progress_of(&self, is_chosen: fn(&Task) -> bool) -> Vec<(NodeId, String)> {
-        let is_long = |task: &&Task| is_chosen(task) && runs_long(task);
+                && runs_long(task)
+        };
         let of_node = self.statuses().flat_map(|(id, status)| {
             status
                 .tasks
@@ -176,6 +172,22 @@ impl Look<'_> {
         });
         // Older releases report other details than a progress.
         of_node.filter(|(_, detail)| detail.contains(" %")).collect()
+    }
+
+    /// The long repairs and their progress, beginning with those that have their turn.
+    fn repairs(&self) -> Vec<(NodeId, String)> {
+        let (mut running, mut waiting) = (Vec::new(), Vec::new());
+        for (id, status) in self.statuses() {
+            let is_long = |it: &&Task| it.name == REPAIR_TASK && it.since >= LONG_WORK_SECONDS;
+            for task in status.tasks.iter().filter(is_long) {
+                let detail = task.detail.clone().unwrap_or_default();
+                match runs_long(task) {
+                    true => running.push((id.clone(), detail)),
+                    false => waiting.push((id.clone(), format!("waiting for {detail}"))),
+                }
+            }
+        }
+        [running, waiting].concat()
     }
 
     /// Nodes that are receiving missing copies: they have lost data, or replace a node that is gone.
@@ -363,7 +375,7 @@ impl Overview {
             suspects: suspects.map(|peer| peer.id.clone()).collect(),
             catching_up: look.catching_up(),
             long_work: look.long_work(),
-            repairs: look.progress_of(is_repairing),
+            repairs: look.repairs(),
             open: look.those(|status| status.is_open),
             at_odds: look.at_odds(),
             certificates: look.certificates(self.runtime.clock.wall_ms()),
@@ -433,7 +445,7 @@ impl Overview {
     /// Pairs of nodes whose comparison is overdue.
     fn uncompared(&self, look: &Look<'_>) -> Vec<(NodeId, NodeId)> {
         let long = LONG_UNCOMPARED.max(3 * self.runtime.settings.repair.interval);
-        let is_busy = |it: &Task| (it.name == TREE_TASK || is_repairing(it)) && runs_long(it);
+        let is_busy = |it: &Task| it.name == TREE_TASK && runs_long(it) || it.name == REPAIR_TASK;
         let busy = look.those(|status| status.tasks.iter().any(is_busy));
         let is_long_up = |id: &NodeId| {
             let peer = look.layout.peer(id).filter(|_| !look.is_down(id));
@@ -451,10 +463,6 @@ impl Overview {
         }
         found
     }
-}
-
-fn is_repairing(task: &Task) -> bool {
-    task.name == COMPARING_TASK && task.detail.as_ref().is_some_and(|it| it.starts_with(REPAIRING))
 }
 
 fn runs_long(task: &Task) -> bool {

@@ -10,6 +10,7 @@ use crate::layout::Place;
 use crate::repair::Repair;
 use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, path_bytes};
 use crate::repair::parcel::Leaf;
+use crate::repair::turns;
 use crate::replica::merge::{Merged, Records};
 use crate::replica::reading::warm;
 use crate::replica::tree_entry::leaf_of;
@@ -30,6 +31,23 @@ const BYTES_BESIDE_A_PATH: usize = 40;
 impl Repair {
     /// Handles a peer's anti-entropy request.
     pub async fn answer_exchange(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        request: Request,
+        from: &NodeId,
+        deadline: Instant,
+    ) -> Reply {
+        if let Request::Push { vnode, records } = request {
+            return self.replica.answer_push(at, vnode, records, from, deadline).await;
+        }
+        let comparison = turns::Comparison::BegunBy(from.clone());
+        let asked_bytes = self.turns.admit(&comparison, &request)?;
+        let answer = self.answer_in_turn(at, request, from, deadline).await?;
+        self.turns.count(&comparison, asked_bytes, &answer);
+        Ok(answer)
+    }
+
+    async fn answer_in_turn(
         self: &Arc<Self>,
         at: &StateStamp,
         request: Request,
@@ -67,9 +85,6 @@ impl Repair {
             }
             Request::KeysOfParts(lists, paths) => self.answer_keys(lists, &paths).await,
             Request::Deliver(parts) => self.answer_deliver(at, parts, from, deadline).await,
-            Request::Push { vnode, records } => {
-                self.replica.answer_push(at, vnode, records, from, deadline).await
-            }
             _ => Err(Refusal::Malformed),
         }
     }

@@ -14,7 +14,7 @@
 //! Records are merged, each under its key's lock. Husks are not in the trees. A node that receives a record for a
 //! husk's key responds with the husk.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -28,22 +28,15 @@ use crate::layout::{Layout, Peer};
 use crate::peers::calls::PeerFailure;
 use crate::repair::Repair;
 use crate::repair::parcel::Parcel;
+use crate::repair::progress::Progress;
+use crate::repair::turns::{Comparison, TURN};
 use crate::runtime::Phase;
 use crate::runtime::pace::Pace;
-use crate::runtime::runner::{Estimate, Recurring, Report, RoundOutcome};
+use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use starling_peer::messages::{Answer, Refusal, Request};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::merkle::{LeafIndex, packed};
 use starling_types::{KeyPath, NodeId, VnodeId};
-
-/// The name of the task.
-pub const COMPARING_TASK: &str = "anti-entropy";
-
-/// The task's report begins with these words once a comparison has exchanged [`MUCH`].
-pub const REPAIRING: &str = "exchanging records";
-
-/// Writes in flight make replicas differ in far fewer records, and in far fewer bytes.
-const MUCH: Moved = Moved { records: 2_000, bytes: 64 << 20 };
 
 /// How long one message may take.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,10 +46,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a comparison is postponed while hint delivery or another comparison is under way.
 const LATER: Duration = Duration::from_secs(1);
-
-/// After this time, a comparison yields to due comparisons with other peers. Otherwise a comparison that refills a node
-/// after a data loss would block the others for hours.
-const TURN: Duration = Duration::from_secs(60);
 
 /// How many parcels (sets of vnodes that share messages) are exchanged at once, and how many vnodes each holds at most.
 /// While clients are served, vnodes are exchanged one at a time instead.
@@ -82,25 +71,36 @@ const UNKNOWN_ROOT: u64 = u64::MAX;
 pub(super) type Failure = PeerFailure;
 
 /// Compares this node's replicas with each peer's, on schedule.
-pub(super) struct Comparing(pub(super) Arc<Repair>);
+pub(super) struct Comparing {
+    repair: Arc<Repair>,
+    /// The long repairs that go on with the next comparison.
+    paused: BTreeMap<NodeId, Progress>,
+}
+
+impl Comparing {
+    pub(super) fn new(repair: &Arc<Repair>) -> Self {
+        Self { repair: Arc::clone(repair), paused: BTreeMap::new() }
+    }
+}
 
 impl Recurring for Comparing {
-    const NAME: &'static str = COMPARING_TASK;
+    const NAME: &'static str = "anti-entropy";
     const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
-        let next = self.0.next_comparison();
+        let next = self.repair.next_comparison();
         tokio::select! {
             biased;
-            () = self.0.runtime.due.comparing.notified() => {}
+            () = self.repair.runtime.due.comparing.notified() => {}
             () = tokio::time::sleep_until(next) => {}
         }
         // Wait until the node serves. Otherwise this task would spin without doing anything.
-        self.0.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
+        self.repair.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
     }
 
     async fn round(&mut self, report: &Report) -> RoundOutcome {
-        self.0.compare_with_all(report).await.map_or(RoundOutcome::Done, RoundOutcome::Failed)
+        let failure = self.repair.compare_with_all(&mut self.paused, report).await;
+        failure.map_or(RoundOutcome::Done, RoundOutcome::Failed)
     }
 }
 
@@ -114,9 +114,14 @@ impl Repair {
     }
 
     /// Runs all due comparisons. Returns the last error, if any.
-    async fn compare_with_all(self: &Arc<Self>, report: &Report) -> Option<String> {
+    async fn compare_with_all(
+        self: &Arc<Self>,
+        paused: &mut BTreeMap<NodeId, Progress>,
+        report: &Report,
+    ) -> Option<String> {
         let mut failure = None;
         let layout = self.layout.get().expect("only a serving node compares");
+        paused.retain(|id, _| layout.peer(id).is_some_and(|peer| peer.is_up()));
         if let Err(error) = self.replica.read_doubted_trees().await {
             tracing::error!(%error, "a hash tree could not be rebuilt");
         }
@@ -135,8 +140,13 @@ impl Repair {
             }
             self.proofs.set_comparing(Some(peer.id.clone()));
             report.at(format!("with {}", peer.id));
-            let compared = self.compare_with(peer, report).await;
+            let progress = paused.remove(&peer.id).unwrap_or_else(|| Progress::new(self, &peer.id));
+            let progress = Mutex::new(progress);
+            let compared = self.compare_with(peer, |it| progress.lock().advance(it, report)).await;
             self.proofs.set_comparing(None);
+            if compared == Err(PeerFailure::Refused(Refusal::Later)) {
+                paused.extend(progress.into_inner().paused().map(|it| (peer.id.clone(), it)));
+            }
             if let Err(why) = compared {
                 tracing::debug!(peer = %peer.id, %why, "comparing hash trees failed");
                 let is_later = why == PeerFailure::Refused(Refusal::Later);
@@ -158,11 +168,12 @@ impl Repair {
         self.replica.hints.has_for(node) && self.proofs.was_requested_within(node, interval)
     }
 
-    /// Compares all shared vnodes with a peer's, and exchanges what differs.
+    /// Compares all shared vnodes with a peer's, and exchanges what differs. Calls `progress` with the part that is done.
+    /// Fails with [`Refusal::Later`] if the rest has to wait.
     async fn compare_with(
         self: &Arc<Self>,
         peer: &Arc<Peer>,
-        report: &Report,
+        progress: impl Fn(f64) + Sync,
     ) -> Result<(), Failure> {
         let layout = self.layout.get().expect("only a serving node compares");
         let shared = layout.shared_vnodes(&peer.id);
@@ -190,13 +201,10 @@ impl Repair {
         };
         prove(equal);
         let mut failure = None;
-        let (estimate, repaired) = (Mutex::new(Estimate::default()), self.proofs.traffic(&peer.id));
         for (vnodes, before) in differ.chunks(VNODES_AT_ONCE).zip((0..).step_by(VNODES_AT_ONCE)) {
-            // In thousandths of a vnode, because one vnode may take hours.
             let progress = |leaves: usize, of: usize| {
-                let done = 1_000 * before + 1_000 * vnodes.len() * leaves / of.max(1);
-                let work = describe_work(&peer.id, self.proofs.traffic(&peer.id).since(repaired));
-                report.at(estimate.lock().describe(&work, done, 1_000 * differ.len()));
+                let of_these = (vnodes.len() * leaves) as f64 / of.max(1) as f64;
+                progress((f64::from(before) + of_these) / differ.len() as f64);
             };
             match exchange.vnodes(vnodes, progress).await {
                 Ok(done) => prove(done),
@@ -208,7 +216,7 @@ impl Repair {
                 Err(error) => failure = Some(error),
             }
             if exchange.has_yielded {
-                self.proofs.plan(&peer.id, Instant::now() + LATER);
+                failure = failure.or(Some(PeerFailure::Refused(Refusal::Later)));
                 break;
             }
             if *self.runtime.phase.borrow() != Phase::Serving {
@@ -216,19 +224,16 @@ impl Repair {
             }
         }
         self.count_moved(&peer.id, exchange.moved);
+        if self.turns.is_large(&Comparison::OwnWith(peer.id.clone())) {
+            // The next comparison tells the peer that this one has ended, so that another one gets its turn.
+            self.proofs.plan(&peer.id, Instant::now());
+        }
         failure.map_or(Ok(()), Err)
     }
 
     pub(super) fn count_moved(&self, peer: &NodeId, Moved { records, bytes }: Moved) {
         self.proofs.moved(peer, records, bytes);
         self.runtime.metrics.repaired(peer, records, bytes);
-    }
-}
-
-fn describe_work(peer: &NodeId, Moved { records, bytes }: Moved) -> String {
-    match records < MUCH.records && bytes < MUCH.bytes {
-        true => format!("with {peer}"),
-        false => format!("{REPAIRING} with {peer} ({records} so far)"),
     }
 }
 
@@ -242,7 +247,7 @@ struct Exchange<'a> {
     /// The hashes of the trees. Each parcel counts its own traffic.
     moved: Moved,
     begun: Instant,
-    /// The exchange stopped early, to let a comparison with another peer run.
+    /// The exchange stopped early, to let another comparison run.
     has_yielded: bool,
 }
 
@@ -256,9 +261,7 @@ pub(super) struct Moved {
 
 impl Moved {
     pub(super) const fn since(self, earlier: Self) -> Self {
-        // The counts of a peer begin again if it leaves the cluster meanwhile.
-        let records = self.records.saturating_sub(earlier.records);
-        Self { records, bytes: self.bytes.saturating_sub(earlier.bytes) }
+        Self { records: self.records - earlier.records, bytes: self.bytes - earlier.bytes }
     }
 }
 
@@ -276,13 +279,6 @@ impl<'a> Exchange<'a> {
         self.begun.elapsed() > TURN && others.any(|other| self.repair.proofs.is_due(&other.id))
     }
 
-    /// Each parcel may hold the largest record, and its merge with the local one.
-    fn parcels_together(&self) -> usize {
-        let settings = &self.repair.runtime.settings;
-        let affordable = settings.max_in_flight_bytes / (2 * settings.max_siblings_bytes());
-        affordable.clamp(1, PARCELS_TOGETHER)
-    }
-
     /// Asks which hashes differ.
     async fn ask(&self, request: Request) -> Result<Vec<Vec<u32>>, Failure> {
         match call(self.repair, &self.at, self.peer, request).await? {
@@ -291,8 +287,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Exchanges what differs in some vnodes. Returns the vnodes that are done. `progress` is told how many
-    /// of how many leaves are done.
+    /// Exchanges what differs in some vnodes. Returns the vnodes that are done. Calls `progress` with the leaves that
+    /// are done, and with all leaves.
     async fn vnodes(
         &mut self,
         vnodes: &[VnodeId],
@@ -310,12 +306,14 @@ impl<'a> Exchange<'a> {
             (left.iter().map(|(_, leaves)| leaves.len()).sum(), AtomicUsize::new(0));
         let advance = |more| progress(finished.fetch_add(more, Ordering::Relaxed) + more, all);
         advance(0);
-        while !left.is_empty() {
+        while !left.is_empty() && !self.has_yielded {
             // A drop may have begun meanwhile.
             left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
             let is_quiet = !self.pace.get_mut().are_clients_served();
-            let (parcels, of_vnodes) =
-                if is_quiet { (self.parcels_together(), VNODES_IN_A_PARCEL) } else { (1, 1) };
+            let (parcels, of_vnodes) = match is_quiet {
+                true => (repair.runtime.merges_together(PARCELS_TOGETHER), VNODES_IN_A_PARCEL),
+                false => (1, 1),
+            };
             let mut together = Vec::new();
             while together.len() < parcels && !left.is_empty() {
                 let parcel = left.drain(..of_vnodes.min(left.len()));
@@ -334,14 +332,12 @@ impl<'a> Exchange<'a> {
                         failure = delivered.failure.or(failure);
                     }
                     Err(error @ PeerFailure::Transport(_)) => return Err(error),
+                    Err(PeerFailure::Refused(Refusal::Later)) => self.has_yielded = true,
                     Err(error) => failure = Some(error),
                 }
             }
             self.pace.get_mut().rest(bytes).await;
-            if !left.is_empty() && self.should_yield() {
-                self.has_yielded = true;
-                break;
-            }
+            self.has_yielded |= !left.is_empty() && self.should_yield();
         }
         if let Some(why) = failure {
             tracing::debug!(peer = %self.peer.id, %why, "a vnode could not be synchronized yet");
@@ -399,14 +395,19 @@ impl<'a> Exchange<'a> {
     }
 }
 
+/// Sends a request of a comparison, if that has its turn.
 pub(super) async fn call(
     repair: &Arc<Repair>,
     at: &StateStamp,
     peer: &Arc<Peer>,
     request: Request,
 ) -> Result<Answer, Failure> {
+    let comparison = Comparison::OwnWith(peer.id.clone());
+    let asked_bytes = repair.turns.admit(&comparison, &request).map_err(PeerFailure::Refused)?;
     let deadline = Instant::now() + repair.runtime.time_for_records(CALL_TIMEOUT);
-    repair.peers.call_until_stop(at, peer, request, deadline).await
+    let answer = repair.peers.call_until_stop(at, peer, request, deadline).await?;
+    repair.turns.count(&comparison, asked_bytes, &answer);
+    Ok(answer)
 }
 
 /// Roughly how many bytes a key takes in a message.

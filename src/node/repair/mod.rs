@@ -7,12 +7,14 @@ mod exchange;
 mod indexed;
 mod narrowing;
 mod parcel;
+mod progress;
 mod proofs;
 mod purge;
 mod purge_sites;
 mod purge_steps;
 mod scrub;
 mod single_keys;
+mod turns;
 
 use std::sync::Arc;
 
@@ -28,10 +30,11 @@ use crate::runtime::Runtime;
 
 pub use self::doubts::Doubts;
 use self::exchange::Comparing;
-pub use self::exchange::{COMPARING_TASK, REPAIRING};
+pub use self::progress::REPAIR_TASK;
 use self::proofs::Proofs;
 use self::purge::Purging;
 use self::scrub::Scrubbing;
+use self::turns::Turns;
 
 pub struct Repair {
     runtime: Arc<Runtime>,
@@ -42,6 +45,7 @@ pub struct Repair {
     peers: Arc<Peers>,
     reach: Reach,
     links: Arc<Links>,
+    turns: Turns,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
@@ -52,6 +56,7 @@ impl Repair {
         Self {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
+            turns: Turns::new(runtime.settings.repair.max_bytes_per_second),
             runtime,
             layout,
             disk,
@@ -64,7 +69,7 @@ impl Repair {
 
     /// Compares, scrubs and purges until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Comparing(Arc::clone(self)));
+        self.runtime.run(Comparing::new(self));
         self.runtime.run(Scrubbing::new(self));
         self.runtime.run(Purging(Arc::clone(self)));
     }

@@ -46,8 +46,10 @@ pub struct Parcel<'a> {
     at: StateStamp,
     peer: &'a Arc<Peer>,
     pace: &'a Mutex<Pace>,
-    /// Is told how many more leaves are done.
+    /// Adds leaves to the progress of the comparison.
     advance: &'a (dyn Fn(usize) + Sync),
+    /// The leaves that are not part of that progress yet.
+    open_leaves: usize,
     pub(super) moved: Moved,
     /// The part of `moved` that is in the metrics.
     counted: Moved,
@@ -77,7 +79,19 @@ impl<'a> Parcel<'a> {
     ) -> Self {
         let (failed, refused) = (BTreeMap::new(), BTreeSet::new());
         let (moved, counted) = (Moved::default(), Moved::default());
-        Self { repair, at, peer, pace, advance, moved, counted, rested_bytes: 0, failed, refused }
+        Self {
+            repair,
+            at,
+            peer,
+            pace,
+            advance,
+            open_leaves: 0,
+            moved,
+            counted,
+            rested_bytes: 0,
+            failed,
+            refused,
+        }
     }
 
     /// Exchanges what differs in these leaves. The leaves of one vnode have to be next to one
@@ -88,12 +102,13 @@ impl<'a> Parcel<'a> {
     pub async fn exchange(mut self, leaves: Vec<Leaf>) -> Result<Delivered, Failure> {
         let vnodes: BTreeSet<VnodeId> = leaves.iter().map(|(vnode, _)| *vnode).collect();
         let mut left: Open = leaves.into_iter().map(|leaf| (leaf, KeyRange::all())).collect();
-        let (mut rounds, mut open) = (0, left.len());
+        self.open_leaves = left.len();
+        let mut rounds = 0;
         while !left.is_empty() {
             let before = self.moved;
             let (listed, paths) = self.list(&mut left).await;
             let differing = self.narrow(listed, &paths).await?;
-            let again = self.exchange_leaves(lists_of(differing), &paths).await?;
+            let again = self.exchange_leaves(lists_of(differing), &paths, left.len()).await?;
             rounds += usize::from(!again.is_empty());
             if rounds <= ROUNDS * vnodes.len() {
                 again.into_iter().rev().for_each(|leaf| left.push_front((leaf, paths.clone())));
@@ -105,11 +120,11 @@ impl<'a> Parcel<'a> {
                 again.iter().for_each(|(vnode, _)| self.fail(*vnode, why.clone()));
             }
             left.retain(|((vnode, _), _)| !self.failed.contains_key(vnode));
-            self.report(open.saturating_sub(left.len()));
-            open = open.min(left.len());
+            self.count_moved();
             if !left.is_empty() {
                 self.rest().await;
             }
+            self.report(left.len());
         }
         let is_done = |vnode: &VnodeId| !self.failed.contains_key(vnode);
         let done = vnodes.into_iter().filter(is_done).collect();
@@ -117,11 +132,16 @@ impl<'a> Parcel<'a> {
         Ok(Delivered { last_bytes, done, failure: self.failed.into_values().next() })
     }
 
-    /// Counts the traffic so far, and reports that more leaves are done.
-    fn report(&mut self, leaves: usize) {
+    fn count_moved(&mut self) {
         self.repair.count_moved(&self.peer.id, self.moved.since(self.counted));
         self.counted = self.moved;
-        (self.advance)(leaves);
+    }
+
+    /// Reports how many leaves are left. Call this after the rest, which is part of the time that the others took.
+    fn report(&mut self, left: usize) {
+        let done = self.open_leaves.saturating_sub(left);
+        self.open_leaves -= done;
+        (self.advance)(done);
     }
 
     /// Rests between two messages. A vnode may have gigabytes, so a rest after the parcel would come too late.
@@ -180,11 +200,12 @@ impl<'a> Parcel<'a> {
     }
 
     /// Exchanges the differences in the leaves of one message. Returns the leaves that still differ, starting with
-    /// those that got no space in the response.
+    /// those that got no space in the response. `later` is the number of leaves that are left for other messages.
     async fn exchange_leaves(
         &mut self,
         mut lists: Vec<(KeysOfVnode, Vec<LeafPart>)>,
         paths: &KeyRange,
+        later: usize,
     ) -> Result<VecDeque<Leaf>, Failure> {
         lists.retain(|(list, _)| !self.failed.contains_key(&list.vnode));
         if lists.is_empty() {
@@ -218,7 +239,7 @@ impl<'a> Parcel<'a> {
                 Err(refusal) => self.fail(vnode, PeerFailure::Refused(refusal)),
             }
         }
-        self.take_and_give(parts).await?;
+        self.take_and_give(parts, later + again.len()).await?;
         Ok(again)
     }
 
@@ -226,8 +247,12 @@ impl<'a> Parcel<'a> {
         self.failed.entry(vnode).or_insert(why);
     }
 
-    /// Merges the records that the peer sends, and sends those that it wants.
-    async fn take_and_give(&mut self, parts: Vec<(VnodeId, KeysAnswer)>) -> Result<(), Failure> {
+    /// Merges the records that the peer sends, and sends those that it wants. After that, `later` leaves are left.
+    async fn take_and_give(
+        &mut self,
+        parts: Vec<(VnodeId, KeysAnswer)>,
+        later: usize,
+    ) -> Result<(), Failure> {
         let (mut given, mut wanted) = (Vec::new(), BTreeSet::new());
         for (vnode, answer) in parts {
             self.moved.records += answer.records.len() as u64;
@@ -244,7 +269,8 @@ impl<'a> Parcel<'a> {
             wanted.into_iter().map(|(vnode, path)| Place::new(vnode, path)).collect();
         warm(&self.repair.replica, places.iter()).await;
         let (mut batch, mut size) = (BTreeMap::<VnodeId, Records>::new(), 0);
-        for place in places {
+        let (all, leaves) = (places.len(), self.open_leaves.saturating_sub(later));
+        for (unsent, place) in (0..all).rev().zip(places) {
             let carried = match self.repair.replica.carried(&place).await {
                 Ok(Some(carried)) => carried,
                 // Gone, or damaged here: it has to come from other replicas.
@@ -258,8 +284,9 @@ impl<'a> Parcel<'a> {
             batch.entry(place.vnode).or_default().push((place.path, carried));
             if size >= RECORD_BYTES {
                 self.give(std::mem::take(&mut batch)).await?;
-                self.report(0);
+                self.count_moved();
                 self.rest().await;
+                self.report(later + (leaves * unsent).div_ceil(all));
                 size = 0;
             }
         }

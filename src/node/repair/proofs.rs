@@ -9,7 +9,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::layout::{CurrentLayout, Layout, Peer};
-use crate::repair::exchange::Moved;
 use crate::replica::uncompared::Uncompared;
 use crate::runtime::Runtime;
 use crate::view::PairView;
@@ -133,10 +132,9 @@ impl Proofs {
         pair.bytes_moved += bytes;
     }
 
-    /// The traffic of all exchanges with a node.
-    pub(super) fn traffic(&self, node: &NodeId) -> Moved {
-        let of = |pair: &Pair| Moved { records: pair.records_repaired, bytes: pair.bytes_moved };
-        self.lock().get(node).map(of).unwrap_or_default()
+    /// The records of all exchanges with a node.
+    pub(super) fn records_repaired(&self, node: &NodeId) -> u64 {
+        self.lock().get(node).map_or(0, |pair| pair.records_repaired)
     }
 
     /// The age of the oldest proof among all vnodes that are shared with others.

@@ -263,6 +263,13 @@ impl Runtime {
         self.change_start_reason(why, |_| true);
     }
 
+    /// How many records a repair can afford to merge at once, up to `most`. Each may be the largest record, and needs
+    /// as much again for its merge with the local one.
+    pub fn merges_together(&self, most: usize) -> usize {
+        (self.settings.max_in_flight_bytes / (2 * self.settings.max_siblings_bytes()))
+            .clamp(1, most)
+    }
+
     /// Sets the reason to a text that begins with `work` and tells its progress. Only the first one is logged.
     pub fn set_start_progress(&self, work: &str, why: &str) {
         self.change_start_reason(why, |before| !before.starts_with(work));

@@ -137,7 +137,7 @@ fn rest_for_clients(rest: Duration, took: Duration, bytes: u64, least_per_second
 }
 
 /// The time to move `bytes`; `None` if the rate is 0.
-fn time_for(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
+pub fn time_for(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
     let micros = bytes.saturating_mul(1_000_000).checked_div(bytes_per_second);
     micros.map(Duration::from_micros)
 }

@@ -18,6 +18,9 @@ use crate::view::{TaskState, TaskView, span};
 /// How long work rests after one of its rounds has panicked.
 const AFTER_PANIC: Duration = Duration::from_secs(10);
 
+/// The remaining time is estimated after 1 % of the work, or after this time.
+const ENOUGH_FOR_AN_ESTIMATE: Duration = Duration::from_secs(10);
+
 /// A background task that runs repeatedly. Each run is a *round*.
 pub trait Recurring: Send + 'static {
     /// The name that operators see.
@@ -67,21 +70,29 @@ struct Status {
 pub struct Estimate {
     /// When the work first reported its progress, and how much was done then.
     first: Option<(Instant, usize)>,
+    /// The same for its latest step.
+    last: Option<(Instant, usize)>,
     total: usize,
 }
 
 impl Estimate {
     pub fn describe(&mut self, work: &str, done: usize, total: usize) -> String {
         // Work that grows was probably held up by the cause of that.
-        if std::mem::replace(&mut self.total, total) != total {
-            self.first = None;
+        if self.total != total {
+            *self = Self { total, ..Self::default() };
         }
-        let (since, before) = *self.first.get_or_insert((Instant::now(), done));
-        let pace = since.elapsed().as_secs_f64() / done.saturating_sub(before) as f64;
-        let left = Some(pace * total.saturating_sub(done) as f64).filter(|it| {
-            it.is_normal() && *it >= 1.0 && 100 * done.saturating_sub(before) >= total
-        });
-        let left = left.map_or_else(String::new, |it| format!(", about {} to go", span(it as u64)));
+        let now = (Instant::now(), done);
+        let (since, before) = *self.first.get_or_insert(now);
+        let (until, _) = *self.last.insert(self.last.filter(|it| it.1 == done).unwrap_or(now));
+        let (took, advanced) = (until - since, done.saturating_sub(before));
+        let left = took.as_secs_f64() / advanced as f64 * total.saturating_sub(done) as f64;
+        let is_known = 100 * advanced >= total || took >= ENOUGH_FOR_AN_ESTIMATE;
+        // Work that stands still for longer than it has advanced has lost its pace.
+        let is_current = until.elapsed() <= took.max(ENOUGH_FOR_AN_ESTIMATE);
+        let left = match left.is_normal() && left >= 1.0 && is_known && is_current {
+            true => format!(", about {} to go", span(left as u64)),
+            false => String::new(),
+        };
         format!("{work}: {} %{left}", (100 * done / total.max(1)).min(99))
     }
 }
@@ -136,7 +147,7 @@ impl Report {
 
 /// The reports of all work that was started.
 #[derive(Debug, Default)]
-pub struct Reports(Mutex<Vec<Report>>);
+pub struct Reports(Arc<Mutex<Vec<Report>>>);
 
 impl Reports {
     fn add(&self, name: &'static str) -> Report {
@@ -146,10 +157,10 @@ impl Reports {
     }
 
     /// Lists work that runs once, for as long as the result exists.
-    pub fn add_running(&self, name: &'static str) -> RunningReport<'_> {
+    pub fn add_running(&self, name: &'static str) -> RunningReport {
         let report = self.add(name);
         report.begin();
-        RunningReport { reports: self, report }
+        RunningReport { reports: Self(Arc::clone(&self.0)), report }
     }
 
     /// The status of each task for operators, in the order in which the tasks were started.
@@ -159,12 +170,25 @@ impl Reports {
 }
 
 /// See [`Reports::add_running`].
-pub struct RunningReport<'a> {
-    reports: &'a Reports,
+pub struct RunningReport {
+    reports: Reports,
     pub report: Report,
 }
 
-impl Drop for RunningReport<'_> {
+impl RunningReport {
+    /// Reports what the work is doing, and that it no longer waits.
+    pub fn run_at(&self, text: String) {
+        let mut status = self.report.0.lock();
+        (status.outcome, status.at) = (None, Some(text));
+    }
+
+    /// Reports what the work waits for. Its time goes on counting.
+    pub fn wait_for(&self, what: String) {
+        self.report.0.lock().outcome = Some(RoundOutcome::Waiting(what));
+    }
+}
+
+impl Drop for RunningReport {
     fn drop(&mut self) {
         self.reports.0.lock().retain(|other| !Arc::ptr_eq(&other.0, &self.report.0));
     }

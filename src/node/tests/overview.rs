@@ -268,6 +268,31 @@ async fn a_long_repair_keeps_its_speed_limit_and_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_repair_of_few_large_values_is_reported_from_its_start_to_its_end() {
+    let world = World::new(3).configure(|settings| {
+        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, 150_000);
+    });
+    let mut world = world.started().await;
+    world.stop(3).await;
+    world.settle().await;
+    let value = "v".repeat(1 << 20);
+    for key in keys(24) {
+        world.put(1, &key, &value).ok().await;
+    }
+    world.start(&[3]).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let mut said = Vec::new();
+    while world.count(3, Space::Records) < 24 {
+        said.push(sentence(&world, 1).await);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!(said.iter().all(|it| it.starts_with("Copies differ.")), "{said:#?}");
+    assert!(said.iter().any(|it| it.ends_with("to go.")), "{said:#?}");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    says(&world, 1, WELL).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn nodes_of_the_first_release_report_no_status() {
     let hold = Duration::from_secs(600);
     let world = World::new(3).configure(|settings| settings.upgrade_hold = hold);

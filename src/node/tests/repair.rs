@@ -435,6 +435,25 @@ async fn a_long_repair_does_not_keep_other_replicas_from_being_compared() {
     assert!(longest < 300.0, "compared {longest} s ago");
 }
 
+#[tokio::test(start_paused = true)]
+async fn several_peers_repair_a_node_in_turns_and_keep_its_speed_limit() {
+    const LIMIT: usize = 400_000;
+    const VALUE: usize = 50_000;
+    let world = World::new(3).configure(|settings| {
+        (settings.hints.max_bytes, settings.repair.max_bytes_per_second) = (0, LIMIT as u64);
+    });
+    let mut world = world.started().await;
+    world.stop(3).await;
+    world.settle().await;
+    write_all(&world, &keys(1_500), &"x".repeat(VALUE)).await;
+    world.start(&[3]).await;
+    let begun = tokio::time::Instant::now();
+    world.within(220, "all is repaired", |it| it.count(3, Space::Records) == 1_500).await;
+    assert!(begun.elapsed().as_secs() as usize > 1_500 * VALUE / LIMIT * 3 / 4);
+    let moved: f64 = (1..=3).map(|i| world.metric(i, "starling_repair_moved_bytes_total")).sum();
+    assert!(moved < 1.25 * (1_500 * VALUE) as f64, "{moved} bytes");
+}
+
 /// A replica's data is fetched only once, however long another replica is down.
 #[tokio::test(start_paused = true)]
 async fn a_repair_waits_for_a_replica_without_fetching_from_the_others_again() {

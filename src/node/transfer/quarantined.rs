@@ -17,7 +17,7 @@ use starling_peer::messages::{Answer, Carried, Request};
 /// How long it may take to merge a fetched record.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most keys that are repaired at once.
+/// The most keys that are repaired at once, so that they share fsyncs.
 const KEYS_TOGETHER: usize = 16;
 
 impl Refill {
@@ -34,8 +34,8 @@ impl Refill {
             let refill = Arc::clone(self);
             async move { (refill.repair_key(&place).await, place) }
         };
-        let mut repairs =
-            stream::iter(places).map(repair).buffered(self.keys_together()).enumerate();
+        let together = self.runtime.merges_together(KEYS_TOGETHER);
+        let mut repairs = stream::iter(places).map(repair).buffered(together).enumerate();
         while let Some((done, (repaired, place))) = repairs.next().await {
             report.progress("replacing damaged records", done, all);
             let is_lost = match repaired {
@@ -59,12 +59,6 @@ impl Refill {
         *self.unrepaired.lock() = left;
         self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
         self.replica.quarantine.count()
-    }
-
-    /// How many keys are repaired at once, so that they share fsyncs. Each may bring a value of the largest size.
-    fn keys_together(&self) -> usize {
-        let settings = &self.runtime.settings;
-        (settings.max_in_flight_bytes / (2 * settings.max_value_bytes)).clamp(1, KEYS_TOGETHER)
     }
 
     /// The damaged records that could not be replaced at the last try.

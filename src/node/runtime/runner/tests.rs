@@ -130,3 +130,16 @@ async fn work_that_panics_before_its_round_is_restarted_and_notified_of_shutdown
     runtime.tasks.wait().await;
     assert_eq!(rounds.load(Ordering::Relaxed), 101);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_estimate_does_not_grow_while_the_work_stands_still() {
+    let mut estimate = Estimate::default();
+    let mut after = async |seconds, done| {
+        sleep(Duration::from_secs(seconds)).await;
+        estimate.describe("work", done, 100)
+    };
+    assert_eq!(after(0, 0).await, "work: 0 %");
+    assert_eq!(after(10, 25).await, "work: 25 %, about 30 s to go");
+    assert_eq!(after(5, 25).await, "work: 25 %, about 30 s to go");
+    assert_eq!(after(10, 25).await, "work: 25 %");
+}
