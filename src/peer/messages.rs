@@ -63,7 +63,7 @@ pub use mint::{ExtendedMint, Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{
-    DeletedUnder, Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
+    Greeting, GreetingAnswer, LastDeletion, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
     lacks_unnoticed,
 };
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};

@@ -63,6 +63,8 @@ const UNSWEPT_PREFIX: &[u8] = b"unswept/";
 
 const REFILL_PREFIX: &[u8] = b"refill/";
 
+const FENCE_PREFIX: &[u8] = b"fence/";
+
 const HINTLESS_PREFIX: &[u8] = b"hintless/";
 
 const SEAT_PREFIX: &[u8] = b"seat/";
@@ -130,6 +132,10 @@ pub enum MetaKey {
     Hintless(PartitionId),
     /// The store's sequence number when the directory was last found to be an older copy. From feature level 4 on.
     RestoredAt,
+    /// The cluster state of an older copy, until the node has dropped its outdated data. From feature level 4 on.
+    CopiedIn,
+    /// The last purge of a vnode that has asked this node for its hints. From feature level 4 on.
+    Fence(VnodeId),
     /// The alarms that last until an operator acknowledges them. From feature level 4 on.
     Alarms,
 }
@@ -167,6 +173,8 @@ impl MetaKey {
             Self::Refill(vnode) => [REFILL_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Hintless(it) => [HINTLESS_PREFIX, &it.get().to_be_bytes()].concat().into(),
             Self::RestoredAt => Bytes::from_static(b"restored-at"),
+            Self::CopiedIn => Bytes::from_static(b"copied-in"),
+            Self::Fence(vnode) => [FENCE_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Alarms => Bytes::from_static(b"alarms"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
@@ -196,7 +204,11 @@ impl MetaKey {
             b"renewal" => Some(Self::Renewal),
             b"drop" => Some(Self::Drop),
             b"restored-at" => Some(Self::RestoredAt),
+            b"copied-in" => Some(Self::CopiedIn),
             b"alarms" => Some(Self::Alarms),
+            _ if bytes.starts_with(FENCE_PREFIX) => {
+                parse_vnode_key(&bytes[FENCE_PREFIX.len()..]).map(Self::Fence)
+            }
             _ if bytes.starts_with(HINTLESS_PREFIX) => {
                 let partition = bytes[HINTLESS_PREFIX.len()..].try_into().ok()?;
                 Some(Self::Hintless(PartitionId::new(u32::from_be_bytes(partition))))
@@ -568,6 +580,8 @@ mod tests {
             MetaKey::Refill(vnode(3, 9)),
             MetaKey::Hintless(PartitionId::new(9)),
             MetaKey::RestoredAt,
+            MetaKey::CopiedIn,
+            MetaKey::Fence(vnode(3, 9)),
             MetaKey::Alarms,
         ];
         for key in &keys {

@@ -73,6 +73,8 @@ impl Directory<'_> {
                         | MetaKey::Seat(_)
                         | MetaKey::Hintless(_)
                         | MetaKey::RestoredAt
+                        | MetaKey::CopiedIn
+                        | MetaKey::Fence(_)
                         | MetaKey::Alarms
                 )
             );

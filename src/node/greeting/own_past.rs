@@ -105,6 +105,9 @@ impl OwnPast {
             let why = StartError::Behind { node: from.clone() }.to_string();
             self.runtime.refuse(&why);
             // Ignore a failed write: after the restart, the peer reports the problem again.
+            if let Some(state) = &self.runtime.opened.state {
+                drop(self.disk.directory().note_copy(state).await);
+            }
             drop(self.change(|lineage| lineage.behind = found).await);
             self.end.change(|end| end.replace(StartEnd::Behind(from.clone())).is_none());
         } else if known.position > self.disk.store.synced_sequence() {

@@ -149,16 +149,24 @@ impl Repair {
             }
             if let Err(why) = compared {
                 tracing::debug!(peer = %peer.id, %why, "comparing hash trees failed");
-                let is_later = why == PeerFailure::Refused(Refusal::Later);
-                if !is_later {
+                if why != PeerFailure::Refused(Refusal::Later) {
                     failure = Some(format!("with {}: {why}", peer.id));
                 }
-                let soon = if is_later { LATER } else { RETRY_AFTER.min(interval) };
-                self.proofs
-                    .plan(&peer.id, Instant::now() + jittered(soon, self.runtime.random.u64()));
+                self.plan_retry(&peer.id, &why);
             }
         }
         failure
+    }
+
+    fn plan_retry(&self, peer: &NodeId, why: &Failure) {
+        let interval = self.runtime.settings.repair.interval;
+        let pause = match why {
+            PeerFailure::Refused(Refusal::Later) => LATER,
+            // Each attempt sends some records of every vnode in vain.
+            PeerFailure::Refused(Refusal::DiskFull) => interval,
+            _ => RETRY_AFTER.min(interval),
+        };
+        self.proofs.plan(peer, Instant::now() + jittered(pause, self.runtime.random.u64()));
     }
 
     /// Whether hints are being delivered to a node that has just returned. A comparison should wait, because the hints
@@ -224,7 +232,9 @@ impl Repair {
             }
         }
         self.count_moved(&peer.id, exchange.moved);
-        if self.turns.is_large(&Comparison::OwnWith(peer.id.clone())) {
+        if let Some(why) = &exchange.unfinished {
+            self.plan_retry(&peer.id, why);
+        } else if self.turns.is_large(&Comparison::OwnWith(peer.id.clone())) {
             // The next comparison tells the peer that this one has ended, so that another one gets its turn.
             self.proofs.plan(&peer.id, Instant::now());
         }
@@ -249,6 +259,8 @@ struct Exchange<'a> {
     begun: Instant,
     /// The exchange stopped early, to let another comparison run.
     has_yielded: bool,
+    /// Why some vnodes are left, although others were made equal.
+    unfinished: Option<Failure>,
 }
 
 /// The traffic of an exchange.
@@ -269,7 +281,16 @@ impl<'a> Exchange<'a> {
     fn new(repair: &'a Arc<Repair>, layout: &Layout, peer: &'a Arc<Peer>) -> Self {
         let pace = Pace::new(&repair.runtime, repair.runtime.settings.repair.max_bytes_per_second);
         let (moved, begun) = (Moved::default(), Instant::now());
-        Self { repair, at: layout.stamp, peer, pace: pace.into(), moved, begun, has_yielded: false }
+        Self {
+            repair,
+            at: layout.stamp,
+            peer,
+            pace: pace.into(),
+            moved,
+            begun,
+            has_yielded: false,
+            unfinished: None,
+        }
     }
 
     /// Whether this has taken long, and a comparison with another peer is due.
@@ -277,6 +298,16 @@ impl<'a> Exchange<'a> {
         let layout = self.repair.layout.get().expect("only a serving node compares");
         let mut others = layout.others().filter(|other| other.is_up() && other.id != self.peer.id);
         self.begun.elapsed() > TURN && others.any(|other| self.repair.proofs.is_due(&other.id))
+    }
+
+    /// Parcels begin at once, so their first messages must fit into a second of the speed limit.
+    fn parcels_together(&self) -> usize {
+        let runtime = &self.repair.runtime;
+        let allowed = match runtime.settings.repair.max_bytes_per_second as usize {
+            0 => PARCELS_TOGETHER,
+            limit => (limit / RECORD_BYTES).clamp(1, PARCELS_TOGETHER),
+        };
+        runtime.merges_together(allowed)
     }
 
     /// Asks which hashes differ.
@@ -310,10 +341,8 @@ impl<'a> Exchange<'a> {
             // A drop may have begun meanwhile.
             left.retain(|(vnode, _)| repair.replica.trees.is_ready(*vnode));
             let is_quiet = !self.pace.get_mut().are_clients_served();
-            let (parcels, of_vnodes) = match is_quiet {
-                true => (repair.runtime.merges_together(PARCELS_TOGETHER), VNODES_IN_A_PARCEL),
-                false => (1, 1),
-            };
+            let (parcels, of_vnodes) =
+                if is_quiet { (self.parcels_together(), VNODES_IN_A_PARCEL) } else { (1, 1) };
             let mut together = Vec::new();
             while together.len() < parcels && !left.is_empty() {
                 let parcel = left.drain(..of_vnodes.min(left.len()));
@@ -344,8 +373,7 @@ impl<'a> Exchange<'a> {
             if done.is_empty() {
                 return Err(why);
             }
-            // Some vnodes are left: compare again soon.
-            self.repair.proofs.plan(&self.peer.id, Instant::now() + RETRY_AFTER);
+            self.unfinished = Some(why);
         }
         Ok(done)
     }

@@ -267,6 +267,7 @@ impl<'a> Parcel<'a> {
         }
         let places: Vec<Place> =
             wanted.into_iter().map(|(vnode, path)| Place::new(vnode, path)).collect();
+        let places = self.repair.disposal.without_leftovers(places).await;
         warm(&self.repair.replica, places.iter()).await;
         let (mut batch, mut size) = (BTreeMap::<VnodeId, Records>::new(), 0);
         let (all, leaves) = (places.len(), self.open_leaves.saturating_sub(later));

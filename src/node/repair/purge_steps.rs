@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 
-use crate::layout::Place;
+use crate::layout::{Layout, Place};
 use crate::repair::Repair;
 use crate::repair::purge::CHANGES_AT_ONCE;
 use crate::replica::edit::Look;
@@ -18,7 +18,7 @@ use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
-use starling_types::{KeyPath, VnodeId};
+use starling_types::{KeyPath, LARGE_NODES_SINCE, VnodeId};
 
 /// Reduces a record to its context, if it holds exactly these tombstones and expired values.
 struct StripTombstones {
@@ -80,6 +80,11 @@ impl Repair {
                     .enter_purge(vnode, number)
                     .await
                     .map_err(|_| Refusal::StoreFailed)?;
+                if self.layout.level() >= LARGE_NODES_SINCE {
+                    // The search for hints fsyncs this before it confirms anything.
+                    let noted = self.disk.directory().note_fence(vnode, *at, number);
+                    noted.await.map_err(|_| Refusal::StoreFailed)?;
+                }
                 let none = self
                     .replica
                     .hints
@@ -103,7 +108,7 @@ impl Repair {
                 }
                 self.disk.refuse_while_failing()?;
                 let _removal = self.replica.holds.removal().ok_or(Refusal::Later)?;
-                self.purge_here(at, vnode, order).await?
+                self.purge_here(&layout, vnode, order).await?
             }
         };
         Ok(Answer::Purge(answer))
@@ -111,11 +116,11 @@ impl Repair {
 
     async fn purge_here(
         self: &Arc<Self>,
-        at: &StateStamp,
+        layout: &Layout,
         vnode: VnodeId,
         order: PurgeOrder,
     ) -> Result<PurgeAnswer, Refusal> {
-        let failed = |_| Refusal::StoreFailed;
+        let (at, failed) = (&layout.stamp, |_| Refusal::StoreFailed);
         Ok(PurgeAnswer::Keys(match order {
             PurgeOrder::Confirm(keys) => {
                 let confirmed = self.confirm(at, vnode, &keys).await;
@@ -137,7 +142,12 @@ impl Repair {
                     return Err(Refusal::StalePurge(self.replica.vnodes.purge_number(vnode)));
                 }
                 if !self.runtime.instruments.has(PlantedBug::DeletionNotNoted)
-                    && !self.replica.vnodes.note_deletion(vnode, number).await.map_err(failed)?
+                    && !self
+                        .replica
+                        .vnodes
+                        .note_deletion(*at, vnode, number)
+                        .await
+                        .map_err(failed)?
                 {
                     return Err(Refusal::Later);
                 }
@@ -145,8 +155,7 @@ impl Repair {
                 self.delete_husks(at, vnode, &keys).await
             }
             PurgeOrder::Promise(number) => {
-                let promised =
-                    self.replica.vnodes.promise_purge(vnode, number, self.layout.level());
+                let promised = self.replica.vnodes.promise_purge(layout, vnode, number);
                 let promised = match promised.await.map_err(failed)? {
                     true => Ok(()),
                     false => Err(self.replica.vnodes.promised_purge(vnode)),

@@ -25,6 +25,9 @@ use starling_types::{Bucket, PartitionCount, VnodeId};
 /// The page size for scanning records left over from an earlier layout.
 const LEFT_OVER: ScanLimit = ScanLimit { entries: 4_096, bytes: 4 << 20 };
 
+/// How many leftovers a comparison drops in one batch.
+const LEFTOVERS_AT_ONCE: usize = 64;
+
 /// Removes a record.
 struct Drop;
 
@@ -61,6 +64,20 @@ impl Disposal {
             }
         }
         true
+    }
+
+    /// Drops the leftovers among these records, and returns the others. Other replicas would refuse leftovers for ever.
+    pub async fn without_leftovers(&self, places: Vec<Place>) -> Vec<Place> {
+        let Some(layout) = self.replica.layout.get() else { return places };
+        let (leftovers, others): (Vec<Place>, Vec<Place>) =
+            places.into_iter().partition(|place| is_left_over(&layout, place));
+        for some in leftovers.chunks(LEFTOVERS_AT_ONCE) {
+            if let Err(error) = self.drop_some(&layout, some).await {
+                tracing::warn!(%error, "could not drop records left over from an earlier layout");
+                break;
+            }
+        }
+        others
     }
 
     /// Drops one record, whose index entries may be wrong.

@@ -26,7 +26,7 @@ use crate::replica::refilled::Refilled;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::seams::Randomness;
-use starling_peer::messages::DeletedUnder;
+use starling_peer::messages::LastDeletion;
 use starling_storage::schema::{MetaKey, parse_vnode_key, vnode_key};
 use starling_storage::{Batch, CommitError, Space, Syncing, frame};
 use starling_types::{ActorId, BootNumber, PurgeNumber, VnodeId};
@@ -51,9 +51,9 @@ struct Meta {
     purge: PurgeNumber,
     /// The highest purge number to which this node has promised to advance.
     promised: PurgeNumber,
-    /// Tracked from the first promise at feature level 4. `None` means that keys may have been deleted under `purge`.
+    /// Tracked from feature level 4 on. `None` means that keys may have been deleted under `purge`.
     #[serde(skip)]
-    deleted: Option<DeletedUnder>,
+    deleted: Option<LastDeletion>,
 }
 
 impl Meta {

@@ -309,6 +309,8 @@ pub enum PlantedBug {
     DeletionNotNoted,
     /// A running purge deletes keys after a restored node was told that it had deleted none.
     DeletedAfterAnswer,
+    /// A restored disk keeps its vnodes although a bucket may have been purged under another `n` meanwhile.
+    MissedTransitionsIgnored,
 }
 
 impl PlantedBug {

@@ -218,7 +218,7 @@ async fn fence_halfway(world: &World, key: &KeyPath) -> VnodeId {
         assert!(
             node.replica
                 .vnodes
-                .promise_purge(vnode, number, node.layout.level())
+                .promise_purge(&node.layout.get().unwrap(), vnode, number)
                 .await
                 .expect("kept")
         );

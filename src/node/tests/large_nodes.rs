@@ -327,9 +327,13 @@ async fn the_repair_of_one_large_vnode_shows_its_progress() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_with_little_memory_repairs_one_parcel_at_a_time() {
-    for (in_flight_bytes, together) in [(1 << 20, 1), (1 << 30, 4)] {
-        let world = with_partitions(64).configure(|it| it.max_in_flight_bytes = in_flight_bytes);
+async fn a_node_with_little_memory_or_a_low_speed_limit_repairs_one_parcel_at_a_time() {
+    for (in_flight_bytes, limit, together) in
+        [(1 << 20, 0, 1), (1 << 30, 1 << 20, 1), (1 << 30, 0, 4)]
+    {
+        let world = with_partitions(64).configure(|it| {
+            (it.max_in_flight_bytes, it.repair.max_bytes_per_second) = (in_flight_bytes, limit);
+        });
         let world = world.started().await;
         world.network.isolate(&address(3));
         world.settle().await;

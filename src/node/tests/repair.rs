@@ -451,7 +451,25 @@ async fn several_peers_repair_a_node_in_turns_and_keep_its_speed_limit() {
     world.within(220, "all is repaired", |it| it.count(3, Space::Records) == 1_500).await;
     assert!(begun.elapsed().as_secs() as usize > 1_500 * VALUE / LIMIT * 3 / 4);
     let moved: f64 = (1..=3).map(|i| world.metric(i, "starling_repair_moved_bytes_total")).sum();
-    assert!(moved < 1.25 * (1_500 * VALUE) as f64, "{moved} bytes");
+    // Each change of turn costs a few messages, which is much at this limit. Two peers at once would send all twice.
+    assert!(moved < 1.5 * (1_500 * VALUE) as f64, "{moved} bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_is_offered_what_it_lacks_only_once_in_an_interval() {
+    let world = World::new(3).configure(|settings| {
+        (settings.hints.max_bytes, settings.storage.min_free_bytes) = (0, 128 << 20);
+        settings.repair.interval = Duration::from_secs(60);
+    });
+    let world = world.started().await;
+    world.member(3).store.leave_free(Some(0));
+    world.settle().await;
+    write_all(&world, &keys(100), "v").await;
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    let offered: f64 = (1..=3).map(|i| world.metric(i, "starling_repaired_records_total")).sum();
+    assert!((100.0..3_000.0).contains(&offered), "{offered} records");
+    world.member(3).store.leave_free(None);
+    world.within(90, "it is repaired", |it| it.count(3, Space::Records) == 100).await;
 }
 
 /// A replica's data is fetched only once, however long another replica is down.

@@ -1,5 +1,7 @@
 //! Restoring one, some or all data directories from copies.
 
+mod purges;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,15 +9,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::world::{World, address, assert_finds, keys, path, values_of};
+use super::world::{World, address, keys, path, values_of};
 use crate::disk::directory::DirectoryError;
-use crate::operation::Service;
-use crate::runtime::instruments::PlantedBug;
 use crate::{Phase, StartError};
-use starling_peer::messages::{Gossip, PurgeOrder, Reply, decode};
+use starling_peer::messages::{Gossip, decode};
 use starling_peer::{Caller, Handler};
-use starling_storage::{Batch, MemoryStore, Space, Store, Syncing};
-use starling_types::{KeyPath, Level, PurgeNumber, Release};
+use starling_storage::{MemoryStore, Space};
+use starling_types::{Level, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -83,102 +83,6 @@ async fn a_snapshot_receives_what_it_lacks_and_votes_only_in_a_later_epoch() {
     world.within(10, "it has caught up", |world| is_whole(world, 1)).await;
     assert_eq!(world.state(1).epoch, epoch.next());
     assert!(keys(20).iter().all(|key| world.is_everywhere(key)));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_copy_that_lacks_a_start_does_not_bring_a_purged_key_back() {
-    assert_finds(&[PlantedBug::DeletionNotNoted], async |bug| {
-        let mut world = World::new(3).configure(|s| s.gc_grace = Duration::from_secs(2));
-        world.bug = bug;
-        let mut world = world.started().await;
-        let key = path("b", "k");
-        world.put(1, &key, "v").level(Level::All).ok().await;
-        let copy = snapshot(&world, 1);
-        world.crash(1);
-        world.start(&[1]).await;
-        world.delete(1, &key).level(Level::All).ok().await;
-        let is_purged = |world: &World| ALL.iter().all(|i| world.count(*i, Space::Records) == 0);
-        world.within(300, "it is purged", is_purged).await;
-        world.crash(2);
-        world.start(&[2]).await;
-        restore(&mut world, 1, copy);
-        world.start(&[1]).await;
-        world.within(10, "it has caught up", |world| is_whole(world, 1)).await;
-        sleep(Duration::from_secs(120)).await;
-        assert_eq!(world.metric(1, "starling_alarms_total"), 0.0);
-        world.assert_trees_are_right().await;
-        is_purged(&world)
-    })
-    .await;
-}
-
-const FIRST_PURGE: PurgeNumber = PurgeNumber::new(1);
-
-async fn order(world: &World, i: usize, key: &KeyPath, order: PurgeOrder) -> Reply {
-    let state = world.state(i);
-    world.member(i).node.repair.answer_purge(&state.stamp(), state.vnode_of(key), order).await
-}
-
-/// Returns a copy of node 1 with a write that no running node has. After the copy, a purge sets its fence.
-async fn copied_before_a_fence(world: &mut World, key: &KeyPath) -> MemoryStore {
-    world.stop(2).await;
-    world.stop(3).await;
-    world.put(1, key, "v").level(Level::One).ok().await;
-    world.settle().await;
-    world.stop(1).await;
-    let (disk, mut forgetting) = (world.take_disk(1), Batch::default());
-    let copy = disk.crash();
-    for space in [Space::Records, Space::Trees, Space::Hints] {
-        disk.entries(space).into_iter().for_each(|(key, _)| forgetting.delete(space, key));
-    }
-    disk.commit(forgetting, Syncing::Always).await.unwrap();
-    world.put_disk(1, disk);
-    world.start(&ALL).await;
-    world.settle().await;
-    for step in [PurgeOrder::Promise, PurgeOrder::Enter] {
-        for i in ALL {
-            order(world, i, key, step(FIRST_PURGE)).await.unwrap();
-        }
-    }
-    assert!(world.stored(2, key).is_none());
-    copy
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_purge_that_has_only_begun_costs_a_restored_disk_no_write_and_ends() {
-    assert_finds(&[PlantedBug::DeletedAfterAnswer], async |bug| {
-        let (mut world, key) = (World::new(3), path("b", "k"));
-        world.bug = bug;
-        let mut world = world.started().await;
-        let copy = copied_before_a_fence(&mut world, &key).await;
-        world.crash(3);
-        world.start(&[3]).await;
-        restore(&mut world, 1, copy);
-        world.start(&[1]).await;
-        world
-            .within(30, "all have the write", |it| it.is_everywhere(&key) && is_whole(it, 1))
-            .await;
-        assert_eq!(world.values(2, &key).await, ["v"]);
-        assert_eq!(world.metric(1, "starling_alarms_total"), 0.0);
-        world.crash(2);
-        world.start(&[2]).await;
-        world.settle().await;
-        order(&world, 2, &key, PurgeOrder::Delete(FIRST_PURGE, Vec::new())).await.is_err()
-    })
-    .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_restored_disk_raises_an_alarm_if_a_replica_does_not_know_how_a_purge_ended() {
-    let (mut world, key) = (World::new(3).started().await, path("b", "k"));
-    let copy = copied_before_a_fence(&mut world, &key).await;
-    // A replica that receives a vnode takes its purge numbers like this.
-    let (vnodes, vnode) = (&world.member(2).node.replica.vnodes, world.state(2).vnode_of(&key));
-    vnodes.take_purge(vnode, FIRST_PURGE, FIRST_PURGE.next()).await.unwrap();
-    restore(&mut world, 1, copy);
-    world.start(&[1]).await;
-    assert!(world.stored(1, &key).is_none());
-    assert_eq!(world.member(1).node.acknowledge_alarms(), ["lost-hints"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -305,7 +305,7 @@ impl Transfer {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             if table == vnode.table {
-                self.replica.vnodes.take_purge(vnode, page.purge, page.purge).await?;
+                self.replica.vnodes.take_purge(layout, vnode, page.purge, page.purge).await?;
                 if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                     continue;
                 }

@@ -100,7 +100,7 @@ impl Transfer {
         for ((vnode, passed), same) in asked.into_iter().zip(same) {
             let Some(same) = same.filter(|same| !same.may_have_husks) else { continue };
             if passed.table == vnode.table {
-                self.replica.vnodes.take_purge(vnode, same.purge, same.promised).await?;
+                self.replica.vnodes.take_purge(layout, vnode, same.purge, same.promised).await?;
             }
             let taken = incoming.entry(vnode).or_insert_with(|| self.incoming.get(vnode, by));
             taken.passed.insert(passed);
@@ -192,7 +192,7 @@ impl Transfer {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             if table == vnode.table {
-                self.replica.vnodes.take_purge(vnode, page.purge, page.promised).await?;
+                self.replica.vnodes.take_purge(layout, vnode, page.purge, page.promised).await?;
                 self.reach.must_fetch_again(layout, peer, vnode, page.purge).await?;
             }
             let listed = page.entries.len() as u64 * 32;

@@ -148,7 +148,7 @@ pub enum Answer {
     /// To [`Request::UsedNames`](super::Request::UsedNames), with the key to go on from. Since version 15.
     UsedNames(Vec<starling_types::Bucket>, Option<Bytes>),
     /// Replaces [`Answer::PurgeNumbers`], and adds the deletions of those vnodes that track them. Since version 15.
-    PurgesAndDeletions(Box<PurgeNumbers>, Vec<(VnodeId, super::DeletedUnder)>),
+    PurgesAndDeletions(Box<PurgeNumbers>, Vec<(VnodeId, super::LastDeletion)>),
 }
 
 /// A node's keys in some leaves of a vnode.

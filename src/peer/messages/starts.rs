@@ -146,13 +146,13 @@ pub struct PurgeNumbers {
     pub vnodes: Vec<(VnodeId, PurgeNumber, PurgeNumber)>,
 }
 
-/// The greatest purge number under which a replica has deleted keys. A purge that has only begun does not count.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletedUnder {
-    /// The replica has deleted keys under this number, unless it is 0.
-    pub surely: PurgeNumber,
-    /// It has deleted none under a greater number.
-    pub at_most: PurgeNumber,
+/// An upper bound for the last purge that has deleted keys of a vnode. A purge that has only begun does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastDeletion {
+    /// No key was deleted under a greater purge number.
+    pub number: PurgeNumber,
+    /// No key was deleted in a later cluster state.
+    pub state: StateStamp,
 }
 
 /// The response to a node that is looking for peers to form a cluster with.

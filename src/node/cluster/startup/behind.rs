@@ -4,7 +4,7 @@
 //! ```text
 //! found    a peer remembers a later state of this disk; the node restarts with a higher boot number and new actors
 //!   ▼      an up-to-date majority reports the newest cluster state, and under which purge numbers keys were deleted
-//! sorted   vnodes that missed a purge are emptied, all are marked incomplete; the node serves, but does not vote
+//! sorted   outdated vnodes are emptied, all are marked incomplete; the node serves, but does not vote
 //!   ▼      the others decide the next epoch
 //! done     the incomplete vnodes are filled as usual
 //! ```
@@ -17,6 +17,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::register::abstains;
+use crate::cluster::startup::outdated::{Judge, ReportedPurges};
 use crate::cluster::{Epochs, Register};
 use crate::greeting::Greetings;
 use crate::greeting::{TOO_MANY_BEHIND, are_too_many_behind, voting_peers};
@@ -30,10 +31,10 @@ use crate::runtime::opened::Behind;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use crate::transfer::roles::RolesError;
-use starling_peer::messages::{Answer, DeletedUnder, PurgeNumbers, Refusal, Reply, Request};
+use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
-use starling_storage::{Batch, KeyRange, ReadError, Space, Store, Syncing};
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Store, Syncing};
 use starling_types::{LARGE_NODES_SINCE, NodeId, PurgeNumber, VnodeId};
 
 /// How long a peer has to answer.
@@ -41,64 +42,6 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How soon the peers are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
-
-/// The purge numbers reported by the peers that have the same cluster state as this node.
-struct ReportedPurges<'a> {
-    layout: &'a Layout,
-    by_node: BTreeMap<NodeId, (PurgeNumbers, BTreeMap<VnodeId, DeletedUnder>)>,
-}
-
-/// One replica's report about a vnode.
-#[derive(Clone, Copy)]
-struct Purges {
-    current: PurgeNumber,
-    promised: PurgeNumber,
-    deleted: DeletedUnder,
-}
-
-/// Whether keys of a vnode were purged after the copy was made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum MissedPurge {
-    No,
-    /// A purge has begun, and some replica doesn't know whether it has deleted keys.
-    Maybe,
-    /// Before that purge deleted keys, this node confirmed that it had delivered its hints.
-    Yes,
-}
-
-impl ReportedPurges<'_> {
-    /// The report of each of the vnode's other replicas; `None` for a replica that has not responded.
-    fn of(&self, vnode: VnodeId) -> Vec<Option<Purges>> {
-        let report = |peer: &Arc<Peer>| {
-            let (PurgeNumbers { vnodes, .. }, deletions) = self.by_node.get(&peer.id)?;
-            let found = vnodes.binary_search_by_key(&vnode, |(vnode, ..)| *vnode);
-            let (current, promised) =
-                found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2));
-            let untracked = DeletedUnder { surely: PurgeNumber::default(), at_most: current };
-            let deleted = deletions.get(&vnode).copied().unwrap_or(untracked);
-            Some(Purges { current, promised, deleted })
-        };
-        let holders = self.layout.present_holders(vnode);
-        holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(report).collect()
-    }
-
-    /// Compares the reports with this node's `own` purge number. `None` if the result depends on a replica that has not
-    /// responded.
-    fn missed_purge(&self, vnode: VnodeId, own: PurgeNumber) -> Option<MissedPurge> {
-        let others = self.of(vnode);
-        if others.iter().flatten().any(|it| it.current <= own) {
-            return Some(MissedPurge::No);
-        }
-        let others: Vec<Purges> = others.into_iter().collect::<Option<_>>()?;
-        Some(if others.iter().any(|it| it.deleted.surely > own) {
-            MissedPurge::Yes
-        } else if others.iter().any(|it| it.deleted.at_most > own) {
-            MissedPurge::Maybe
-        } else {
-            MissedPurge::No
-        })
-    }
-}
 
 pub struct Restoration {
     parts: CoreParts,
@@ -182,6 +125,7 @@ impl Restoration {
         if has_majority && self.sort(&purges).await? {
             let sorted = Some(Behind::Sorted(layout.stamp));
             self.greetings.past.change(|lineage| lineage.behind = sorted).await?;
+            self.parts.disk.directory().forget_copy().await?;
             return Ok(true);
         }
         let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
@@ -229,41 +173,40 @@ impl Restoration {
 
     /// Drops data that could resurrect purged keys, and marks all vnodes as incomplete. Returns false and changes
     /// nothing if the decision depends on a replica that has not responded.
-    async fn sort(&self, purges: &ReportedPurges<'_>) -> Result<bool, RolesError> {
+    async fn sort(&self, purges: &ReportedPurges<'_>) -> Result<bool, StartError> {
         let CoreParts { runtime, disk, replica, .. } = &self.parts;
         let (layout, vnodes) = (purges.layout, &replica.vnodes);
         let held: BTreeSet<VnodeId> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
-        let hints = hinted_vnodes(&*disk.store).await?;
-        let (mut overtaken, mut unproven) = (BTreeSet::new(), BTreeSet::new());
-        for vnode in held.iter().chain(hints.iter().map(|(_, vnode)| vnode)) {
-            let Some(missed) = purges.missed_purge(*vnode, vnodes.purge_number(*vnode)) else {
-                return Ok(false);
-            };
-            if missed != MissedPurge::No && !runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
-                overtaken.insert(*vnode);
-                unproven.extend((missed == MissedPurge::Maybe).then_some(*vnode));
-            }
+        let hints = hinted_vnodes(&*disk.store).await.map_err(RolesError::from)?;
+        let hinted = hints.iter().map(|(_, vnode)| *vnode).collect();
+        let mut judge = Judge::new(purges, vnodes, disk.directory()).await?;
+        if runtime.instruments.has(PlantedBug::MissedTransitionsIgnored) {
+            judge.ignore_transitions();
+        }
+        let Some(mut outdated) = judge.outdated(&held, &hinted).await? else { return Ok(false) };
+        if runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
+            outdated = <_>::default();
         }
         if self.parts.layout.level() >= LARGE_NODES_SINCE {
             disk.directory().note_restored().await?;
         }
-        if hints.iter().any(|(_, vnode)| unproven.contains(vnode)) {
+        if !outdated.hints.is_empty() {
             self.report_lost_hints().await?;
         }
         let mut batch = Batch::default();
-        for (target, vnode) in hints.iter().filter(|(_, vnode)| overtaken.contains(vnode)) {
+        for (target, vnode) in hints.iter().filter(|(_, vnode)| outdated.hints.contains(vnode)) {
             batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
         }
         // The new replicas have already received the current data, so they don't need this node's former vnodes.
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
-        dropped.extend(overtaken.intersection(&held));
-        replica.feeds.renew(&mut batch, layout, &Vec::from_iter(&overtaken & &held));
+        dropped.extend(&outdated.vnodes);
+        replica.feeds.renew(&mut batch, layout, &Vec::from_iter(outdated.vnodes));
         let disposal = Disposal::new(replica);
         dropped.iter().for_each(|vnode| disposal.add_drop(&mut batch, *vnode));
         disposal.commit_drops(batch, &dropped, Syncing::Always).await?;
-        replica.hints.count_all().await?;
+        replica.hints.count_all().await.map_err(RolesError::from)?;
         vnodes
             .mark_incomplete(
                 held.iter().copied().filter(|vnode| layout.replicas_of(*vnode).places() > 1),
@@ -272,25 +215,26 @@ impl Restoration {
         for vnode in &held {
             // The older directory has forgotten which purges this node agreed to. Those purges would then look as if
             // they ran without its consent, and raise a false alarm. So adopt the peers' highest promised purge number.
-            let promised = purges.of(*vnode).into_iter().flatten().map(|it| it.promised).max();
-            vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;
+            vnodes
+                .take_purge(layout, *vnode, PurgeNumber::default(), purges.promised(*vnode))
+                .await?;
         }
         runtime.due.refill_now();
         tracing::warn!(
             emptied = dropped.len(),
-            "the data directory is an older copy: this node receives the present data from the others"
+            "the data directory is an older copy: this node receives the present data from the others. Emptied vnodes keep no write that only this node had"
         );
         Ok(true)
     }
 
-    /// Raises the alarm for hints that are dropped without a proof of their delivery. Each stands for a write that some
-    /// replica lacked, and the emptied vnode may have had its only record.
-    async fn report_lost_hints(&self) -> Result<(), RolesError> {
+    /// Raises the alarm for dropped hints. A purge does not prove their delivery: another copy of this node may have
+    /// answered it.
+    async fn report_lost_hints(&self) -> Result<(), CommitError> {
         tracing::error!(
             "this older copy has writes that some replicas lacked. They are dropped, because they could bring deleted keys back. They are lost unless another node has them"
         );
         self.parts.runtime.metrics.alarm("lost-hints");
-        Ok(self.parts.disk.keep_alarms(self.parts.layout.level()).await?)
+        self.parts.disk.keep_alarms(self.parts.layout.level()).await
     }
 }
 

@@ -9,6 +9,7 @@ mod candidate;
 mod formation;
 mod founders;
 pub mod mentions;
+mod outdated;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

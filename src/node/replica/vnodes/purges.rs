@@ -1,9 +1,17 @@
 //! The purge numbers of vnodes (correctness, section 6), and under which of them keys were deleted (section 11, rule 4).
 
 use super::{Meta, PurgeStanding, Vnodes};
-use starling_peer::messages::DeletedUnder;
+use crate::layout::Layout;
+use starling_peer::messages::LastDeletion;
+use starling_protocol::cluster::StateStamp;
 use starling_storage::CommitError;
-use starling_types::{FeatureLevel, LARGE_NODES_SINCE, PurgeNumber, VnodeId};
+use starling_types::{LARGE_NODES_SINCE, PurgeNumber, VnodeId};
+
+/// The bound for a vnode that doesn't know how its earlier purges ended. `None` below feature level 4.
+fn until_now(layout: &Layout, number: PurgeNumber) -> Option<LastDeletion> {
+    let is_tracked = layout.state.features.level() >= LARGE_NODES_SINCE;
+    is_tracked.then_some(LastDeletion { number, state: layout.stamp })
+}
 
 impl Vnodes {
     /// The purge number under which this vnode's records are read.
@@ -26,6 +34,7 @@ impl Vnodes {
     /// change.
     pub async fn take_purge(
         &self,
+        layout: &Layout,
         vnode: VnodeId,
         number: PurgeNumber,
         promised: PurgeNumber,
@@ -37,7 +46,7 @@ impl Vnodes {
         let take = |meta: &mut Meta| {
             meta.purge = meta.purge.max(number);
             meta.promised = meta.promised.max(promised).max(number);
-            meta.deleted = None;
+            meta.deleted = until_now(layout, meta.promised);
         };
         self.change(&changing, vnode, take).await
     }
@@ -59,19 +68,18 @@ impl Vnodes {
     /// Promises to advance to a purge number, fsynced. Returns false if that or a higher one was promised before.
     pub async fn promise_purge(
         &self,
+        layout: &Layout,
         vnode: VnodeId,
         number: PurgeNumber,
-        level: FeatureLevel,
     ) -> Result<bool, CommitError> {
         let changing = self.changing.lock().await;
         let before = self.promised_purge(vnode);
         if number <= before {
             return Ok(false);
         }
-        let so_far = DeletedUnder { surely: PurgeNumber::default(), at_most: before };
         let promise = |meta: &mut Meta| {
             meta.promised = number;
-            meta.deleted = meta.deleted.or((level >= LARGE_NODES_SINCE).then_some(so_far));
+            meta.deleted = meta.deleted.or_else(|| until_now(layout, before));
         };
         self.change(&changing, vnode, promise).await?;
         Ok(true)
@@ -98,16 +106,19 @@ impl Vnodes {
     /// to end, because a greater number was promised before its first deletion.
     pub async fn note_deletion(
         &self,
+        state: StateStamp,
         vnode: VnodeId,
         number: PurgeNumber,
     ) -> Result<bool, CommitError> {
         let changing = self.changing.lock().await;
         let Meta { deleted, promised, .. } = self.meta(vnode);
-        let Some(before) = deleted.filter(|it| it.surely < number) else { return Ok(true) };
+        if deleted.is_none_or(|it| it.number >= number) {
+            return Ok(true);
+        }
         if promised > number {
             return Ok(false);
         }
-        let deleted = DeletedUnder { surely: number, at_most: number.max(before.at_most) };
+        let deleted = LastDeletion { number, state };
         self.change(&changing, vnode, |meta| meta.deleted = Some(deleted)).await?;
         Ok(true)
     }
@@ -116,7 +127,7 @@ impl Vnodes {
     pub async fn end_begun_purges(&self) -> Result<(), CommitError> {
         let _changing = self.changing.lock().await;
         let is_begun = |(_, meta): &(VnodeId, Meta)| {
-            meta.promised == meta.purge && meta.deleted.is_some_and(|it| it.at_most < meta.purge)
+            meta.promised == meta.purge && meta.deleted.is_some_and(|it| it.number < meta.purge)
         };
         let metas = self.known().into_iter().map(|vnode| (vnode, self.meta(vnode)));
         let end = |(vnode, meta): (_, Meta)| (vnode, Meta { promised: meta.purge.next(), ..meta });
@@ -133,7 +144,7 @@ impl Vnodes {
     }
 
     /// The deletions of those vnodes that track them, in ascending order.
-    pub fn deletions(&self) -> Vec<(VnodeId, DeletedUnder)> {
+    pub fn deletions(&self) -> Vec<(VnodeId, LastDeletion)> {
         self.known().into_iter().filter_map(|it| Some((it, self.meta(it).deleted?))).collect()
     }
 }

@@ -327,7 +327,7 @@ async fn a_hint_that_is_back_on_a_disk_that_has_missed_a_purge_raises_an_alarm()
     world.put_disk(4, copy);
     world.start(&[4]).await;
     assert_eq!(world.count(4, Space::Hints), 0);
-    assert!(alarms(&world).await.is_empty(), "the purge proves that the hint was delivered");
+    assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-hints"]);
     damage_hints(&mut world, back).await;
     assert_eq!(alarms(&world).await, ["lost-deletions", "lost-hints"]);
 }

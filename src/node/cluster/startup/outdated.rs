@@ -1,0 +1,141 @@
+//! Decides which data of an older copy could bring purged keys back (correctness, section 11, rule 4).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::disk::copies::CopiedIn;
+use crate::disk::directory::{Directory, DirectoryError};
+use crate::layout::{Layout, Peer};
+use crate::replica::vnodes::Vnodes;
+use starling_peer::messages::{LastDeletion, PurgeNumbers};
+use starling_types::{NodeId, PurgeNumber, VnodeId};
+
+/// The purge numbers reported by the peers that have the same cluster state as this node.
+pub(super) struct ReportedPurges<'a> {
+    pub(super) layout: &'a Layout,
+    pub(super) by_node: BTreeMap<NodeId, (PurgeNumbers, BTreeMap<VnodeId, LastDeletion>)>,
+}
+
+/// One replica's report about a vnode.
+struct Purges {
+    is_behind: bool,
+    current: PurgeNumber,
+    promised: PurgeNumber,
+    /// `None` if the replica doesn't track deletions.
+    deleted: Option<LastDeletion>,
+}
+
+impl ReportedPurges<'_> {
+    /// The report of each of the vnode's other replicas; `None` for a replica that has not responded.
+    fn of(&self, vnode: VnodeId) -> Vec<Option<Purges>> {
+        let report = |peer: &Arc<Peer>| {
+            let (PurgeNumbers { vnodes, is_behind, .. }, deletions) = self.by_node.get(&peer.id)?;
+            let found = vnodes.binary_search_by_key(&vnode, |(vnode, ..)| *vnode);
+            let (current, promised) =
+                found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2));
+            let deleted = deletions.get(&vnode).copied();
+            Some(Purges { is_behind: *is_behind, current, promised, deleted })
+        };
+        let holders = self.layout.present_holders(vnode);
+        holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(report).collect()
+    }
+
+    /// The highest purge number that another replica has promised.
+    pub(super) fn promised(&self, vnode: VnodeId) -> PurgeNumber {
+        self.of(vnode).into_iter().flatten().map(|it| it.promised).max().unwrap_or_default()
+    }
+}
+
+/// The vnodes whose records have to go, and those whose hints have to go.
+#[derive(Default)]
+pub(super) struct Outdated {
+    pub(super) vnodes: BTreeSet<VnodeId>,
+    pub(super) hints: BTreeSet<VnodeId>,
+}
+
+/// Compares a copy with the reports. A result of `None` depends on a replica that has not responded.
+pub(super) struct Judge<'a> {
+    reports: &'a ReportedPurges<'a>,
+    vnodes: &'a Vnodes,
+    directory: Directory<'a>,
+    /// `None` for a copy from below feature level 4.
+    copy: Option<CopiedIn>,
+}
+
+impl<'a> Judge<'a> {
+    pub(super) async fn new(
+        reports: &'a ReportedPurges<'a>,
+        vnodes: &'a Vnodes,
+        directory: Directory<'a>,
+    ) -> Result<Self, DirectoryError> {
+        Ok(Self { reports, vnodes, directory, copy: directory.copied_in().await? })
+    }
+
+    /// Forgets the transitions that the copy has missed, for a planted bug.
+    pub(super) const fn ignore_transitions(&mut self) {
+        self.copy = None;
+    }
+
+    pub(super) async fn outdated(
+        &self,
+        held: &BTreeSet<VnodeId>,
+        hinted: &BTreeSet<VnodeId>,
+    ) -> Result<Option<Outdated>, DirectoryError> {
+        let state = &self.reports.layout.state;
+        let transitions = self.copy.map_or(0, |it| it.missed_transitions(state));
+        let mut outdated = Outdated::default();
+        for &vnode in held.union(hinted) {
+            let is_moved =
+                if transitions >= 2 { self.has_sound_replicas(vnode) } else { Some(false) };
+            let is_purged = self.has_missed_purge(vnode, held).await?;
+            let Some(is_outdated) = any([is_moved, is_purged]) else { return Ok(None) };
+            let mut for_hints = vec![Some(is_outdated)];
+            // A hint follows its bucket to another `n`.
+            for table in state.tables.iter().filter(|_| transitions > 0 && hinted.contains(&vnode))
+            {
+                let other = VnodeId { table: table.factor(), ..vnode };
+                for_hints.push(self.has_missed_purge(other, held).await?);
+            }
+            let Some(are_hints_outdated) = any(for_hints) else { return Ok(None) };
+            outdated.vnodes.extend(held.get(&vnode).filter(|_| is_outdated));
+            outdated.hints.extend(hinted.get(&vnode).filter(|_| are_hints_outdated));
+        }
+        Ok(Some(outdated))
+    }
+
+    /// Whether the vnode has other replicas, and none of them is behind. Two transitions can take a bucket to another
+    /// `n` and back. The purges in between leave no trace in this vnode's numbers, so only those replicas can be trusted.
+    fn has_sound_replicas(&self, vnode: VnodeId) -> Option<bool> {
+        let others = self.reports.of(vnode);
+        let has_unsound = any(others.iter().map(|it| Some(it.as_ref()?.is_behind)))?;
+        Some(!others.is_empty() && !has_unsound)
+    }
+
+    /// Whether keys of the vnode may have been purged after the copy was made.
+    async fn has_missed_purge(
+        &self,
+        vnode: VnodeId,
+        held: &BTreeSet<VnodeId>,
+    ) -> Result<Option<bool>, DirectoryError> {
+        // A node that is no replica knows only the purges that asked it for hints in the cluster state of the copy.
+        let since = self.copy.map(|it| it.state).filter(|_| !held.contains(&vnode));
+        let mut own = self.vnodes.purge_number(vnode);
+        if let Some(state) = since {
+            own = own.max(self.directory.fence_in(vnode, state).await?);
+        }
+        let others = self.reports.of(vnode);
+        if others.iter().flatten().any(|it| it.current <= own) {
+            return Ok(Some(false));
+        }
+        let is_later =
+            |it: LastDeletion| it.number > own && since.is_none_or(|since| it.state >= since);
+        let all: Option<Vec<Purges>> = others.into_iter().collect();
+        Ok(all.map(|all| all.iter().any(|it| it.deleted.is_none_or(is_later))))
+    }
+}
+
+/// Whether any of these is true. `None` if that depends on an unknown one.
+fn any(all: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
+    let all = Vec::from_iter(all);
+    if all.contains(&Some(true)) { Some(true) } else { (!all.contains(&None)).then_some(false) }
+}
