@@ -132,7 +132,7 @@ pub enum MetaKey {
     Hintless(PartitionId),
     /// The store's sequence number when the directory was last found to be an older copy. From feature level 4 on.
     RestoredAt,
-    /// The cluster state of an older copy, until the node has dropped its outdated data. From feature level 4 on.
+    /// The cluster state that the directory had when it was last found to be an older copy. From feature level 4 on.
     CopiedIn,
     /// The last purge of a vnode that has asked this node for its hints. From feature level 4 on.
     Fence(VnodeId),

@@ -4,49 +4,63 @@
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, DirectoryError, put};
-use starling_protocol::cluster::{ClusterState, StateStamp};
+use starling_protocol::cluster::{ClusterState, Moves, StateStamp, TransitionId};
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, CommitError, Space, Syncing};
-use starling_types::{LARGE_NODES_SINCE, PurgeNumber, VnodeId};
+use starling_storage::{Batch, CommitError, Syncing};
+use starling_types::{LARGE_NODES_SINCE, LayoutVersion, PurgeNumber, VnodeId};
 
 /// The cluster state in which a copy was made.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CopiedIn {
     pub state: StateStamp,
-    /// The oldest layout version of which the copy may have data.
-    oldest_layout: u64,
+    layout_version: LayoutVersion,
+    /// The copy may also have data of the layout before.
+    has_formers: bool,
+    transition: Option<TransitionId>,
+    /// That transition changes the `n` of a bucket.
+    moves_buckets: bool,
 }
 
 impl CopiedIn {
     /// How many transitions have moved data since. 0 after a forced recovery, which may have lost what the copy has.
     pub fn missed_transitions(&self, now: &ClusterState) -> u64 {
         match now.recovery == self.state.recovery {
-            true => now.layout_version.get().saturating_sub(self.oldest_layout),
+            true => now.layout_version.get().saturating_sub(self.layout_version.get()),
             false => 0,
         }
+    }
+
+    /// Whether a bucket may have left a vnode of the copy, and have returned. That takes two transitions, or the abort
+    /// of one.
+    pub fn may_have_missed_a_return(&self, now: &ClusterState) -> bool {
+        let may_be_aborted = self.moves_buckets && !self.is_of_running_transition(now);
+        let moves = self.missed_transitions(now) + u64::from(self.has_formers);
+        now.recovery == self.state.recovery && (moves >= 2 || may_be_aborted)
+    }
+
+    pub fn is_of_running_transition(&self, now: &ClusterState) -> bool {
+        self.transition.is_some() && self.transition == now.transition_id()
     }
 }
 
 impl Directory<'_> {
-    /// Notes the state that an older copy had when it was opened, before newer states replace it; fsynced. An earlier
-    /// note stays.
-    pub(crate) async fn note_copy(self, state: &ClusterState) -> Result<(), DirectoryError> {
-        if state.features.level() < LARGE_NODES_SINCE || self.copied_in().await?.is_some() {
+    /// Notes the state that an older copy had when it was opened, before newer states replace it; fsynced.
+    pub(crate) async fn note_copy(self, state: &ClusterState) -> Result<(), CommitError> {
+        if state.features.level() < LARGE_NODES_SINCE {
             return Ok(());
         }
-        let oldest_layout = state.layout_version.get() - u64::from(!state.former.is_empty());
-        Ok(self.write(MetaKey::CopiedIn, &CopiedIn { state: state.stamp(), oldest_layout }).await?)
+        let copy = CopiedIn {
+            state: state.stamp(),
+            layout_version: state.layout_version,
+            has_formers: !state.former.is_empty(),
+            transition: state.transition_id(),
+            moves_buckets: !Moves::of(state).buckets_now().is_empty(),
+        };
+        self.write(MetaKey::CopiedIn, &copy).await
     }
 
     pub(crate) async fn copied_in(self) -> Result<Option<CopiedIn>, DirectoryError> {
         self.read(&MetaKey::CopiedIn).await
-    }
-
-    /// Removes the note of [`Self::note_copy`]; fsynced.
-    pub(crate) async fn forget_copy(self) -> Result<(), CommitError> {
-        let mut batch = Batch::default();
-        batch.delete(Space::Meta, MetaKey::CopiedIn);
-        self.store.commit(batch, Syncing::Always).await
     }
 
     /// Notes the number of a purge that asks for hints; not fsynced. A node that is no replica forgets the vnode's own

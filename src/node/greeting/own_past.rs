@@ -105,7 +105,9 @@ impl OwnPast {
             let why = StartError::Behind { node: from.clone() }.to_string();
             self.runtime.refuse(&why);
             // Ignore a failed write: after the restart, the peer reports the problem again.
-            if let Some(state) = &self.runtime.opened.state {
+            if let Some(state) = &self.runtime.opened.state
+                && !matches!(self.behind(), Some(Behind::Found(_)))
+            {
                 drop(self.disk.directory().note_copy(state).await);
             }
             drop(self.change(|lineage| lineage.behind = found).await);

@@ -125,7 +125,6 @@ impl Restoration {
         if has_majority && self.sort(&purges).await? {
             let sorted = Some(Behind::Sorted(layout.stamp));
             self.greetings.past.change(|lineage| lineage.behind = sorted).await?;
-            self.parts.disk.directory().forget_copy().await?;
             return Ok(true);
         }
         let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
@@ -193,6 +192,12 @@ impl Restoration {
         }
         if !outdated.hints.is_empty() {
             self.report_lost_hints().await?;
+        }
+        if judge.may_lack_sole_copies(&held) {
+            tracing::error!(
+                "this older copy has missed a transition, and is the only replica of some keys. Keys with `n` = 1 may be missing or outdated: restore those buckets from a backup"
+            );
+            runtime.metrics.alarm("lost-history");
         }
         let mut batch = Batch::default();
         for (target, vnode) in hints.iter().filter(|(_, vnode)| outdated.hints.contains(vnode)) {

@@ -8,6 +8,7 @@ use crate::disk::directory::{Directory, DirectoryError};
 use crate::layout::{Layout, Peer};
 use crate::replica::vnodes::Vnodes;
 use starling_peer::messages::{LastDeletion, PurgeNumbers};
+use starling_protocol::ring::Table;
 use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// The purge numbers reported by the peers that have the same cluster state as this node.
@@ -81,34 +82,75 @@ impl<'a> Judge<'a> {
         held: &BTreeSet<VnodeId>,
         hinted: &BTreeSet<VnodeId>,
     ) -> Result<Option<Outdated>, DirectoryError> {
-        let state = &self.reports.layout.state;
-        let transitions = self.copy.map_or(0, |it| it.missed_transitions(state));
         let mut outdated = Outdated::default();
-        for &vnode in held.union(hinted) {
-            let is_moved =
-                if transitions >= 2 { self.has_sound_replicas(vnode) } else { Some(false) };
-            let is_purged = self.has_missed_purge(vnode, held).await?;
-            let Some(is_outdated) = any([is_moved, is_purged]) else { return Ok(None) };
-            let mut for_hints = vec![Some(is_outdated)];
-            // A hint follows its bucket to another `n`.
-            for table in state.tables.iter().filter(|_| transitions > 0 && hinted.contains(&vnode))
-            {
-                let other = VnodeId { table: table.factor(), ..vnode };
-                for_hints.push(self.has_missed_purge(other, held).await?);
-            }
-            let Some(are_hints_outdated) = any(for_hints) else { return Ok(None) };
-            outdated.vnodes.extend(held.get(&vnode).filter(|_| is_outdated));
-            outdated.hints.extend(hinted.get(&vnode).filter(|_| are_hints_outdated));
+        let own = BTreeSet::from_iter(self.reports.layout.own_vnodes());
+        for &vnode in held {
+            let is_stale = self.is_stale(vnode, own.contains(&vnode));
+            let Some(is_outdated) = any([is_stale, self.has_missed_purge(vnode, held).await?])
+            else {
+                return Ok(None);
+            };
+            outdated.vnodes.extend(is_outdated.then_some(vnode));
+        }
+        for &vnode in hinted {
+            let Some(are_outdated) = self.are_hints_outdated(vnode, held).await? else {
+                return Ok(None);
+            };
+            outdated.hints.extend(are_outdated.then_some(vnode));
         }
         Ok(Some(outdated))
     }
 
-    /// Whether the vnode has other replicas, and none of them is behind. Two transitions can take a bucket to another
-    /// `n` and back. The purges in between leave no trace in this vnode's numbers, so only those replicas can be trusted.
-    fn has_sound_replicas(&self, vnode: VnodeId) -> Option<bool> {
+    /// Whether a missed transition may have made this node the only replica of keys that the copy has elsewhere, or lacks.
+    pub(super) fn may_lack_sole_copies(&self, held: &BTreeSet<VnodeId>) -> bool {
+        let layout = self.reports.layout;
+        self.has_missed_transition() && held.iter().any(|it| layout.replicas_of(*it).places() == 1)
+    }
+
+    fn has_missed_transition(&self) -> bool {
+        self.copy.is_some_and(|it| it.missed_transitions(&self.reports.layout.state) > 0)
+    }
+
+    fn may_have_missed_a_return(&self) -> bool {
+        self.copy.is_some_and(|it| it.may_have_missed_a_return(&self.reports.layout.state))
+    }
+
+    /// Whether the vnode may have records from an earlier stay of their bucket. Purges under another `n` leave no trace in
+    /// its numbers. So it gives way to the other replicas, unless it has none, or one of them is behind too.
+    fn is_stale(&self, vnode: VnodeId, is_own: bool) -> Option<bool> {
+        if !is_own {
+            // The running transition fills this vnode anyway.
+            let state = &self.reports.layout.state;
+            return Some(self.copy.is_some_and(|it| !it.is_of_running_transition(state)));
+        }
+        if !self.may_have_missed_a_return() {
+            return Some(false);
+        }
         let others = self.reports.of(vnode);
         let has_unsound = any(others.iter().map(|it| Some(it.as_ref()?.is_behind)))?;
         Some(!others.is_empty() && !has_unsound)
+    }
+
+    /// A hint follows its bucket to another `n`. So after a transition, the purges of all tables count.
+    async fn are_hints_outdated(
+        &self,
+        vnode: VnodeId,
+        held: &BTreeSet<VnodeId>,
+    ) -> Result<Option<bool>, DirectoryError> {
+        let mut tables = BTreeSet::from([vnode.table]);
+        if self.has_missed_transition() {
+            let in_use = self.reports.layout.state.tables.iter().map(Table::factor);
+            tables = in_use.collect();
+        }
+        // The purge numbers of a table go out of use with it.
+        if self.may_have_missed_a_return() || !tables.contains(&vnode.table) {
+            return Ok(Some(true));
+        }
+        let mut missed = Vec::new();
+        for table in tables {
+            missed.push(self.has_missed_purge(VnodeId { table, ..vnode }, held).await?);
+        }
+        Ok(any(missed))
     }
 
     /// Whether keys of the vnode may have been purged after the copy was made.

@@ -134,9 +134,13 @@ async fn purge(world: &World, keys: &[KeyPath]) {
     world.within(300, "all is purged", has_no_records).await;
 }
 
-async fn set_n(world: &World, n: u8) {
+async fn begin_setting_n(world: &World, n: u8) {
     let change = BucketChange { n: Some(n), ..BucketChange::default() };
     world.member(2).node.change_bucket(Bucket::new("b").unwrap(), Some(change)).await.unwrap();
+}
+
+async fn set_n(world: &World, n: u8) {
+    begin_setting_n(world, n).await;
     world.settled(120).await;
     world.settle().await;
 }
@@ -194,22 +198,66 @@ async fn keys_that_were_purged_under_another_n_stay_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hint_brings_no_key_back_that_was_purged_under_another_n() {
+async fn a_hint_brings_no_key_back_that_was_purged_before_or_after_a_change_of_n() {
+    for (copied_at, purged_at, restored_at) in [(3, 2, 2), (2, 2, 3)] {
+        let mut world = with_short_grace(4).started().await;
+        let mut n = 3;
+        let mut go_to = async |world: &World, next| {
+            if std::mem::replace(&mut n, next) != next {
+                set_n(world, next).await;
+            }
+        };
+        go_to(&world, copied_at).await;
+        let key = key_outside_of(&world, 4).await;
+        world.network.isolate(&address(4));
+        world.settle().await;
+        world.put(4, &key, "v").level(Level::Any).ok().await;
+        let copy = snapshot(&world, 4);
+        world.network.heal_all();
+        world.within(60, "the hint is delivered", |it| it.count(4, Space::Hints) == 0).await;
+        world.settle().await;
+        go_to(&world, purged_at).await;
+        purge(&world, std::slice::from_ref(&key)).await;
+        world.settle().await;
+        go_to(&world, restored_at).await;
+        restore(&mut world, 4, copy);
+        world.start(&[4]).await;
+        sleep(Duration::from_secs(90)).await;
+        assert!(world.values(1, &key).await.is_empty());
+        assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-hints"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_from_an_aborted_change_of_n_brings_no_purged_key_back() {
     let mut world = with_short_grace(4).started().await;
-    let key = key_outside_of(&world, 4).await;
-    world.network.isolate(&address(4));
+    write_all(&world, 1, &keys(60), "v").await;
     world.settle().await;
-    world.put(4, &key, "v").level(Level::Any).ok().await;
-    let copy = snapshot(&world, 4);
-    world.network.heal_all();
-    world.within(60, "the hint is delivered", |it| it.count(4, Space::Hints) == 0).await;
-    world.settle().await;
-    set_n(&world, 2).await;
-    purge(&world, std::slice::from_ref(&key)).await;
-    world.settle().await;
-    restore(&mut world, 4, copy);
+    let before = world.count(1, Space::Records);
+    world.stop(4).await;
+    begin_setting_n(&world, 2).await;
+    world.within(30, "node 1 has received keys", |it| it.count(1, Space::Records) > before).await;
+    world.member(1).store.sync().await.unwrap();
+    let copy = snapshot(&world, 1);
+    world.member(2).node.cluster.topology.abort().await.unwrap();
     world.start(&[4]).await;
-    sleep(Duration::from_secs(90)).await;
-    assert!(world.values(1, &key).await.is_empty());
-    assert_eq!(world.member(4).node.acknowledge_alarms(), ["lost-hints"]);
+    world.settle().await;
+    world.settled(120).await;
+    purge(&world, &keys(60)).await;
+    set_n(&world, 2).await;
+    restore(&mut world, 1, copy);
+    world.start(&[1]).await;
+    sleep(Duration::from_secs(20)).await;
+    assert!(is_whole(&world, 1) && has_no_records(&world));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_from_before_a_change_to_one_replica_raises_an_alarm() {
+    let mut world = World::new(3).started().await;
+    write_all(&world, 1, &keys(60), "v").await;
+    let copy = snapshot(&world, 1);
+    set_n(&world, 1).await;
+    restore(&mut world, 1, copy);
+    world.start(&[1]).await;
+    assert_eq!(world.member(1).node.acknowledge_alarms(), ["lost-history"]);
 }
