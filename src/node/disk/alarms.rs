@@ -9,7 +9,7 @@ use starling_storage::{Batch, CommitError, Space, Syncing};
 use starling_types::{FeatureLevel, LARGE_NODES_SINCE};
 
 /// The kinds whose harm stays, although no later event raises them again.
-pub const LASTING_ALARMS: [&str; 2] = ["lost-deletions", "lost-hints"];
+pub const LASTING_ALARMS: [&str; 3] = ["lost-deletions", "lost-hints", "sole-copy-restored"];
 
 impl Disk {
     /// Stores those of the [`LASTING_ALARMS`] that this process has raised; fsynced. Does nothing below feature level 4.

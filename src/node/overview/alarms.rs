@@ -10,7 +10,7 @@ use crate::disk::alarms::LASTING_ALARMS;
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
-const KINDS: [&str; 17] = [
+const KINDS: [&str; 18] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
@@ -26,6 +26,7 @@ const KINDS: [&str; 17] = [
     "one-dot-two-values",
     "read-failed",
     "rolled-back-peer",
+    "sole-copy-restored",
     "task-panicked",
     "wrong-tree",
 ];

@@ -193,11 +193,8 @@ impl Restoration {
         if !outdated.hints.is_empty() {
             self.report_lost_hints().await?;
         }
-        if judge.may_lack_sole_copies(&held) {
-            tracing::error!(
-                "this older copy has missed a transition, and is the only replica of some keys. Keys with `n` = 1 may be missing or outdated: restore those buckets from a backup"
-            );
-            runtime.metrics.alarm("lost-history");
+        if layout.own_vnodes().into_iter().any(|vnode| layout.replicas_of(vnode).places() == 1) {
+            self.report_sole_copy().await?;
         }
         let mut batch = Batch::default();
         for (target, vnode) in hints.iter().filter(|(_, vnode)| outdated.hints.contains(vnode)) {
@@ -230,6 +227,15 @@ impl Restoration {
             "the data directory is an older copy: this node receives the present data from the others. Emptied vnodes keep no write that only this node had"
         );
         Ok(true)
+    }
+
+    /// Raises the alarm for vnodes that no other replica can bring up to date.
+    async fn report_sole_copy(&self) -> Result<(), CommitError> {
+        tracing::error!(
+            "this older copy is the only replica of some keys. In buckets with `n` = 1, keys may be missing or outdated, and deleted keys may be back. Restore those buckets from a backup, and run `starling cluster acknowledge`"
+        );
+        self.parts.runtime.metrics.alarm("sole-copy-restored");
+        self.parts.disk.keep_alarms(self.parts.layout.level()).await
     }
 
     /// Raises the alarm for dropped hints. A purge does not prove their delivery: another copy of this node may have

@@ -101,12 +101,6 @@ impl<'a> Judge<'a> {
         Ok(Some(outdated))
     }
 
-    /// Whether a missed transition may have made this node the only replica of keys that the copy has elsewhere, or lacks.
-    pub(super) fn may_lack_sole_copies(&self, held: &BTreeSet<VnodeId>) -> bool {
-        let layout = self.reports.layout;
-        self.has_missed_transition() && held.iter().any(|it| layout.replicas_of(*it).places() == 1)
-    }
-
     fn has_missed_transition(&self) -> bool {
         self.copy.is_some_and(|it| it.missed_transitions(&self.reports.layout.state) > 0)
     }

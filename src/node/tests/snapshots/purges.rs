@@ -252,12 +252,20 @@ async fn a_copy_from_an_aborted_change_of_n_brings_no_purged_key_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_from_before_a_change_to_one_replica_raises_an_alarm() {
-    let mut world = World::new(3).started().await;
-    write_all(&world, 1, &keys(60), "v").await;
-    let copy = snapshot(&world, 1);
-    set_n(&world, 1).await;
-    restore(&mut world, 1, copy);
-    world.start(&[1]).await;
-    assert_eq!(world.member(1).node.acknowledge_alarms(), ["lost-history"]);
+async fn a_restored_sole_replica_raises_an_alarm_that_outlasts_restarts() {
+    for is_copied_first in [true, false] {
+        let mut world = World::new(3).started().await;
+        world.settle().await;
+        let first = snapshot(&world, 1);
+        set_n(&world, 1).await;
+        let copy = if is_copied_first { first } else { snapshot(&world, 1) };
+        write_all(&world, 1, &keys(60), "v").await;
+        spread_positions().await;
+        restore(&mut world, 1, copy);
+        world.start(&[1]).await;
+        world.settle().await;
+        world.stop(1).await;
+        world.start(&[1]).await;
+        assert_eq!(world.member(1).node.acknowledge_alarms(), ["sole-copy-restored"]);
+    }
 }
