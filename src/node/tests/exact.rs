@@ -11,6 +11,7 @@ use crate::operation::{
     BucketPatch, Follow, FollowError, List, ListError, Patience, Service, Since,
 };
 use crate::view::ClusterView;
+use starling_peer::loopback::Link;
 use starling_protocol::causality::Intent;
 use starling_protocol::exact::{CLOCK_STEP_MS, MOST_FIRST_REVISION};
 use starling_protocol::operation::OperationError;
@@ -37,6 +38,25 @@ async fn leader(world: &World, through: usize) -> Option<usize> {
 
 async fn status(world: &World, through: usize) -> ClusterView {
     world.member(through).node.overview().await.expect("it serves")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_keeps_a_leader_on_a_slow_network() {
+    for one_way_ms in [100, 200] {
+        let world = with_exact_bucket(World::new(3)).await;
+        let delay = Duration::from_millis(one_way_ms);
+        world.network.set_climate(Link { delay: delay..=delay, ..<_>::default() });
+        // The group needs an election to learn of the delay.
+        let first = leader(&world, 1).await.expect("it has a leader");
+        world.network.isolate(&address(first));
+        let through = first % 3 + 1;
+        world.put(through, &path("b", "k"), "v").within(Duration::from_secs(20)).ok().await;
+        for _ in 0..20 {
+            world.put(through, &path("b", "k"), "v").within(Duration::from_secs(2)).ok().await;
+            // Long enough for the group to fall asleep.
+            sleep(Duration::from_secs(2)).await;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -104,6 +104,8 @@ pub struct GroupMember {
     quiet_ticks: usize,
     /// How many of the [`PATIENT_TICKS`] are left.
     patient_ticks: usize,
+    /// How many ticks this member waited for votes when it was last a candidate.
+    vote_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
     /// The last two samples of the commit index, older first. A member that has reached the older one has caught up.
@@ -145,6 +147,7 @@ impl GroupMember {
             differs: false,
             quiet_ticks: 0,
             patient_ticks: 0,
+            vote_ticks: 0,
             leaderless_ticks: 0,
             marks: [applied; 2],
             ticks: 0,
@@ -213,7 +216,7 @@ impl GroupMember {
             return;
         }
         self.patient_ticks = self.patient_ticks.saturating_sub(1);
-        if !self.patient_ticks.is_multiple_of(3) {
+        if !self.ticks.is_multiple_of(self.timeout_factor()) {
             self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_sub(1);
         }
         self.raw.tick();
@@ -237,6 +240,14 @@ impl GroupMember {
             self.send_summary();
         }
         self.pump(None);
+    }
+
+    /// How many times as long as usual Raft's election timeout is. A leader steps down if no majority responds within
+    /// that timeout, so it must exceed a round trip. The leader's election has measured one.
+    fn timeout_factor(&self) -> usize {
+        let for_entries = if self.patient_ticks > 0 { 3 } else { 1 };
+        let round_trip = self.leads().map_or(0, |_| self.vote_ticks);
+        for_entries.max(1 + 2 * round_trip / ELECTION_TICKS)
     }
 
     /// Sends this leader's recent eras to the other members, so that they can detect a diverged state. Also drops the
@@ -565,6 +576,9 @@ impl GroupMember {
             } else {
                 break;
             }
+        }
+        if self.raw.raft.state == StateRole::Candidate {
+            self.vote_ticks = self.raw.raft.election_elapsed;
         }
         self.line_up();
     }
