@@ -121,6 +121,7 @@ impl Repair {
     ) -> Option<String> {
         let mut failure = None;
         let layout = self.layout.get().expect("only a serving node compares");
+        self.turns.keep_only(|id| layout.peer(id).is_some());
         paused.retain(|id, _| layout.peer(id).is_some_and(|peer| peer.is_up()));
         if let Err(error) = self.replica.read_doubted_trees().await {
             tracing::error!(%error, "a hash tree could not be rebuilt");

@@ -59,6 +59,14 @@ impl Turns {
         Self { bytes_per_second, state: Mutex::default() }
     }
 
+    /// Forgets the comparisons with nodes that have left the cluster.
+    pub fn keep_only(&self, is_member: impl Fn(&NodeId) -> bool) {
+        self.state
+            .lock()
+            .moved
+            .retain(|(Comparison::OwnWith(id) | Comparison::BegunBy(id)), _| is_member(id));
+    }
+
     pub fn is_large(&self, comparison: &Comparison) -> bool {
         self.is_large_in(&self.state.lock(), comparison)
     }
