@@ -257,8 +257,9 @@ impl Node {
                 }
                 self.greetings.answer_greeting(&envelope, greeting).await
             }
-            Request::PurgeNumbers
-                if envelope.to != Some(self.runtime.opened.identity.incarnation) =>
+            // A rebuilt node has the address of its lost disk, but must not respond in that disk's name.
+            Request::PurgeNumbers | Request::State
+                if envelope.to.is_some_and(|to| to != self.runtime.opened.identity.incarnation) =>
             {
                 Err(Refusal::OtherIncarnation)
             }
