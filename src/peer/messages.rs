@@ -64,7 +64,7 @@ pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{
     Greeting, GreetingAnswer, LastDeletion, Mark, Newcomer, Opinion, PurgeNumbers, StartReport,
-    lacks_unnoticed,
+    VnodeDetails, lacks_unnoticed,
 };
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use unbundled::BundleForm;

@@ -12,9 +12,15 @@ use starling_types::{FeatureLevel, LARGE_NODES_SINCE};
 pub const LASTING_ALARMS: [&str; 3] = ["lost-deletions", "lost-hints", "sole-copy-restored"];
 
 impl Disk {
-    /// Stores those of the [`LASTING_ALARMS`] that this process has raised; fsynced. Does nothing below feature level 4.
-    /// Call this only before the node serves.
-    pub async fn keep_alarms(&self, level: FeatureLevel) -> Result<(), CommitError> {
+    /// Raises one of the [`LASTING_ALARMS`], and stores it from feature level 4 on; fsynced. Call this only before the
+    /// node serves.
+    pub async fn lasting_alarm(
+        &self,
+        kind: &'static str,
+        level: FeatureLevel,
+    ) -> Result<(), CommitError> {
+        debug_assert!(LASTING_ALARMS.contains(&kind));
+        self.runtime.metrics.alarm(kind);
         if level < LARGE_NODES_SINCE {
             return Ok(());
         }
@@ -22,7 +28,7 @@ impl Disk {
         self.directory().write(MetaKey::Alarms, &BTreeSet::from_iter(raised)).await
     }
 
-    /// Raises the stored alarms again. Call this before [`Self::keep_alarms`].
+    /// Raises the stored alarms again. Call this before [`Self::lasting_alarm`].
     pub async fn raise_kept_alarms(&self) -> Result<(), DirectoryError> {
         let kept: Option<BTreeSet<String>> = self.directory().read(&MetaKey::Alarms).await?;
         let kept = kept.unwrap_or_default();

@@ -15,7 +15,7 @@ use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Opinion, StartReport};
 use starling_storage::CommitError;
-use starling_types::{DataIncarnation, NodeId, STARTS_SINCE};
+use starling_types::{BootNumber, DataIncarnation, NodeId, STARTS_SINCE};
 
 /// Why the node has stopped serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,16 +101,10 @@ impl OwnPast {
                 self.end.change(|end| end.replace(StartEnd::Replaced).is_none());
             }
         } else if known.start > mine || opinion.is_lacking {
-            let found = Some(Behind::Found(known.start.number));
             let why = StartError::Behind { node: from.clone() }.to_string();
             self.runtime.refuse(&why);
             // Ignore a failed write: after the restart, the peer reports the problem again.
-            if let Some(state) = &self.runtime.opened.state
-                && !matches!(self.behind(), Some(Behind::Found(_)))
-            {
-                drop(self.disk.directory().note_copy(state).await);
-            }
-            drop(self.change(|lineage| lineage.behind = found).await);
+            drop(self.store_found(known.start.number).await);
             self.end.change(|end| end.replace(StartEnd::Behind(from.clone())).is_none());
         } else if known.position > self.disk.store.synced_sequence() {
             self.runtime.refuse(&DirectoryError::Forgotten.to_string());
@@ -119,6 +113,16 @@ impl OwnPast {
             }
             self.end.change(|end| end.replace(StartEnd::Forgotten).is_none());
         }
+    }
+
+    /// Stores that the directory is behind. The note comes first, because the next start judges the copy by it.
+    async fn store_found(&self, known: BootNumber) -> Result<(), CommitError> {
+        if let Some(state) = &self.runtime.opened.state
+            && !matches!(self.behind(), Some(Behind::Found(_)))
+        {
+            self.disk.directory().note_copy(state).await?;
+        }
+        self.change(|lineage| lineage.behind = Some(Behind::Found(known))).await
     }
 
     /// Makes the node restart, so that it removes the dropped buckets before it serves again.

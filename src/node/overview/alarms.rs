@@ -133,7 +133,8 @@ mod tests {
                 raised(&path, found);
             } else {
                 let text = fs::read_to_string(&path).expect("readable");
-                let kinds = text.split(".metrics.alarm(\"").skip(1);
+                let calls = [".metrics.alarm(\"", ".lasting_alarm(\""];
+                let kinds = calls.into_iter().flat_map(|call| text.split(call).skip(1));
                 found.extend(kinds.filter_map(|rest| rest.split('"').next()).map(str::to_owned));
             }
         }

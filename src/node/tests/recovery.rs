@@ -47,6 +47,42 @@ async fn a_cluster_goes_on_without_a_majority_that_is_lost() {
     recovering(&world, 1, &other).await.expect_err("the node finished a different recovery");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
+    let mut world = World::new(3).started().await;
+    let key = path("b", "k");
+    world.put(1, &key, "v").level(Level::All).ok().await;
+    world.settle().await;
+    let copy = world.member(3).store.crash();
+    world.stop(3).await;
+    world.start(&[3]).await;
+    world.settle().await;
+    world.crash(2);
+    world.wipe(2);
+    world.network.cut(&address(2), &address(3));
+    world.launch(2).await;
+    world.within(60, "the rebuild begins", |it| it.state(1).transition.is_some()).await;
+    world.settle().await;
+    world.crash(3);
+    world.put_disk(3, copy);
+    world.network.heal_all();
+    assert!(world.try_start(&[3]).await[0].as_ref().is_err_and(|error| error.starts_again()));
+    world.crash(3);
+    world.launch(3).await;
+    world.within(30, "it says what to do", |it| it.why_not(3).contains("cluster recover")).await;
+
+    world.crash(3);
+    world.settle().await;
+    let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
+    world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
+    world.within(30, "the survivor serves", |it| it.serves(1)).await;
+    let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
+    world.change(1, drop_lost).await.expect("the lost nodes are removed");
+    world.crash(2);
+    world.settled(60).await;
+    assert_eq!(world.values(1, &key).await, ["v"]);
+}
+
 /// The recovery that node 1 begins.
 fn recovery_of(world: &World, request: &RecoverRequest) -> Recovery {
     let RecoverRequest { survivors, lost } = request;

@@ -147,8 +147,8 @@ pub enum Answer {
     Offers(Box<Offer>, Vec<HeardOffer>),
     /// To [`Request::UsedNames`](super::Request::UsedNames), with the key to go on from. Since version 15.
     UsedNames(Vec<starling_types::Bucket>, Option<Bytes>),
-    /// Replaces [`Answer::PurgeNumbers`], and adds the deletions of those vnodes that track them. Since version 15.
-    PurgesAndDeletions(Box<PurgeNumbers>, Vec<(VnodeId, super::LastDeletion)>),
+    /// Replaces [`Answer::PurgeNumbers`] from feature level 4 on. Since version 15.
+    PurgesAndDetails(Box<PurgeNumbers>, Box<super::VnodeDetails>),
 }
 
 /// A node's keys in some leaves of a vnode.

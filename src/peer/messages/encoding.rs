@@ -230,7 +230,7 @@ impl Versioned for Reply {
                 | Answer::Candidates(_)
                 | Answer::Offers(..)
                 | Answer::UsedNames(..)
-                | Answer::PurgesAndDeletions(..),
+                | Answer::PurgesAndDetails(..),
             ) => 15,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,

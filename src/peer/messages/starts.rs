@@ -1,6 +1,8 @@
 //! Peer messages that announce a node's boot, and detect a rolled-back data directory (correctness, section 11). Since
 //! version 13.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use super::{Hello, HelloAnswer, PastBoot};
@@ -144,6 +146,14 @@ pub struct PurgeNumbers {
     /// The node's vnodes in ascending order, each with its current purge number and the highest one that it has
     /// promised to adopt.
     pub vnodes: Vec<(VnodeId, PurgeNumber, PurgeNumber)>,
+}
+
+/// Facts about a node's vnodes that [`PurgeNumbers`] lacks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct VnodeDetails {
+    /// Has only the vnodes that track their deletions.
+    pub deletions: BTreeMap<VnodeId, LastDeletion>,
+    pub incomplete: BTreeSet<VnodeId>,
 }
 
 /// An upper bound for the last purge that has deleted keys of a vnode. A purge that has only begun does not count.

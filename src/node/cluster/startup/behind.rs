@@ -31,7 +31,7 @@ use crate::runtime::opened::Behind;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use crate::transfer::roles::RolesError;
-use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
+use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request, VnodeDetails};
 use starling_protocol::cluster::{ChangeError, Standing};
 use starling_storage::schema::{hints_for_vnode, parse_hint_key};
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, Space, Store, Syncing};
@@ -97,14 +97,15 @@ impl Restoration {
             vnodes.end_begun_purges().await.map_err(|_| Refusal::StoreFailed)?;
         }
         let numbers = |vnode| (vnode, vnodes.purge_number(vnode), vnodes.promised_purge(vnode));
-        let (vnodes, deletions) =
-            (vnodes.known().into_iter().map(numbers).collect(), vnodes.deletions());
         let is_behind = self.greetings.past.behind().is_some();
-        let purges = Box::new(PurgeNumbers { stamp, is_behind, vnodes });
-        Ok(match deletions.is_empty() {
-            true => Answer::PurgeNumbers(purges),
-            false => Answer::PurgesAndDeletions(purges, deletions),
-        })
+        let numbers = vnodes.known().into_iter().map(numbers).collect();
+        let purges = Box::new(PurgeNumbers { stamp, is_behind, vnodes: numbers });
+        if self.parts.layout.level() < LARGE_NODES_SINCE {
+            return Ok(Answer::PurgeNumbers(purges));
+        }
+        let incomplete = BTreeSet::from_iter(vnodes.incomplete());
+        let details = VnodeDetails { deletions: vnodes.deletions(), incomplete };
+        Ok(Answer::PurgesAndDetails(purges, Box::new(details)))
     }
 
     /// Drops this node's unsafe data (see `sort`) if an up-to-date majority responds. Returns false if the caller must
@@ -128,11 +129,7 @@ impl Restoration {
             return Ok(true);
         }
         let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
-        self.parts.runtime.set_start_reason(&format!(
-            "the data directory is an older copy, and has to receive the present data; waiting for {}. If all nodes run \
-             on copies, start each with `--new-cluster NAME`",
-            silent.collect::<Vec<_>>().join(", ")
-        ));
+        self.parts.runtime.set_start_reason(&why_it_waits(&layout, &Vec::from_iter(silent)));
         Ok(false)
     }
 
@@ -152,13 +149,13 @@ impl Restoration {
         }
         let mut by_node = BTreeMap::new();
         for (peer, answer) in join_all(asked).await {
-            let (purges, deletions) = match answer {
-                Ok(Answer::PurgeNumbers(purges)) => (purges, BTreeMap::new()),
-                Ok(Answer::PurgesAndDeletions(purges, it)) => (purges, BTreeMap::from_iter(it)),
+            let (purges, details) = match answer {
+                Ok(Answer::PurgeNumbers(purges)) => (purges, Box::default()),
+                Ok(Answer::PurgesAndDetails(purges, details)) => (purges, details),
                 _ => continue,
             };
             match layout.stamp.standing_of(&purges.stamp) {
-                Standing::Same => drop(by_node.insert(peer.id.clone(), (*purges, deletions))),
+                Standing::Same => drop(by_node.insert(peer.id.clone(), (*purges, *details))),
                 Standing::Ahead => {
                     Arc::clone(&self.epochs)
                         .learn_from(peer.address(), Instant::now() + ASK_TIMEOUT)
@@ -196,6 +193,13 @@ impl Restoration {
         if layout.own_vnodes().into_iter().any(|vnode| layout.replicas_of(vnode).places() == 1) {
             self.report_sole_copy().await?;
         }
+        let disposal = Disposal::new(replica);
+        for vnode in judge.kept_in_doubt(&outdated) {
+            if disposal.holds_records(vnode).await.map_err(RolesError::from)? {
+                self.report_lost_deletions().await?;
+                break;
+            }
+        }
         let mut batch = Batch::default();
         for (target, vnode) in hints.iter().filter(|(_, vnode)| outdated.hints.contains(vnode)) {
             batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
@@ -205,7 +209,6 @@ impl Restoration {
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
         dropped.extend(&outdated.vnodes);
         replica.feeds.renew(&mut batch, layout, &Vec::from_iter(outdated.vnodes));
-        let disposal = Disposal::new(replica);
         dropped.iter().for_each(|vnode| disposal.add_drop(&mut batch, *vnode));
         disposal.commit_drops(batch, &dropped, Syncing::Always).await?;
         replica.hints.count_all().await.map_err(RolesError::from)?;
@@ -234,8 +237,15 @@ impl Restoration {
         tracing::error!(
             "this older copy is the only replica of some keys. In buckets with `n` = 1, keys may be missing or outdated, and deleted keys may be back. Restore those buckets from a backup, and run `starling cluster acknowledge`"
         );
-        self.parts.runtime.metrics.alarm("sole-copy-restored");
-        self.parts.disk.keep_alarms(self.parts.layout.level()).await
+        self.parts.disk.lasting_alarm("sole-copy-restored", self.parts.layout.level()).await
+    }
+
+    /// Raises the alarm for vnodes that keep their records, although those may have been purged under another `n`.
+    async fn report_lost_deletions(&self) -> Result<(), CommitError> {
+        tracing::error!(
+            "this older copy keeps its keys, because their other replicas are incomplete too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
+        );
+        self.parts.disk.lasting_alarm("lost-deletions", self.parts.layout.level()).await
     }
 
     /// Raises the alarm for dropped hints. A purge does not prove their delivery: another copy of this node may have
@@ -244,9 +254,25 @@ impl Restoration {
         tracing::error!(
             "this older copy has writes that some replicas lacked. They are dropped, because they could bring deleted keys back. They are lost unless another node has them"
         );
-        self.parts.runtime.metrics.alarm("lost-hints");
-        self.parts.disk.keep_alarms(self.parts.layout.level()).await
+        self.parts.disk.lasting_alarm("lost-hints", self.parts.layout.level()).await
     }
+}
+
+/// Explains why an older copy can't be sorted yet. `silent` are the peers that have not responded, or are behind too.
+fn why_it_waits(layout: &Layout, silent: &[&str]) -> String {
+    let others = voting_peers(layout).filter(|peer| !Arc::ptr_eq(peer, layout.this()));
+    let voters = layout.state.voters().count();
+    if voting_peers(layout).count() < voters && others.count() <= voters / 2 {
+        return "the data directory is an older copy, and another node has lost its disk, so the rest are no majority. Put \
+                the right directory back. If it is gone, stop this node, and name both nodes as lost in `starling cluster \
+                recover`. Keep this copy until then: it may have data that the rest lack"
+            .into();
+    }
+    format!(
+        "the data directory is an older copy, and has to receive the present data; waiting for {}. If all nodes run on \
+         copies, start each with `--new-cluster NAME`",
+        silent.join(", ")
+    )
 }
 
 /// The targets and vnodes for which hints are kept.

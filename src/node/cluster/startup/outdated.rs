@@ -7,19 +7,20 @@ use crate::disk::copies::CopiedIn;
 use crate::disk::directory::{Directory, DirectoryError};
 use crate::layout::{Layout, Peer};
 use crate::replica::vnodes::Vnodes;
-use starling_peer::messages::{LastDeletion, PurgeNumbers};
+use starling_peer::messages::{LastDeletion, PurgeNumbers, VnodeDetails};
 use starling_protocol::ring::Table;
 use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// The purge numbers reported by the peers that have the same cluster state as this node.
 pub(super) struct ReportedPurges<'a> {
     pub(super) layout: &'a Layout,
-    pub(super) by_node: BTreeMap<NodeId, (PurgeNumbers, BTreeMap<VnodeId, LastDeletion>)>,
+    pub(super) by_node: BTreeMap<NodeId, (PurgeNumbers, VnodeDetails)>,
 }
 
 /// One replica's report about a vnode.
 struct Purges {
     is_behind: bool,
+    is_complete: bool,
     current: PurgeNumber,
     promised: PurgeNumber,
     /// `None` if the replica doesn't track deletions.
@@ -30,12 +31,13 @@ impl ReportedPurges<'_> {
     /// The report of each of the vnode's other replicas; `None` for a replica that has not responded.
     fn of(&self, vnode: VnodeId) -> Vec<Option<Purges>> {
         let report = |peer: &Arc<Peer>| {
-            let (PurgeNumbers { vnodes, is_behind, .. }, deletions) = self.by_node.get(&peer.id)?;
+            let (PurgeNumbers { vnodes, is_behind, .. }, details) = self.by_node.get(&peer.id)?;
             let found = vnodes.binary_search_by_key(&vnode, |(vnode, ..)| *vnode);
             let (current, promised) =
                 found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2));
-            let deleted = deletions.get(&vnode).copied();
-            Some(Purges { is_behind: *is_behind, current, promised, deleted })
+            let deleted = details.deletions.get(&vnode).copied();
+            let is_complete = !details.incomplete.contains(&vnode);
+            Some(Purges { is_behind: *is_behind, is_complete, current, promised, deleted })
         };
         let holders = self.layout.present_holders(vnode);
         holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(report).collect()
@@ -101,6 +103,16 @@ impl<'a> Judge<'a> {
         Ok(Some(outdated))
     }
 
+    /// The vnodes that would be stale if another replica could replace their records.
+    pub(super) fn kept_in_doubt(&self, outdated: &Outdated) -> Vec<VnodeId> {
+        let mut own = self.reports.layout.own_vnodes();
+        own.retain(|vnode| {
+            let is_shared = !self.reports.of(*vnode).is_empty();
+            is_shared && self.may_have_missed_a_return() && !outdated.vnodes.contains(vnode)
+        });
+        own
+    }
+
     fn has_missed_transition(&self) -> bool {
         self.copy.is_some_and(|it| it.missed_transitions(&self.reports.layout.state) > 0)
     }
@@ -110,7 +122,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether the vnode may have records from an earlier stay of their bucket. Purges under another `n` leave no trace in
-    /// its numbers. So it gives way to the other replicas, unless it has none, or one of them is behind too.
+    /// its numbers. So it gives way to the other replicas, if one of them is complete and none is behind.
     fn is_stale(&self, vnode: VnodeId, is_own: bool) -> Option<bool> {
         if !is_own {
             // The running transition fills this vnode anyway.
@@ -122,7 +134,7 @@ impl<'a> Judge<'a> {
         }
         let others = self.reports.of(vnode);
         let has_unsound = any(others.iter().map(|it| Some(it.as_ref()?.is_behind)))?;
-        Some(!others.is_empty() && !has_unsound)
+        Some(!has_unsound && others.iter().flatten().any(|it| it.is_complete))
     }
 
     /// A hint follows its bucket to another `n`. So after a transition, the purges of all tables count.

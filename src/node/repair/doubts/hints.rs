@@ -34,8 +34,7 @@ impl Doubts {
         tracing::error!(
             "a file of hints was damaged. Writes with `consistency=any` or `sloppy=true` are lost if no replica has them"
         );
-        self.runtime.metrics.alarm("lost-hints");
-        self.disk.keep_alarms(self.layout.level()).await?;
+        self.disk.lasting_alarm("lost-hints", self.layout.level()).await?;
         let cause = match self.remove_returned_hints(layout, doubt).await {
             Ok(buckets) if buckets.is_empty() => None,
             Ok(buckets) => {

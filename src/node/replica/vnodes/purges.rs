@@ -1,5 +1,7 @@
 //! The purge numbers of vnodes (correctness, section 6), and under which of them keys were deleted (section 11, rule 4).
 
+use std::collections::BTreeMap;
+
 use super::{Meta, PurgeStanding, Vnodes};
 use crate::layout::Layout;
 use starling_peer::messages::LastDeletion;
@@ -144,7 +146,7 @@ impl Vnodes {
     }
 
     /// The deletions of those vnodes that track them, in ascending order.
-    pub fn deletions(&self) -> Vec<(VnodeId, LastDeletion)> {
+    pub fn deletions(&self) -> BTreeMap<VnodeId, LastDeletion> {
         self.known().into_iter().filter_map(|it| Some((it, self.meta(it).deleted?))).collect()
     }
 }

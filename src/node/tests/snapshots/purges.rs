@@ -6,8 +6,8 @@ use crate::runtime::instruments::PlantedBug;
 use crate::tests::handoff::key_outside_of;
 use crate::tests::topology::write_all;
 use crate::tests::world::assert_finds;
-use starling_peer::messages::{PurgeOrder, Reply};
-use starling_storage::{Batch, Store, Syncing};
+use starling_peer::messages::{Mark, Opinion, PurgeOrder, Reply};
+use starling_storage::{Batch, CommitFault, Store, Syncing};
 use starling_types::{Bucket, KeyPath, PurgeNumber};
 
 #[tokio::test(start_paused = true)]
@@ -195,6 +195,44 @@ async fn keys_that_were_purged_under_another_n_stay_gone() {
     assert!(stay_gone(None, 2).await);
     assert_finds(&[PlantedBug::MissedTransitionsIgnored], async |bug| stay_gone(bug, 3).await)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_keeps_its_keys_with_an_alarm_if_no_other_replica_is_complete() {
+    let mut world = World::new(3).started().await;
+    write_all(&world, 1, &keys(60), "v").await;
+    world.settle().await;
+    let copy = snapshot(&world, 1);
+    set_n(&world, 2).await;
+    set_n(&world, 3).await;
+    restore(&mut world, 1, copy);
+    for i in [2, 3] {
+        let node = &world.member(i).node;
+        let own = node.layout.get().unwrap().own_vnodes();
+        node.replica.vnodes.mark_incomplete(own).await.unwrap();
+        sole_copy(&mut world, i, &[Space::Records, Space::Trees]).await;
+    }
+    world.start(&[2, 3]).await;
+    world.start(&[1]).await;
+    world.within(120, "all are complete", |it| ALL.iter().all(|i| is_whole(it, *i))).await;
+    for key in keys(60) {
+        assert_eq!(world.values(2, &key).await, ["v"]);
+    }
+    assert_eq!(world.member(1).node.acknowledge_alarms(), ["lost-deletions"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_not_marked_as_behind_without_the_note_of_its_state() {
+    let mut world = World::new(3).started().await;
+    world.stop(1).await;
+    world.start(&[1]).await;
+    world.settle().await;
+    let (member, from) = (world.member(1), world.member(2).node.runtime.settings.id.clone());
+    let mark = Mark { start: member.node.runtime.opened.boot.this, position: 0 };
+    member.store.fail_next_commit(CommitFault::NotApplied);
+    member.node.greetings.past.hear(&from, Opinion { mark, is_lacking: true }, false).await;
+    assert!(member.node.greetings.past.has_ended());
+    assert!(member.node.greetings.past.behind().is_none());
 }
 
 #[tokio::test(start_paused = true)]
