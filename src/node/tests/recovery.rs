@@ -69,7 +69,7 @@ async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
     assert!(world.try_start(&[3]).await[0].as_ref().is_err_and(|error| error.starts_again()));
     world.crash(3);
     world.launch(3).await;
-    world.within(30, "it says what to do", |it| it.why_not(3).contains("cluster recover")).await;
+    world.within(30, "it says what to do", |it| it.why_not(3).contains("--missing")).await;
 
     world.crash(3);
     world.settle().await;

@@ -243,7 +243,7 @@ impl Restoration {
     /// Raises the alarm for vnodes that keep their records, although those may have been purged under another `n`.
     async fn report_lost_deletions(&self) -> Result<(), CommitError> {
         tracing::error!(
-            "this older copy keeps its keys, because their other replicas are incomplete too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
+            "this older copy keeps some of its keys, because their other replicas are incomplete too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
         );
         self.parts.disk.lasting_alarm("lost-deletions", self.parts.layout.level()).await
     }
@@ -263,9 +263,9 @@ fn why_it_waits(layout: &Layout, silent: &[&str]) -> String {
     let others = voting_peers(layout).filter(|peer| !Arc::ptr_eq(peer, layout.this()));
     let voters = layout.state.voters().count();
     if voting_peers(layout).count() < voters && others.count() <= voters / 2 {
-        return "the data directory is an older copy, and another node has lost its disk, so the rest are no majority. Put \
-                the right directory back. If it is gone, stop this node, and name both nodes as lost in `starling cluster \
-                recover`. Keep this copy until then: it may have data that the rest lack"
+        return "the data directory is an older copy, and another node has lost its disk, so the rest are no majority. \
+                Waiting does not help. Start all nodes that have data with `--new-cluster NAME --missing NODE`, which merges \
+                their folders. If you still have this node's newer directory, put it back first"
             .into();
     }
     format!(
