@@ -9,17 +9,31 @@ if [[ $# -gt 0 ]]; then
     exit 2
 fi
 
-# The crates of a git address and of this clone have the same names in the target folder, and cargo never looks for changes
-# in the former. Without this, each would be taken for a fresh build of the other.
-forget_own_crates() {
-    rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/starling-*
-}
-
 # Always the same place: cargo keeps a checkout and a build for each git address.
 WORK="$CARGO_TARGET_DIR/check-cargo"
 rm -rf "$WORK"
-mkdir -p "$WORK"
-trap 'forget_own_crates; rm -rf "$WORK"' EXIT
+
+# Crates of a git address and of this clone can have the same names in the target folder, and cargo never looks for changes
+# in the former. Each would be taken for a fresh build of the other. So cargo's records of the clone's crates are set aside.
+RECORDS="$CARGO_TARGET_DIR/debug/.fingerprint"
+mkdir -p "$RECORDS" "$WORK/records"
+find "$RECORDS" -maxdepth 1 -name 'starling-*' -exec mv {} "$WORK/records" \;
+
+# Deletes the records of this script's builds, and those of the clone's crates that they have overwritten.
+forget_builds_from_git() {
+    local record
+    for record in "$RECORDS"/starling-*; do
+        rm -rf "$record" "$WORK/records/$(basename "$record")"
+    done
+}
+
+clean_up() {
+    forget_builds_from_git
+    find "$WORK/records" -mindepth 1 -maxdepth 1 -exec mv {} "$RECORDS" \;
+    rm -rf "$WORK"
+}
+trap clean_up EXIT
+
 # With the project's flags, lock file and profile, most dependencies are built already.
 sed -n '/^\[profile.dev\]/,/^\[profile.release\]/p' "$ROOT/Cargo.toml" >"$WORK/profile.toml"
 SHARED=(--config "$ROOT/.cargo/config.toml" --config "$WORK/profile.toml")
@@ -65,7 +79,7 @@ check_program "git = \"$ADDRESS\""
 
 heading "the server from git"
 cd "$WORK"
-forget_own_crates
+forget_builds_from_git
 cargo install --debug --locked --git "$ADDRESS" starling --root "$WORK/installed" --target-dir "$CARGO_TARGET_DIR" "${SHARED[@]}" 2>&1 |
     tee "$WORK/install.log"
 grep -q 'Compiling.* starling-types ' "$WORK/install.log" || die "cargo has used the crates of another commit"
