@@ -106,7 +106,7 @@ run_step() {
     if [[ $status -ne 0 ]]; then
         outcome="FAILED ($status)"
         failed+=("$name")
-        # .ci/run searches for this line.
+        # .ci/all-checks.sh searches for this line.
         say "error: the step $name has failed" >&2
     fi
     results+=("$(printf '%-20s %-12s %5s s' "$name" "$outcome" $((SECONDS - started)))")

@@ -47,17 +47,49 @@ expect 0 "$(compgen -A function step_ | sed 's/^step_//; s/_/-/g' | sort)" sort 
 
 # A copy of .ci/run that builds nothing. It has the real names of the steps, and only the step in BROKEN fails.
 cp -r "$ROOT/.ci" "$WORK"
-printf '%s() { :; }\n' ensure_build_tools cargo build >>"$WORK/scripts/lib.sh"
+printf '%s() { :; }\n' ensure_packages ensure_build_tools cargo build >>"$WORK/scripts/lib.sh"
 {
     declare -p STEPS
     for step in $(compgen -A function step_); do
         say "$step() { say 'output of $step'; [[ step_\$BROKEN != $step ]]; }"
     done
 } >"$WORK/tests/checks/steps.sh"
-expect 0 '*all checks passed*' env BROKEN= "$WORK/.ci/run"
+in_copy() {
+    git -C "$WORK" -c user.name=test -c user.email=test@localhost -c commit.gpgsign=false "$@"
+}
+in_copy init --quiet
+in_copy add .
+in_copy commit --quiet --message Copy
+export XDG_CACHE_HOME="$WORK/cache" CARGO_TARGET_DIR="$WORK/target" BROKEN=
+expect 0 '*all checks passed*' "$WORK/.ci/run"
 for step in lints proxies browser chaos; do
     expect 1 "*== cargo-install*== failed in*output of step_$step*the step $step has failed*" env BROKEN="$step" "$WORK/.ci/run"
 done
+expect 1 $'*== summary\nchaos  *FAILED*' env BROKEN=chaos "$WORK/.ci/run" chaos
+
+# The next run has exactly the files of the last commit. Unchanged files keep their dates.
+CHECKOUT="$XDG_CACHE_HOME/starling/ci/checkout"
+touch "$WORK/before" "$CHECKOUT/left-behind"
+say 'exit 3' | tee -a "$WORK/scripts/test.sh" >"$CHECKOUT/scripts/test.sh"
+say '*' >"$WORK/.gitignore"
+in_copy add --force .gitignore
+in_copy commit --quiet --message 'Ignore all other files'
+expect 0 '*all steps passed*' "$WORK/.ci/run" format
+expect 0 '' git -C "$CHECKOUT" status --porcelain --ignored
+expect 0 "$(in_copy rev-parse HEAD)" git -C "$CHECKOUT" rev-parse HEAD
+expect 0 '' find "$CHECKOUT/.ci" -type f -newer "$WORK/before"
+
+# A run keeps the dependencies, and the crates of earlier runs. It forgets the crates that another clone may have built.
+RECORDS="$CARGO_TARGET_DIR/release/.fingerprint"
+mkdir -p "$RECORDS"/{starling-kept,starling-rebuilt,tokio}
+touch -d '2 hours ago' "$RECORDS"/starling-*
+touch "$RECORDS/starling-rebuilt/invoked.timestamp"
+touch -d '1 hour ago' "$CARGO_TARGET_DIR/last-ci-run"
+expect 0 '*all steps passed*' "$WORK/.ci/run" format
+expect 0 $'starling-kept\ntokio' ls "$RECORDS"
+rm "$CARGO_TARGET_DIR/last-ci-run"
+expect 0 '*all steps passed*' "$WORK/.ci/run" format
+expect 0 tokio ls "$RECORDS"
 
 mkdir "$WORK/bin"
 ln -s "$(type -P true)" "$WORK/bin/c++"

@@ -211,7 +211,7 @@ step_scripts() {
     ensure_packages shellcheck gcc
     ensure_python_tools
     local shell_scripts python_scripts
-    mapfile -t shell_scripts < <(find scripts benches tests -type f -name '*.sh')
+    mapfile -t shell_scripts < <(find .ci scripts benches tests -type f -name '*.sh')
     mapfile -t python_scripts < <(find scripts benches tests -type f -name '*.py')
     shellcheck -x "${shell_scripts[@]}" deploy/debian/{postinst,prerm,postrm} .ci/run
     "$VENV/bin/ruff" check examples "${python_scripts[@]}"
