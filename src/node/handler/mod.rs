@@ -263,6 +263,7 @@ impl Node {
             {
                 Err(Refusal::OtherIncarnation)
             }
+            Request::PurgeNumbers if envelope.to.is_none() => Err(Refusal::OtherIncarnation),
             Request::PurgeNumbers => self.restoration.answer_purge_numbers().await,
             Request::Survey(caller) => self.first_state.answer_survey(caller),
             Request::State => epochs.answer_state(None),

@@ -1,12 +1,15 @@
 //! A restored disk brings no purged key back, and drops no more than that takes.
 
+use tokio::time::Instant;
+
 use super::*;
 use crate::operation::{BucketChange, Service};
+use crate::peers::calls::{Outgoing, PeerFailure};
 use crate::runtime::instruments::PlantedBug;
 use crate::tests::handoff::key_outside_of;
 use crate::tests::topology::write_all;
 use crate::tests::world::assert_finds;
-use starling_peer::messages::{Mark, Opinion, PurgeOrder, Reply};
+use starling_peer::messages::{Mark, Opinion, PurgeOrder, Refusal, Reply, Request};
 use starling_storage::{Batch, CommitFault, Store, Syncing};
 use starling_types::{Bucket, KeyPath, PurgeNumber};
 
@@ -34,6 +37,20 @@ async fn a_copy_that_lacks_a_start_does_not_bring_a_purged_key_back() {
         has_no_records(&world)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn purge_numbers_are_reported_only_by_the_disk_that_the_request_names() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let disk = |i: usize| Some(world.member(i).node.runtime.opened.identity.incarnation);
+    let refusal = Some(PeerFailure::Refused(Refusal::OtherIncarnation));
+    for (to, expected) in [(disk(2), None), (disk(3), refusal.clone()), (None, refusal)] {
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let outgoing = Outgoing { to, ..Outgoing::control(Request::PurgeNumbers, deadline) };
+        let response = world.member(1).node.peers.call_address(&address(2), outgoing).await;
+        assert_eq!(response.err(), expected);
+    }
 }
 
 const FIRST_PURGE: PurgeNumber = PurgeNumber::new(1);
