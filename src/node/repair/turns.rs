@@ -143,3 +143,21 @@ impl Turns {
 fn bytes_of(records: &Records) -> u64 {
     records.iter().map(|(_, carried)| carried.record.len() as u64).sum()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparisons_with_a_removed_node_are_forgotten() {
+        let [member, removed] = ["member", "removed"].map(|id| NodeId::new(id).expect("valid"));
+        let both = |id: &NodeId| [Comparison::OwnWith(id.clone()), Comparison::BegunBy(id.clone())];
+        let turns = Turns::new(0);
+        for comparison in both(&member).iter().chain(&both(&removed)) {
+            turns.count(comparison, LARGE_BYTES, &Answer::Delivered(Vec::new()));
+        }
+        turns.keep_only(|id| *id == member);
+        assert_eq!(both(&member).map(|it| turns.is_large(&it)), [true; 2]);
+        assert_eq!(both(&removed).map(|it| turns.is_large(&it)), [false; 2]);
+    }
+}
