@@ -243,7 +243,7 @@ impl Restoration {
     /// Raises the alarm for vnodes that keep their records, although those may have been purged under another `n`.
     async fn report_lost_deletions(&self) -> Result<(), CommitError> {
         tracing::error!(
-            "this older copy keeps some of its keys, because their other replicas are incomplete too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
+            "this older copy keeps some of its keys, because their other replicas are incomplete or restored too. Keys that were deleted after the copy was made may be back. Look for such keys, delete them again, and run `starling cluster acknowledge`"
         );
         self.parts.disk.lasting_alarm("lost-deletions", self.parts.layout.level()).await
     }

@@ -25,7 +25,8 @@ fn starting(facts: &Facts) -> Option<Finding> {
             .advise("Wait", "Stop no other node meanwhile.", wait),
         StartStage::Waiting(why) => of("node-starting", format!("{names} {is} starting."))
             .because(format!("{id} says: {why}."))
-            .advise("Wait", "Stop no other node meanwhile.", wait),
+            .advise("First", format!("If {id} names a step that applies, take it."), None)
+            .advise("Otherwise", "Wait, and stop no other node meanwhile.", wait),
         StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data: check the disk."))
             .because(format!("{id} says: {why}."))
             .advise("The disk", "Free space on it, or connect it again. The node needs no restart.", None),

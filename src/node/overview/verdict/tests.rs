@@ -412,6 +412,17 @@ fn no_restart_is_advised_for_a_starting_node() {
 }
 
 #[test]
+fn the_advice_of_a_starting_node_comes_before_waiting() {
+    let stage = StartStage::Waiting("start all nodes with `--new-cluster NAME`".into());
+    let facts = Facts { down: down([3]), starting: vec![(ids([3]).remove(0), stage)], ..well(3) };
+    let view =
+        check(&facts, Severity::Warn, "node-starting", "All data is safe. node-3 is starting.");
+    assert_eq!(view.why, "node-3 says: start all nodes with `--new-cluster NAME`.");
+    assert_eq!(view.advice[0].text, "If node-3 names a step that applies, take it.");
+    assert_eq!(view.advice[1].command.as_deref(), Some("starling cluster wait node-3"));
+}
+
+#[test]
 fn wrong_clocks_and_slow_disks_are_named_with_their_figures() {
     let node = |i| ids([i]).remove(0);
     let facts = Facts { wrong_clocks: vec![(node(3), 599_990)], ..well(3) };

@@ -170,7 +170,9 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     let why = format!("Some data has only {fewest} of {wanted} copies. {risk}");
     let finding = Finding::new(Severity::Warn, "too-few-nodes", TOO_FEW, act).because(why);
     let command = Some("starling cluster apply --join NAME --yes".into());
-    Some(finding.advise("How", "Start a node with `--join`, and add it to the cluster.", command))
+    let how = "Start a node with an empty data directory, with `--join`, and without `initial_nodes`. Then add it to the \
+               cluster.";
+    Some(finding.advise("How", how, command))
 }
 
 pub fn repairing(facts: &Facts) -> Option<Finding> {
