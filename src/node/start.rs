@@ -364,10 +364,7 @@ impl Node {
         let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
         let first = &self.first_state;
         if let Some(renewal) = opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
-            return match first.form_of_folders(renewal).await? {
-                Some(state) => Ok(state),
-                None => first.wait_to_be_applied(false).await,
-            };
+            return first.form_of_folders(renewal).await;
         }
         let is_alone = match settings.expected_nodes {
             Some(expected) => expected == 1,

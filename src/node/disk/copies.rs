@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, DirectoryError, put};
+use crate::runtime::opened::Opened;
 use starling_protocol::cluster::{ClusterState, Moves, StateStamp, TransitionId};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Syncing};
@@ -19,6 +20,8 @@ pub struct CopiedIn {
     transition: Option<TransitionId>,
     /// That transition changes the `n` of a bucket.
     moves_buckets: bool,
+    /// See [`Opened::written_ms`].
+    pub written_ms: Option<u64>,
 }
 
 impl CopiedIn {
@@ -38,23 +41,27 @@ impl CopiedIn {
         now.recovery == self.state.recovery && (moves >= 2 || may_be_aborted)
     }
 
+    pub fn has_layout_of(&self, now: &ClusterState) -> bool {
+        (self.layout_version, self.transition) == (now.layout_version, now.transition_id())
+    }
+
     pub fn is_of_running_transition(&self, now: &ClusterState) -> bool {
         self.transition.is_some() && self.transition == now.transition_id()
     }
 }
 
 impl Directory<'_> {
-    /// Notes the state that an older copy had when it was opened, before newer states replace it; fsynced.
-    pub(crate) async fn note_copy(self, state: &ClusterState) -> Result<(), CommitError> {
-        if state.features.level() < LARGE_NODES_SINCE {
-            return Ok(());
-        }
+    /// Notes the state and the date that an older copy had when it was opened, because newer ones replace them; fsynced.
+    pub(crate) async fn note_copy(self, opened: &Opened) -> Result<(), CommitError> {
+        let state = opened.state.as_ref().filter(|it| it.features.level() >= LARGE_NODES_SINCE);
+        let Some(state) = state else { return Ok(()) };
         let copy = CopiedIn {
             state: state.stamp(),
             layout_version: state.layout_version,
             has_formers: !state.former.is_empty(),
             transition: state.transition_id(),
             moves_buckets: !Moves::of(state).buckets_now().is_empty(),
+            written_ms: opened.written_ms,
         };
         self.write(MetaKey::CopiedIn, &copy).await
     }

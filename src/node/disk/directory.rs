@@ -156,6 +156,7 @@ impl<'a> Directory<'a> {
             upgraded: (release.level > FeatureLevel::default()).then_some(upgraded),
             lineage,
             peers: self.peer_notes().await?,
+            written_ms: self.written_ms().await?,
             renewal: self.read(&MetaKey::Renewal).await?,
         })
     }

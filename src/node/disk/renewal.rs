@@ -1,8 +1,7 @@
 //! Cuts a data directory off from its cluster, for `--new-cluster` (correctness, section 11, rule 7).
 
 use super::directory::{Directory, DirectoryError, put};
-use super::starts::PeerNotes;
-use crate::runtime::opened::{Boot, Identity};
+use crate::runtime::opened::{Behind, Boot, Identity, Lineage};
 use crate::runtime::seams::Randomness;
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
@@ -95,9 +94,21 @@ impl Directory<'_> {
     async fn copied_folder(self, mut state: ClusterState) -> Result<CopiedFolder, DirectoryError> {
         let next = state.transition.iter_mut().flat_map(|transition| &mut transition.nodes);
         state.nodes.iter_mut().chain(next).for_each(|node| node.peer.clear());
-        let notes = self.read::<PeerNotes>(&MetaKey::PeerNotes).await?;
-        let written_ms = notes.map(|notes| notes.written_ms);
+        let written_ms = self.date_of_records(&state).await?;
         Ok(CopiedFolder { state, held: self.vnodes_with_records().await?, written_ms })
+    }
+
+    /// The value of [`CopiedFolder::written_ms`]. An older copy that has run in its cluster has stored the present date
+    /// and state, even if it never received the present data.
+    async fn date_of_records(self, state: &ClusterState) -> Result<Option<u64>, DirectoryError> {
+        match self.read(&MetaKey::Lineage).await? {
+            Some(Lineage { has_forgotten: true, .. }) => Ok(CopiedFolder::OUTDATED),
+            Some(Lineage { behind: Some(Behind::Found(_)), .. }) => {
+                let copy = self.copied_in().await?.filter(|copy| copy.has_layout_of(state));
+                Ok(copy.and_then(|copy| copy.written_ms).or(CopiedFolder::OUTDATED))
+            }
+            _ => self.written_ms().await,
+        }
     }
 
     async fn vnodes_with_records(self) -> Result<Vec<VnodeId>, ReadError> {

@@ -21,10 +21,10 @@ struct PeerBoot {
 
 /// The value of [`MetaKey::PeerNotes`].
 #[derive(Serialize, Deserialize)]
-pub(super) struct PeerNotes {
+struct PeerNotes {
     /// When this value was written, in ms since 1970. It is rewritten whenever a peer's disk position advances, so it
     /// shows roughly when a copy of the directory was taken.
-    pub(super) written_ms: u64,
+    written_ms: u64,
     notes: Vec<PeerNote>,
 }
 
@@ -80,6 +80,11 @@ impl Directory<'_> {
         let sorted: BTreeMap<_, _> =
             notes.into_iter().map(|note| (note.incarnation, note)).collect();
         Ok(sorted.into_values().collect())
+    }
+
+    /// When the notes about peers were last stored, in ms since 1970.
+    pub(super) async fn written_ms(self) -> Result<Option<u64>, DirectoryError> {
+        Ok(self.read::<PeerNotes>(&MetaKey::PeerNotes).await?.map(|notes| notes.written_ms))
     }
 
     /// Stores this node's knowledge of its peers' boots atomically; fsynced.

@@ -117,10 +117,8 @@ impl OwnPast {
 
     /// Stores that the directory is behind. The note comes first, because the next start judges the copy by it.
     async fn store_found(&self, known: BootNumber) -> Result<(), CommitError> {
-        if let Some(state) = &self.runtime.opened.state
-            && !matches!(self.behind(), Some(Behind::Found(_)))
-        {
-            self.disk.directory().note_copy(state).await?;
+        if !matches!(self.behind(), Some(Behind::Found(_))) {
+            self.disk.directory().note_copy(&self.runtime.opened).await?;
         }
         self.change(|lineage| lineage.behind = Some(Behind::Found(known))).await
     }

@@ -139,6 +139,8 @@ pub struct Opened {
     pub lineage: Lineage,
     /// The stored notes about peers.
     pub peers: Vec<PeerNote>,
+    /// When those notes were stored, in ms since 1970. In a copy, that is roughly when it was taken.
+    pub written_ms: Option<u64>,
     /// Set if the directory was ever started with `--new-cluster`.
     pub renewal: Option<Renewal>,
 }

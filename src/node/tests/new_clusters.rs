@@ -157,3 +157,82 @@ async fn folders_that_are_more_than_the_grace_apart_need_consent() {
             .await;
     assert!(world.why_not(2).contains("deleted keys can come back"), "{}", world.why_not(2));
 }
+
+/// Starts an older copy in its cluster, where it learns the present state but gets no majority. Returns its disk then.
+async fn started_in_vain(world: &mut World, i: usize, copy: MemoryStore) -> MemoryStore {
+    world.crash(i);
+    world.put_disk(i, copy);
+    assert!(world.try_start(&[i]).await[0].as_ref().is_err_and(|error| error.starts_again()));
+    world.crash(i);
+    world.launch(i).await;
+    world.settle().await;
+    assert!(!world.serves(i));
+    world.member(i).store.crash()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_in_the_old_cluster_does_not_hide_the_age_of_a_folder() {
+    for (seconds, needs_consent) in [(1, false), (90, true)] {
+        let mut old = World::new(3).started().await;
+        old.settle().await;
+        let copy = old.member(1).store.crash();
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        old.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+        old.settle().await;
+        old.crash(3);
+        let older = started_in_vain(&mut old, 1, copy).await;
+        let copies = [(1, &older), (2, &old.member(2).store.crash())];
+        if needs_consent {
+            let refusing = launch_copies(3, &copies, &named(&[3], false)).await;
+            assert!(!refusing.serves(2));
+            assert!(refusing.why_not(2).contains("deleted keys can come back"));
+        }
+        let world = launch_copies(3, &copies, &named(&[3], needs_consent)).await;
+        wait_until_merged(&world, &[1, 2]).await;
+        assert_eq!(world.values(1, &path("b", "k")).await, ["v"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_in_the_old_cluster_does_not_hide_the_layout_of_a_folder() {
+    let mut old = World::new(3).started().await;
+    old.settle().await;
+    let copy = old.member(1).store.crash();
+    old.start_candidate(4, true).await;
+    old.within(30, "it joins", |old| old.state(2).nodes.len() == 4).await;
+    old.settled(30).await;
+    old.crash(3);
+    old.crash(4);
+    let older = started_in_vain(&mut old, 1, copy).await;
+    let copies = [(1, &older), (2, &old.member(2).store.crash())];
+    let refusing = launch_copies(4, &copies, &named(&[3, 4], false)).await;
+    assert!(!refusing.serves(2));
+    let why = refusing.why_not(2);
+    assert!(
+        why.contains("node-1 is an older copy") && why.contains("--accept-differences"),
+        "{why}"
+    );
+    let alone = launch_copies(4, &copies[..1], &named(&[2, 3, 4], false)).await;
+    wait_until_merged(&alone, &[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_node_of_the_old_cluster_keeps_no_folder_out() {
+    let mut world = World::new(3).started().await;
+    for _ in 0..5 {
+        world.member(3).node.cluster.register.propose(|state| Ok(state.next())).await.unwrap();
+    }
+    let copies = [1, 2].map(|i| (i, world.member(i).store.crash()));
+    for (i, copy) in &copies {
+        world.crash(*i);
+        renew(copy, *i, &named(&[3], false)).await;
+        world.put_disk(*i, copy.crash());
+    }
+    world.start(&[1, 2]).await;
+    // This disk has not stored the first state yet, so its node has to ask for it.
+    world.crash(1);
+    world.put_disk(1, copies[0].1.crash());
+    world.launch(1).await;
+    world.settle().await;
+    assert_eq!(world.state(1).cluster, world.state(2).cluster);
+}

@@ -37,6 +37,12 @@ pub struct CopiedFolder {
     pub written_ms: Option<u64>,
 }
 
+impl CopiedFolder {
+    /// The `written_ms` of a folder whose records may be of an earlier layout than its `state`. Releases that don't know
+    /// this value take the folder for very old, so they need consent too.
+    pub const OUTDATED: Option<u64> = Some(0);
+}
+
 /// A data directory's persistent record of `--new-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
@@ -68,8 +74,8 @@ pub enum RenewalError {
     LeftOut,
     /// The ring changed between the copies.
     #[error(
-        "the folders of {0} and {1} have different layouts, so a write that moved between nodes may be in no folder. \
-         To merge them all the same, add --accept-differences on every node"
+        "the folders of {0} and {1} have different layouts, so a write that moved between nodes may be in no folder, \
+         and deleted keys can come back. To merge them all the same, add --accept-differences on every node"
     )]
     OtherLayouts(NodeId, NodeId),
     /// A deletion may have been purged between the copies.
@@ -78,6 +84,12 @@ pub enum RenewalError {
          all the same, add --accept-differences on every node"
     )]
     OtherAges(NodeId, NodeId),
+    /// The folder has learned a later state in the old cluster, but has not received the data of that state.
+    #[error(
+        "the folder of {0} is an older copy, so a write that moved between nodes may be in no folder, and deleted keys \
+         can come back. To merge the folders all the same, add --accept-differences on every node"
+    )]
+    Outdated(NodeId),
 }
 
 fn newest<'a>(folders: impl Iterator<Item = &'a CopiedFolder>) -> Option<&'a ClusterState> {
@@ -146,6 +158,9 @@ impl NewCluster {
 fn refuse_differences(folders: &Folders, gc_grace: Duration) -> Result<(), RenewalError> {
     let layout = |state: &ClusterState| (state.layout_version, state.transition_id());
     for (one, older) in folders {
+        if older.written_ms == CopiedFolder::OUTDATED && folders.len() > 1 {
+            return Err(RenewalError::Outdated(one.clone()));
+        }
         for (other, newer) in folders {
             if layout(&older.state) != layout(&newer.state) {
                 return Err(RenewalError::OtherLayouts(one.clone(), other.clone()));

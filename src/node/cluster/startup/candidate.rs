@@ -22,7 +22,7 @@ use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StampedState, Standing};
 use starling_storage::{KeyRange, ScanLimit, Space};
-use starling_types::FIRST_VOTERS_SINCE;
+use starling_types::{ClusterId, FIRST_VOTERS_SINCE};
 
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
@@ -42,6 +42,15 @@ impl FirstState {
         self: &Arc<Self>,
         applies: bool,
     ) -> Result<ClusterState, StartError> {
+        self.wait_until_listed(None, applies).await
+    }
+
+    /// Like [`Self::wait_to_be_applied`]. With a `cluster`, it ignores the states of all others.
+    pub(super) async fn wait_until_listed(
+        self: &Arc<Self>,
+        cluster: Option<ClusterId>,
+        applies: bool,
+    ) -> Result<ClusterState, StartError> {
         self.is_candidate.store(true, Ordering::Relaxed);
         let (mut known, mut responders): (Option<StampedState>, _) = (None, Vec::new());
         let mut why = TO_BE_APPLIED.to_string();
@@ -57,6 +66,7 @@ impl FirstState {
             (responders, states) = shown.into_iter().unzip();
             let offered = self.epochs.take_offered().map(StampedState::new);
             let newest = states.into_iter().chain(offered);
+            let newest = newest.filter(|it| cluster.is_none_or(|id| id == it.state.cluster));
             if let Some(newest) = newest.max_by_key(|it| (it.stamp.recovery, it.stamp.epoch)) {
                 let (identity, state) = (&self.runtime.opened.identity, &newest.state);
                 if state.lists(&identity.node, identity.incarnation) {

@@ -165,14 +165,14 @@ impl FirstState {
         }
     }
 
-    /// Forms a new cluster with the other copied folders. `None` if they have formed it already.
+    /// Forms a new cluster with the other copied folders, or gets its state if they have formed it already.
     ///
     /// # Errors
-    /// [`StartError`] if the data directory can't be written.
+    /// [`StartError`] if the data directory can't be written, or if that cluster has left this folder out.
     pub async fn form_of_folders(
         self: &Arc<Self>,
         own: &Renewal,
-    ) -> Result<Option<ClusterState>, StartError> {
+    ) -> Result<ClusterState, StartError> {
         let settings = &self.runtime.settings;
         let old_cluster = own.folder.as_ref().map(|folder| folder.state.cluster);
         loop {
@@ -184,7 +184,8 @@ impl FirstState {
                     continue;
                 };
                 if node.cluster.is_some() {
-                    return Ok(None);
+                    // Nodes of the old cluster may still run at the same addresses, and have later epochs.
+                    return self.wait_until_listed(node.cluster, false).await;
                 }
                 let folder =
                     renewal.folder.filter(|folder| Some(folder.state.cluster) == old_cluster);
@@ -193,7 +194,7 @@ impl FirstState {
             match own.asked.plan(&settings.id, &found, settings.gc_grace) {
                 Ok((terms, folders)) => {
                     if let Some(state) = self.try_terms(terms, folders).await? {
-                        return Ok(Some(state));
+                        return Ok(state);
                     }
                 }
                 // Keep running, so that the other nodes can discover this folder and report the same error.
