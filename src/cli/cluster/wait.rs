@@ -12,6 +12,7 @@ use crate::output::{self, tell};
 use crate::polling::{self, NotYet, PATIENCE, fetch, fetch_local};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
+use starling_api::verdict::Severity;
 use starling_types::{NodeId, STARTS_SINCE, Ttl};
 
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
@@ -141,11 +142,11 @@ fn awaited<'a>(
     };
     // A node with a new disk is listed twice. The last entry is more informative.
     if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
-        bail!(NotYet(missing));
+        bail!(not_yet(cluster, missing));
     }
     ensure!(
         only.is_some() || cluster.transition.is_none(),
-        NotYet("a transition is running".into())
+        not_yet(cluster, "a transition is running".into())
     );
     // Wait for `may_stop` only while some node or link is unhealthy. Otherwise the command would never finish in a
     // cluster of one or two nodes, where `may_stop` is always false.
@@ -153,9 +154,17 @@ fn awaited<'a>(
     let missing =
         members(cluster).find_map(missing_of).or_else(|| members(cluster).find_map(dead_link_of));
     if let Some((needed, missing)) = needed.zip(missing) {
-        bail!(NotYet(format!("{} can't stop while {missing}", needed.id)));
+        bail!(not_yet(cluster, format!("{} can't stop while {missing}", needed.id)));
     }
     Ok(nodes)
+}
+
+/// Adds a bad verdict to the reason, because waiting alone may then not help.
+fn not_yet(cluster: &ClusterView, why: String) -> NotYet {
+    NotYet(match cluster.verdict.as_ref().filter(|it| it.severity == Severity::Bad) {
+        Some(verdict) => format!("{why}. {} See `starling cluster status`", verdict.sentence),
+        None => why,
+    })
 }
 
 /// Names a node that has sent no status since its start, so that nobody knows what it lacks. The nodes of an older
@@ -252,6 +261,15 @@ mod tests {
             let error = awaited(&cluster, None).err().map(|error| error.to_string());
             assert_eq!(error.as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_bad_verdict_is_shown_while_waiting() {
+        let mut cluster = cluster(&[node("a", "down", true)], &json!(null));
+        let verdict = json!({"severity": "bad", "code": "", "sentence": "Start a now.", "why": "", "advice": [], "also": []});
+        cluster.verdict = serde_json::from_value(verdict).expect("a verdict");
+        let error = awaited(&cluster, None).expect_err("it is down");
+        assert_eq!(error.to_string(), "a is not up. Start a now. See `starling cluster status`");
     }
 
     #[test]

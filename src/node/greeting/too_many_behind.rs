@@ -7,8 +7,8 @@ use crate::layout::{Layout, Peer};
 
 /// The status message when too many nodes are behind for any node to serve.
 pub const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \
-    no node serves. To merge all folders, start every node with `--new-cluster NAME`. If you still have the newer \
-    directories, put them back first";
+    no node serves. If that lasts for a minute, start every node with `--new-cluster NAME`, which merges all folders. \
+    If you still have the newer directories, put them back first";
 
 /// Whether so many voters are known to be behind that the rest are not a majority.
 pub fn are_too_many_behind(greetings: &Greetings) -> bool {
