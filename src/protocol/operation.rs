@@ -234,10 +234,7 @@ pub enum OperationError {
     #[error("{0}")]
     NotReady(String),
     /// Too few replicas are up. Nothing was sent; a retry helps once they are back.
-    #[error(
-        "the level needs {} replicas, and {} of {} are up; retry when more are, \
-         or ask for a lower level", .0.acks.required, up(.0), .0.acks.n
-    )]
+    #[error("{}; retry when more are, or ask for a lower level", too_few_up(.0))]
     Unavailable(Reached),
     /// Copies of the key are damaged, and without them the level can't be reached.
     #[error(
@@ -417,6 +414,15 @@ impl OperationError {
 fn up(reached: &Reached) -> usize {
     let is_up = |r: &&ReplicaReport| r.outcome != ReplicaOutcome::Down;
     reached.replicas.iter().filter(is_up).count()
+}
+
+/// During a transition, the reports are of the old and the new replicas together.
+fn too_few_up(reached: &Reached) -> String {
+    let Acks { required, n, .. } = reached.acks;
+    match reached.replicas.len() > usize::from(n) {
+        true => "the key is moving, and too few of its old or of its new replicas are up".into(),
+        false => format!("the level needs {required} replicas, and {} of {n} are up", up(reached)),
+    }
 }
 
 fn without_leader(reached: &Reached) -> String {

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, WrongUsage};
 use crate::output::tell;
-use starling_api::cluster::{ClusterView, RingView};
+use starling_api::cluster::{ClusterView, NodeRole, RingView};
 use starling_api::topology::RecoverRequest;
 use starling_types::NodeId;
 
@@ -66,13 +66,20 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
 /// Describes the data loss, in one sentence for each replication factor in use.
 async fn losses(client: &Client, survivors: &BTreeSet<NodeId>) -> anyhow::Result<Vec<String>> {
     let cluster: ClusterView = client.get("/v1/cluster").await?;
+    let survivors = with_data(&cluster, survivors);
     let others = cluster.bucket_copies.iter().map(|copies| copies.wanted);
     let mut losses = Vec::new();
     for n in [cluster.replication_factor].into_iter().chain(others) {
         let ring: RingView = client.get(&format!("/v1/cluster/ring?n={n}")).await?;
-        losses.push(loss(n, &ring, survivors));
+        losses.push(loss(n, &ring, &survivors));
     }
     Ok(losses)
+}
+
+/// Leaves out the nodes that are being rebuilt: the ring still has their lost disks under their names.
+fn with_data(cluster: &ClusterView, survivors: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let joining = cluster.nodes.iter().filter(|node| node.role == NodeRole::Joining);
+    survivors - &joining.map(|node| node.id.clone()).collect()
 }
 
 fn loss(n: u8, ring: &RingView, survivors: &BTreeSet<NodeId>) -> String {
@@ -99,7 +106,16 @@ fn loss(n: u8, ring: &RingView, survivors: &BTreeSet<NodeId>) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::loss;
+    use super::{loss, with_data};
+    use crate::cluster::tests::cluster;
+
+    #[test]
+    fn a_node_that_is_being_rebuilt_counts_as_no_replica() {
+        let nodes = [("a", "member"), ("b", "leaving"), ("b", "joining")];
+        let nodes = nodes.map(|(id, role)| json!({"id": id, "state": "up", "role": role}));
+        let ids = |names: &str| names.split(' ').map(|id| id.parse().expect("a name")).collect();
+        assert_eq!(with_data(&cluster(&nodes, &json!(null)), &ids("a b")), ids("a"));
+    }
 
     #[test]
     fn the_amount_of_lost_data_is_reported() {

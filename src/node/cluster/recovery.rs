@@ -70,6 +70,11 @@ pub enum RecoverError {
     #[error("{0} was declared lost in an earlier recovery; name it as lost")]
     GivenUp(NodeId),
     #[error(
+        "{0} is being rebuilt, so it has no vote and no complete data yet. Name it as lost, and ask another node. \
+         Afterwards start it with --rebuild again"
+    )]
+    Rebuilding(NodeId),
+    #[error(
         "{0} answers, and the recovery that is under way waits for it. To declare it lost, stop its process for \
          good first"
     )]
@@ -140,11 +145,12 @@ impl ForcedRecovery {
         };
         // First check that all survivors respond, because a node that stores a recovery stops serving until all
         // survivors have stored it.
-        let is_other = |node: &&ClusterNode| {
-            survivors.contains(&node.id) && node.id != self.runtime.settings.id
-        };
+        let is_other = |node: &&ClusterNode| survivors.contains(&node.id) && !self.is_own(node);
         for node in state.nodes.iter().filter(is_other) {
             match self.look_at(node).await {
+                Seen::Nothing if has_new_disk(state, node) => {
+                    return Err(RecoverError::Rebuilding(node.id.clone()));
+                }
                 Seen::Nothing => {
                     let why = "it does not answer".to_owned();
                     return Err(RecoverError::NotKept(node.id.clone(), why));
@@ -222,9 +228,8 @@ impl ForcedRecovery {
             true => state.nodes.iter().collect(),
             false => state.voters().collect(),
         };
-        let mine = &self.runtime.settings.id;
         let asked = voters.iter().map(async |voter| {
-            voter.id == *mine
+            self.is_own(voter)
                 || match self.look_at(voter).await {
                     Seen::At(theirs) => !is_under_way || theirs.recovery < state.recovery,
                     Seen::OtherRelease => true,
@@ -233,6 +238,11 @@ impl ForcedRecovery {
         });
         let answering = join_all(asked).await.into_iter().filter(|answers| *answers).count();
         answering > voters.len() / 2
+    }
+
+    /// Whether the entry names this data directory. A rebuilt node also finds its lost disk under its name.
+    fn is_own(&self, node: &ClusterNode) -> bool {
+        node.incarnation == self.runtime.opened.identity.incarnation
     }
 
     async fn look_at(&self, node: &ClusterNode) -> Seen {
@@ -424,4 +434,10 @@ impl ForcedRecovery {
             }
         }
     }
+}
+
+/// Whether the running transition gives the node's place to another data directory with the same name.
+fn has_new_disk(state: &ClusterState, node: &ClusterNode) -> bool {
+    let mut next = state.transition.iter().flat_map(|transition| &transition.nodes);
+    next.any(|next| next.id == node.id && next.incarnation != node.incarnation)
 }

@@ -47,7 +47,8 @@ pub enum ProposeError {
     /// Too few voters answer.
     #[error(
         "a majority of the nodes that vote does not answer, so nothing can be decided; see GET \
-         /v1/cluster for who is down. It may still be decided"
+         /v1/cluster for who is down. It may still be decided. A node that is being added or rebuilt has no vote yet. \
+         Only if the others are gone for good, see `starling cluster recover --help`"
     )]
     NoMajority,
 }

@@ -348,6 +348,7 @@ impl Overview {
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
         let dead_links = look.dead_links();
         Facts {
+            this: Some(look.layout.this().id.clone()),
             nodes: look.nodes().into_iter().map(|node| node.id.clone()).collect(),
             unready: look.unready.clone(),
             elsewhere: look.elsewhere(),

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::world::{World, address, id, keys, path};
+use super::world::{World, address, id, keys, path, reading};
 use crate::Phase;
-use crate::operation::{ChangeRequest, RecoverRequest, TopologyError};
+use crate::operation::{ChangeRequest, RecoverRequest, Service, TopologyError};
 use starling_peer::messages::{Answer, Recovery};
 use starling_types::{KeyPath, Level};
 
@@ -76,6 +76,42 @@ async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
     let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
     world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
     world.within(30, "the survivor serves", |it| it.serves(1)).await;
+    let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
+    world.change(1, drop_lost).await.expect("the lost nodes are removed");
+    world.crash(2);
+    world.settled(60).await;
+    assert_eq!(world.values(1, &key).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_lead_to_a_recovery_if_a_second_node_dies_during_a_rebuild() {
+    let mut world = World::new(3).started().await;
+    let key = path("b", "k");
+    world.put(1, &key, "v").level(Level::All).ok().await;
+    world.settle().await;
+    world.crash(2);
+    world.wipe(2);
+    world.network.cut(&address(2), &address(3));
+    world.launch(2).await;
+    world.within(60, "the rebuild begins", |it| it.state(1).transition.is_some()).await;
+    world.within(60, "the new disk serves", |it| it.serves(2)).await;
+    world.crash(3);
+    tokio::time::sleep(Duration::from_secs(15)).await;
+
+    let verdict = world.member(2).node.overview().await.unwrap().verdict.unwrap();
+    assert!(verdict.sentence.contains("node-2 sees"), "{verdict:?}");
+    let error = world.member(1).node.get(reading(&key, Level::Quorum)).await.unwrap_err();
+    assert!(error.to_string().contains("too few of its old or of its new replicas"), "{error}");
+    let dead = ChangeRequest { dead: [id(3)].into(), accept_loss: true, ..<_>::default() };
+    let error = world.change(1, dead).await.unwrap_err().to_string();
+    assert!(error.contains("starling cluster recover"), "{error}");
+    for i in [1, 2] {
+        let request = RecoverRequest { survivors: [id(1), id(2)].into(), lost: [id(3)].into() };
+        let error = world.member(i).node.cluster.topology.recover(request).await.unwrap_err();
+        assert!(error.to_string().starts_with("node-2 is being rebuilt"), "{error}");
+    }
+    let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
+    world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
     let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
     world.change(1, drop_lost).await.expect("the lost nodes are removed");
     world.crash(2);

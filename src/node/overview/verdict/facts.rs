@@ -8,6 +8,8 @@ use starling_types::{Bucket, NodeId, SiteName, TokenId};
 /// The cluster as one node knows it. An empty or `None` field means that the situation does not apply.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
+    /// The node that gives the verdict. While it joins, it is not among `nodes`.
+    pub this: Option<NodeId>,
     /// The names of all nodes that hold data or vote, this node first.
     pub nodes: Vec<NodeId>,
     /// Why this node's view of its peers is not reliable yet.

@@ -175,7 +175,7 @@ impl Facts {
     /// The nodes that are down, except running nodes that are only cut off by expired certificates.
     fn stopped(&self) -> Vec<NodeId> {
         let has_expired = |node: &NodeId| self.expired().any(|expired| expired == node);
-        if self.nodes.first().is_some_and(has_expired) {
+        if self.this.as_ref().is_some_and(has_expired) {
             return Vec::new();
         }
         let down = self.down.iter().map(|away| &away.node);
@@ -200,7 +200,7 @@ impl Facts {
     }
 
     fn this(&self) -> &str {
-        self.nodes.first().map_or("this node", |node| node.as_str())
+        self.this.as_ref().map_or("this node", |node| node.as_str())
     }
 
     /// Lists the other nodes that the operator can ask.

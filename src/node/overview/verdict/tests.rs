@@ -14,7 +14,7 @@ fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
 fn well(nodes: u32) -> Facts {
     let copies = CopiesLeft { partitions: 1_024, fewest: (3, 3), ..CopiesLeft::default() };
     let elsewhere = ids(2..=nodes).iter().map(|id| format!("{id} (host:7070)")).collect();
-    Facts { nodes: ids(1..=nodes), elsewhere, copies, ..Facts::default() }
+    Facts { this: ids([1]).pop(), nodes: ids(1..=nodes), elsewhere, copies, ..Facts::default() }
 }
 
 fn down(numbers: impl IntoIterator<Item = u32>) -> Vec<Away> {
