@@ -58,13 +58,18 @@ pub enum RecoverError {
     Unnamed(NodeId),
     #[error("the cluster has no node {0}")]
     Unknown(NodeId),
+    #[error(
+        "{0} is still being added, and a recovery aborts that. Leave it out of both lists, and add it again afterwards"
+    )]
+    Joining(NodeId),
     #[error("{0} is named both as a survivor and as lost")]
     Both(NodeId),
     #[error("this node is not among the survivors; ask one that is")]
     NotHere,
     #[error(
         "a majority of the nodes that vote answers: nothing has to be forced. Replace or remove the \
-         lost nodes with `starling cluster apply`"
+         lost nodes with `starling cluster apply`. If that finds no majority, a node may be waiting on an older \
+         copy of its data: it responds, but has no vote. Stop that node, and name it as lost"
     )]
     HasMajority,
     #[error("{0} was declared lost in an earlier recovery; name it as lost")]
@@ -191,6 +196,9 @@ impl ForcedRecovery {
         }
         for id in survivors.iter().chain(lost) {
             match state.nodes.iter().find(|node| node.id == *id) {
+                None if state.all_nodes().any(|node| node.id == *id) => {
+                    return Err(RecoverError::Joining(id.clone()));
+                }
                 None => return Err(RecoverError::Unknown(id.clone())),
                 Some(node) if node.role == Role::Lost && survivors.contains(id) => {
                     return Err(RecoverError::GivenUp(id.clone()));

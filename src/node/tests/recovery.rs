@@ -119,6 +119,24 @@ async fn errors_lead_to_a_recovery_if_a_second_node_dies_during_a_rebuild() {
     assert_eq!(world.values(1, &key).await, ["v"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_recovery_says_to_leave_a_joining_node_out() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.network.cut(&address(4), &address(3));
+    world.network.cut(&address(3), &address(4));
+    world.start_candidate(4, true).await;
+    world.within(60, "it begins to join", |it| it.state(1).transition.is_some()).await;
+    world.crash(2);
+    world.crash(3);
+    world.settle().await;
+    let (topology, lost) = (&world.member(1).node.cluster.topology, BTreeSet::from([id(2), id(3)]));
+    let request = RecoverRequest { survivors: [id(1), id(4)].into(), lost: lost.clone() };
+    let error = topology.recover(request).await.unwrap_err().to_string();
+    assert!(error.starts_with("node-4 is still being added"), "{error}");
+    topology.recover(RecoverRequest { survivors: [id(1)].into(), lost }).await.unwrap();
+}
+
 /// The recovery that node 1 begins.
 fn recovery_of(world: &World, request: &RecoverRequest) -> Recovery {
     let RecoverRequest { survivors, lost } = request;
