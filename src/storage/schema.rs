@@ -134,6 +134,9 @@ pub enum MetaKey {
     RestoredAt,
     /// The cluster state that the directory had when it was last found to be an older copy. From feature level 4 on.
     CopiedIn,
+    /// The cluster state and the date that the directory had before its latest starts, if no majority has accepted any
+    /// of them. From feature level 4 on.
+    LastAccepted,
     /// The last purge of a vnode that has asked this node for its hints. From feature level 4 on.
     Fence(VnodeId),
     /// The alarms that last until an operator acknowledges them. From feature level 4 on.
@@ -174,6 +177,7 @@ impl MetaKey {
             Self::Hintless(it) => [HINTLESS_PREFIX, &it.get().to_be_bytes()].concat().into(),
             Self::RestoredAt => Bytes::from_static(b"restored-at"),
             Self::CopiedIn => Bytes::from_static(b"copied-in"),
+            Self::LastAccepted => Bytes::from_static(b"last-accepted"),
             Self::Fence(vnode) => [FENCE_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Alarms => Bytes::from_static(b"alarms"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
@@ -205,6 +209,7 @@ impl MetaKey {
             b"drop" => Some(Self::Drop),
             b"restored-at" => Some(Self::RestoredAt),
             b"copied-in" => Some(Self::CopiedIn),
+            b"last-accepted" => Some(Self::LastAccepted),
             b"alarms" => Some(Self::Alarms),
             _ if bytes.starts_with(FENCE_PREFIX) => {
                 parse_vnode_key(&bytes[FENCE_PREFIX.len()..]).map(Self::Fence)
@@ -581,6 +586,7 @@ mod tests {
             MetaKey::Hintless(PartitionId::new(9)),
             MetaKey::RestoredAt,
             MetaKey::CopiedIn,
+            MetaKey::LastAccepted,
             MetaKey::Fence(vnode(3, 9)),
             MetaKey::Alarms,
         ];

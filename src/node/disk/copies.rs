@@ -1,69 +1,38 @@
 //! The notes by which an older copy of a directory tells what it has missed (correctness, section 11, rule 4). They are
 //! stored from feature level 4 on.
 
-use serde::{Deserialize, Serialize};
-
 use super::directory::{Directory, DirectoryError, put};
-use crate::runtime::opened::Opened;
-use starling_protocol::cluster::{ClusterState, Moves, StateStamp, TransitionId};
+use crate::runtime::copied_in::CopiedIn;
+use starling_protocol::cluster::{ClusterState, StateStamp};
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, CommitError, Syncing};
-use starling_types::{LARGE_NODES_SINCE, LayoutVersion, PurgeNumber, VnodeId};
-
-/// The cluster state in which a copy was made.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CopiedIn {
-    pub state: StateStamp,
-    layout_version: LayoutVersion,
-    /// The copy may also have data of the layout before.
-    has_formers: bool,
-    transition: Option<TransitionId>,
-    /// That transition changes the `n` of a bucket.
-    moves_buckets: bool,
-    /// See [`Opened::written_ms`].
-    pub written_ms: Option<u64>,
-}
-
-impl CopiedIn {
-    /// How many transitions have moved data since. 0 after a forced recovery, which may have lost what the copy has.
-    pub fn missed_transitions(&self, now: &ClusterState) -> u64 {
-        match now.recovery == self.state.recovery {
-            true => now.layout_version.get().saturating_sub(self.layout_version.get()),
-            false => 0,
-        }
-    }
-
-    /// Whether a bucket may have left a vnode of the copy, and have returned. That takes two transitions, or the abort
-    /// of one.
-    pub fn may_have_missed_a_return(&self, now: &ClusterState) -> bool {
-        let may_be_aborted = self.moves_buckets && !self.is_of_running_transition(now);
-        let moves = self.missed_transitions(now) + u64::from(self.has_formers);
-        now.recovery == self.state.recovery && (moves >= 2 || may_be_aborted)
-    }
-
-    pub fn has_layout_of(&self, now: &ClusterState) -> bool {
-        (self.layout_version, self.transition) == (now.layout_version, now.transition_id())
-    }
-
-    pub fn is_of_running_transition(&self, now: &ClusterState) -> bool {
-        self.transition.is_some() && self.transition == now.transition_id()
-    }
-}
+use starling_storage::{Batch, CommitError, Space, Syncing};
+use starling_types::{LARGE_NODES_SINCE, PurgeNumber, VnodeId};
 
 impl Directory<'_> {
-    /// Notes the state and the date that an older copy had when it was opened, because newer ones replace them; fsynced.
-    pub(crate) async fn note_copy(self, opened: &Opened) -> Result<(), CommitError> {
-        let state = opened.state.as_ref().filter(|it| it.features.level() >= LARGE_NODES_SINCE);
-        let Some(state) = state else { return Ok(()) };
-        let copy = CopiedIn {
-            state: state.stamp(),
-            layout_version: state.layout_version,
-            has_formers: !state.former.is_empty(),
-            transition: state.transition_id(),
-            moves_buckets: !Moves::of(state).buckets_now().is_empty(),
-            written_ms: opened.written_ms,
-        };
-        self.write(MetaKey::CopiedIn, &copy).await
+    /// The end of the last start that a majority has accepted. The stored `state` and date can be later: a start stores
+    /// the present ones as soon as it meets a peer, even one that can't tell that the directory is an older copy.
+    pub(super) async fn last_accepted(
+        self,
+        state: Option<&ClusterState>,
+    ) -> Result<Option<CopiedIn>, DirectoryError> {
+        if let Some(noted) = self.read(&MetaKey::LastAccepted).await? {
+            return Ok(Some(noted));
+        }
+        let written_ms = self.written_ms().await?;
+        let state = state.filter(|state| state.features.level() >= LARGE_NODES_SINCE);
+        Ok(state.map(|state| CopiedIn::new(state, written_ms)))
+    }
+
+    /// Notes that a majority has accepted this start; not fsynced, because no later write can outlast it.
+    pub(crate) async fn note_accepted(self) -> Result<(), CommitError> {
+        let mut batch = Batch::default();
+        batch.delete(Space::Meta, MetaKey::LastAccepted.to_bytes());
+        self.store.commit(batch, Syncing::Later).await
+    }
+
+    /// Notes that the directory is a copy from this moment; fsynced.
+    pub(crate) async fn note_copy(self, copy: &CopiedIn) -> Result<(), CommitError> {
+        self.write(MetaKey::CopiedIn, copy).await
     }
 
     pub(crate) async fn copied_in(self) -> Result<Option<CopiedIn>, DirectoryError> {

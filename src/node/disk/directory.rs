@@ -142,6 +142,7 @@ impl<'a> Directory<'a> {
             node: node.clone(),
             incarnation: DataIncarnation::new(random.u128()),
         });
+        let state = self.state().await?;
         Ok(Opened {
             identity,
             is_new,
@@ -149,14 +150,14 @@ impl<'a> Directory<'a> {
             previous,
             is_clean,
             promised: self.read(&MetaKey::Formation).await?,
-            state: self.state().await?,
+            last_accepted: self.last_accepted(state.as_ref()).await?,
+            state,
             recovery: self.read(&MetaKey::Recovery).await?,
             recovered: self.read(&MetaKey::Recovered).await?,
             actor_era: self.read(&MetaKey::ActorEra).await?.unwrap_or_default(),
             upgraded: (release.level > FeatureLevel::default()).then_some(upgraded),
             lineage,
             peers: self.peer_notes().await?,
-            written_ms: self.written_ms().await?,
             renewal: self.read(&MetaKey::Renewal).await?,
         })
     }
@@ -173,6 +174,9 @@ impl<'a> Directory<'a> {
         if opened.is_new {
             put(&mut batch, MetaKey::Format, &FORMAT);
             put(&mut batch, MetaKey::Identity, &opened.identity);
+        }
+        if let Some(last_accepted) = &opened.last_accepted {
+            put(&mut batch, MetaKey::LastAccepted, last_accepted);
         }
         self.store.commit(batch, Syncing::Always).await
     }

@@ -3,7 +3,7 @@
 //! waiting. Reads continue, and writes resume as soon as the disk recovers.
 
 pub mod alarms;
-pub mod copies;
+mod copies;
 mod deleted_runs;
 pub mod directory;
 pub mod releases;

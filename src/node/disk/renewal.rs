@@ -101,14 +101,16 @@ impl Directory<'_> {
     /// The value of [`CopiedFolder::written_ms`]. An older copy that has run in its cluster has stored the present date
     /// and state, even if it never received the present data.
     async fn date_of_records(self, state: &ClusterState) -> Result<Option<u64>, DirectoryError> {
-        match self.read(&MetaKey::Lineage).await? {
-            Some(Lineage { has_forgotten: true, .. }) => Ok(CopiedFolder::OUTDATED),
-            Some(Lineage { behind: Some(Behind::Found(_)), .. }) => {
-                let copy = self.copied_in().await?.filter(|copy| copy.has_layout_of(state));
-                Ok(copy.and_then(|copy| copy.written_ms).or(CopiedFolder::OUTDATED))
-            }
-            _ => self.written_ms().await,
-        }
+        let copy = match self.read(&MetaKey::Lineage).await? {
+            Some(Lineage { has_forgotten: true, .. }) => None,
+            Some(Lineage { behind: Some(Behind::Found(_)), .. }) => self.copied_in().await?,
+            _ => match self.last_accepted(Some(state)).await? {
+                None => return self.written_ms().await,
+                last_accepted => last_accepted,
+            },
+        };
+        let copy = copy.filter(|copy| copy.has_layout_of(state));
+        Ok(copy.map_or(CopiedFolder::OUTDATED, |copy| copy.written_ms))
     }
 
     async fn vnodes_with_records(self) -> Result<Vec<VnodeId>, ReadError> {

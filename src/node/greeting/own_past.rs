@@ -117,8 +117,10 @@ impl OwnPast {
 
     /// Stores that the directory is behind. The note comes first, because the next start judges the copy by it.
     async fn store_found(&self, known: BootNumber) -> Result<(), CommitError> {
-        if !matches!(self.behind(), Some(Behind::Found(_))) {
-            self.disk.directory().note_copy(&self.runtime.opened).await?;
+        if let Some(copy) = &self.runtime.opened.last_accepted
+            && !matches!(self.behind(), Some(Behind::Found(_)))
+        {
+            self.disk.directory().note_copy(copy).await?;
         }
         self.change(|lineage| lineage.behind = Some(Behind::Found(known))).await
     }

@@ -11,12 +11,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::GreetingEnd;
 use super::Greetings;
-use super::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind};
+use super::too_many_behind::{TOO_MANY_BEHIND, are_too_many_behind, voting_peers};
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
+use starling_storage::CommitError;
 use starling_types::{ClusterId, NodeId};
 
 /// How long a starting node waits for its peers to confirm that its last stop was clean.
@@ -100,7 +101,20 @@ impl Greetings {
     /// Spawns the tasks that greet peers and store their disk positions.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(GreetingRounds { greetings: Arc::clone(self), has_suspended: false });
-        self.runtime.run(PositionRounds(Arc::clone(self)));
+        let awaits_majority = self.runtime.opened.last_accepted.is_some();
+        self.runtime.run(PositionRounds { greetings: Arc::clone(self), awaits_majority });
+    }
+
+    /// Whether this node serves, and a majority of the voters has accepted its start.
+    fn is_accepted(&self) -> bool {
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
+        let accepts = |peer: &&Arc<Peer>| {
+            Arc::ptr_eq(peer, layout.this())
+                || self.has_greeted(&peer.id) && !self.peers.starts.is_behind(peer)
+        };
+        let accepting = voting_peers(&layout).filter(accepts).count();
+        accepting > layout.state.voters().count() / 2
+            && *self.runtime.phase.borrow() == Phase::Serving
     }
 
     /// The addresses of the selected peers, and any new addresses that peers have announced.
@@ -233,7 +247,21 @@ impl Recurring for GreetingRounds {
     }
 }
 
-struct PositionRounds(Arc<Greetings>);
+struct PositionRounds {
+    greetings: Arc<Greetings>,
+    /// The directory still counts as it was before this start.
+    awaits_majority: bool,
+}
+
+impl PositionRounds {
+    async fn store(&mut self) -> Result<(), CommitError> {
+        if self.awaits_majority && self.greetings.is_accepted() {
+            self.greetings.disk.directory().note_accepted().await?;
+            self.awaits_majority = false;
+        }
+        self.greetings.keep_notes().await
+    }
+}
 
 impl Recurring for PositionRounds {
     const NAME: &'static str = "positions";
@@ -244,12 +272,11 @@ impl Recurring for PositionRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
-        self.0.peers.starts.age_positions();
-        if self.0.disk.refusal().is_some() {
+        self.greetings.peers.starts.age_positions();
+        if self.greetings.disk.refusal().is_some() {
             return RoundOutcome::Waiting("the disk".into());
         }
-        self.0
-            .keep_notes()
+        self.store()
             .await
             .map_or_else(|error| RoundOutcome::Failed(error.to_string()), |()| RoundOutcome::Done)
     }

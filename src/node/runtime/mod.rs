@@ -1,6 +1,7 @@
 //! The base of all parts of a node: settings, clocks, randomness, the node's phase, and its tasks.
 
 pub mod clients;
+pub mod copied_in;
 pub mod due;
 pub mod instruments;
 pub mod local_time;

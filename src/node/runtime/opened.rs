@@ -1,5 +1,6 @@
 //! The metadata found in a data directory when it was opened.
 
+use super::copied_in::CopiedIn;
 use serde::{Deserialize, Serialize};
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Mark, PastBoot, Recovery};
@@ -139,8 +140,9 @@ pub struct Opened {
     pub lineage: Lineage,
     /// The stored notes about peers.
     pub peers: Vec<PeerNote>,
-    /// When those notes were stored, in ms since 1970. In a copy, that is roughly when it was taken.
-    pub written_ms: Option<u64>,
+    /// The end of the last start that a majority has accepted. If the directory is a copy, it counts as made then.
+    /// `None` below feature level 4.
+    pub last_accepted: Option<CopiedIn>,
     /// Set if the directory was ever started with `--new-cluster`.
     pub renewal: Option<Renewal>,
 }

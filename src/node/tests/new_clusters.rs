@@ -217,6 +217,36 @@ async fn a_start_in_the_old_cluster_does_not_hide_the_layout_of_a_folder() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_start_that_a_majority_accepts_gives_a_folder_a_new_date() {
+    let mut old = World::new(5).started().await;
+    old.settle().await;
+    let copies = [1, 2].map(|i| (i, old.member(i).store.crash()));
+    old.stop(4).await;
+    old.start(&[4]).await;
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    old.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    old.settle().await;
+    let [current, restarted] = [3, 4].map(|i| old.member(i).store.crash());
+    (1..=5).for_each(|i| old.crash(i));
+    // The two copies meet, but neither knows that the other one is behind, and they are no majority.
+    copies.into_iter().for_each(|(i, copy)| old.put_disk(i, copy));
+    old.launch(1).await;
+    old.launch(2).await;
+    old.settle().await;
+    old.crash(1);
+    old.launch(1).await;
+    old.settle().await;
+    assert!(old.member(1).node.greetings.past.behind().is_none());
+
+    let folders = [(1, &old.member(1).store.crash()), (3, &current), (4, &restarted)];
+    let refusing = launch_copies(5, &folders, &named(&[2, 5], false)).await;
+    assert!(!refusing.serves(3));
+    assert!(refusing.why_not(3).contains("node-1 is more than gc_grace older"));
+    let world = launch_copies(5, &folders[1..], &named(&[1, 2, 5], false)).await;
+    wait_until_merged(&world, &[3, 4]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_running_node_of_the_old_cluster_keeps_no_folder_out() {
     let mut world = World::new(3).started().await;
     for _ in 0..5 {

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::disk::copies::CopiedIn;
 use crate::disk::directory::{Directory, DirectoryError};
 use crate::layout::{Layout, Peer};
 use crate::replica::vnodes::Vnodes;
+use crate::runtime::copied_in::CopiedIn;
 use starling_peer::messages::{LastDeletion, PurgeNumbers, VnodeDetails};
 use starling_protocol::ring::Table;
 use starling_types::{NodeId, PurgeNumber, VnodeId};
