@@ -254,12 +254,18 @@ struct PositionRounds {
 }
 
 impl PositionRounds {
-    async fn store(&mut self) -> Result<(), CommitError> {
-        if self.awaits_majority && self.greetings.is_accepted() {
-            self.greetings.disk.directory().note_accepted().await?;
+    async fn store(&mut self) -> Result<RoundOutcome, CommitError> {
+        let disk = &self.greetings.disk;
+        if self.awaits_majority && disk.failure().is_none() && self.greetings.is_accepted() {
+            disk.directory().note_accepted().await?;
             self.awaits_majority = false;
         }
-        self.greetings.keep_notes().await
+        // The notes date the directory, so they go on while a full disk still takes deletions.
+        if disk.refusal().is_some() && disk.refuse_deletions().is_err() {
+            return Ok(RoundOutcome::Waiting("the disk".into()));
+        }
+        self.greetings.keep_notes().await?;
+        Ok(RoundOutcome::Done)
     }
 }
 
@@ -273,11 +279,6 @@ impl Recurring for PositionRounds {
 
     async fn round(&mut self, _report: &Report) -> RoundOutcome {
         self.greetings.peers.starts.age_positions();
-        if self.greetings.disk.refusal().is_some() {
-            return RoundOutcome::Waiting("the disk".into());
-        }
-        self.store()
-            .await
-            .map_or_else(|error| RoundOutcome::Failed(error.to_string()), |()| RoundOutcome::Done)
+        self.store().await.unwrap_or_else(|error| RoundOutcome::Failed(error.to_string()))
     }
 }

@@ -158,6 +158,27 @@ async fn folders_that_are_more_than_the_grace_apart_need_consent() {
     assert!(world.why_not(2).contains("deleted keys can come back"), "{}", world.why_not(2));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_date_of_a_folder_follows_the_deletions_on_a_full_disk() {
+    let mut old = World::new(2).started().await;
+    old.put(1, &path("b", "k"), "v").ok().await;
+    old.settle().await;
+    let older = old.member(1).store.crash();
+    old.stop(2).await;
+    let disk = old.take_disk(2);
+    disk.leave_free(Some(old.member(1).node.runtime.settings.storage.min_free_bytes - 1));
+    old.put_disk(2, disk);
+    old.start(&[2]).await;
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    assert!(!old.member(2).node.disk.takes_writes());
+    old.delete(1, &path("b", "k")).level(Level::All).ok().await;
+    old.settle().await;
+    let folders = [(1, &older), (2, &old.member(2).store.crash())];
+    let refusing = launch_copies(2, &folders, &named(&[], false)).await;
+    assert!(!refusing.serves(1));
+    assert!(refusing.why_not(1).contains("node-1 is more than gc_grace older"));
+}
+
 /// Starts an older copy in its cluster, where it learns the present state but gets no majority. Returns its disk then.
 async fn started_in_vain(world: &mut World, i: usize, copy: MemoryStore) -> MemoryStore {
     world.crash(i);
