@@ -251,12 +251,13 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
     }
     // Let background work finish. A new cluster state may be decided meanwhile, and cause more work.
     let mut epoch = epoch(world);
+    // Count from here: peers store the disk position of a sweep up to a few seconds after it.
+    let mut swept = world.observer.sweep_batches();
     sleep(LONGEST_OPERATION).await;
     equal(world, violations);
     trees_are_right(world, violations).await;
     // An operator's request may be decided late. In that case, check everything again.
     for _ in 0..3 {
-        let swept = world.observer.sweep_batches();
         let mut found = quiet(world).await;
         // The sweep of indexes follows a scrub, so it may come late. It fsyncs once after a failed batch, and deletes the
         // stale rows that faults have left.
@@ -272,6 +273,7 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
             return violations.push(Violation::new(CONVERGES, text));
         }
         epoch = self::epoch(world);
+        swept = world.observer.sweep_batches();
         sleep(LONGEST_OPERATION).await;
     }
     bounded(world, violations);
