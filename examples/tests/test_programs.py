@@ -47,6 +47,7 @@ def test_all_patterns_are_shown() -> None:
         "cart",
         "consumer",
         "counter",
+        "events",
         "leases",
         "lock",
         "names",
