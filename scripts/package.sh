@@ -48,7 +48,7 @@ lay_out() {
     # The symbols stay, so that backtraces and profiles have names.
     strip --strip-debug -o "$1/bin/starling" "$BINARY"
     chmod 0755 "$1/bin/starling"
-    install -D -m 0644 "$ROOT/deploy/systemd/starling.service" "$1/lib/systemd/system/starling.service"
+    install -D -m 0644 -t "$1/lib/systemd/system" "$ROOT"/deploy/systemd/{starling,starling-history}.service
     "$BINARY" completions bash >"$share/bash-completion/completions/starling"
     "$BINARY" completions zsh >"$share/zsh/vendor-completions/_starling"
     "$BINARY" completions fish >"$share/fish/vendor_completions.d/starling.fish"
@@ -57,7 +57,7 @@ lay_out() {
     (cd "$ROOT" && cp -r --parents --no-preserve=mode \
         README.md CHANGELOG.md SECURITY.md docs config deploy/{prometheus,grafana} "$docs")
     install -m 0644 "$ROOT/LICENSE" "$docs/copyright"
-    install -m 0644 "$ROOT/deploy/systemd/starling.toml" "$docs/starling.toml"
+    install -m 0644 -t "$docs" "$ROOT"/deploy/systemd/{starling.toml,history.env}
 }
 
 warn_of_newer_glibc() {
@@ -94,6 +94,8 @@ make_deb() {
     changelog "$version" | gzip -9n >"$TREE/usr/share/doc/starling/changelog.gz"
     architecture="$(dpkg --print-architecture)"
     install -D -m 0644 "$ROOT/deploy/systemd/starling.toml" "$TREE/etc/starling/starling.toml"
+    # This file may get keys for S3. systemd reads it as root.
+    install -m 0600 "$ROOT/deploy/systemd/history.env" "$TREE/etc/starling/history.env"
     size="$(du -sk "$TREE" | cut -f1)"
     install -D -m 0755 -t "$TREE/DEBIAN" "$ROOT"/deploy/debian/{postinst,prerm,postrm}
     install -m 0644 -t "$TREE/DEBIAN" "$ROOT/deploy/debian/conffiles"
