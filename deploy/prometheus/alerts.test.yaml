@@ -857,3 +857,54 @@ tests:
                 Check at both sites that the time is synchronised (`timedatectl`). Until then, values expire at the wrong
                 time, and an older write can win in buckets that use `lww`.
               runbook_url: docs/alerts.md#starlingsiteclockwrong
+
+  - name: A history falls behind, but a short first copy or a follower that waits does not count
+    interval: 1m
+    input_series:
+      - {series: 'up{job="starling-history",instance="a:7069"}', values: 1x20}
+      - {series: 'up{job="starling-history",instance="waits:7069"}', values: 1x20}
+      - {series: 'starling_history_buckets{job="starling-history",instance="a:7069"}', values: 3x20}
+      - {series: 'starling_history_buckets{job="starling-history",instance="waits:7069"}', values: 3x20}
+      - {series: 'starling_history_behind_seconds{job="starling-history",instance="a:7069",bucket="carts"}', values: 0+60x20}
+      - {series: 'starling_history_behind_seconds{job="starling-history",instance="a:7069",bucket="logs"}', values: 0+60x9 2x10}
+      - {series: 'starling_history_behind_seconds{job="starling-history",instance="a:7069",bucket="users"}', values: 12x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: StarlingHistoryBehind, exp_alerts: []}
+      - {eval_time: 12m, alertname: StarlingHistoryStopped, exp_alerts: []}
+      - eval_time: 12m
+        alertname: StarlingHistoryBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling-history, instance: "a:7069", bucket: carts}
+            exp_annotations:
+              summary: The history of the bucket carts is 12m 0s behind
+              description: Read the log of the follower a:7069. Newer writes can't be restored or undone.
+              runbook_url: docs/alerts.md#starlinghistorybehind
+
+  - name: Followers are down, follow no bucket or restart, and no alert of the nodes fires
+    interval: 1m
+    input_series:
+      - {series: 'up{job="starling",instance="node-1:7070"}', values: 1x120}
+      - {series: 'starling_repair_debt_seconds{job="starling",instance="node-1:7070"}', values: 45x120}
+      - {series: 'up{job="starling-history",instance="down:7069"}', values: 1 0x119}
+      - {series: 'starling_history_buckets{job="starling-history",instance="down:7069"}', values: 2 stale}
+      - {series: 'up{job="starling-history",instance="idle:7069"}', values: 1x120}
+      - {series: 'starling_history_buckets{job="starling-history",instance="idle:7069"}', values: 0x120}
+      - {series: 'up{job="starling-history",instance="restarts:7069"}', values: 1x4 0 0 1x113}
+      - {series: 'starling_history_buckets{job="starling-history",instance="restarts:7069"}', values: 2x4 stale _ 0 2x112}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname!="StarlingHistoryStopped"}', eval_time: 2h, exp_samples: []}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: StarlingHistoryStopped, exp_alerts: []}
+      - eval_time: 7m
+        alertname: StarlingHistoryStopped
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling-history, instance: "down:7069"}
+            exp_annotations:
+              summary: The follower down:7069 does not respond
+              description: Read its log with `journalctl -u starling-history`.
+              runbook_url: docs/alerts.md#starlinghistorystopped
+          - exp_labels: {severity: ticket, job: starling-history, instance: "idle:7069"}
+            exp_annotations:
+              summary: The follower idle:7069 follows no bucket
+              description: Read its log with `journalctl -u starling-history`.
+              runbook_url: docs/alerts.md#starlinghistorystopped

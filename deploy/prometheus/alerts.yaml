@@ -3,6 +3,7 @@
 #
 # The rules expect the nodes in a job called `starling`. If one Prometheus watches several clusters, give
 # the nodes of each a label `cluster`: prometheus.yaml shows both.
+# Followers (`starling backup follow`) belong in a job called `starling-history`.
 groups:
   - name: starling-nodes
     rules:
@@ -504,3 +505,26 @@ groups:
             Check at both sites that the time is synchronised (`timedatectl`). Until then, values expire at the wrong
             time, and an older write can win in buckets that use `lww`.
           runbook_url: docs/alerts.md#starlingsiteclockwrong
+
+  # Each follower counts by itself, because two followers may write to different targets.
+  - name: starling-history
+    rules:
+      - alert: StarlingHistoryBehind
+        expr: starling_history_behind_seconds > 300
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The history of the bucket {{ $labels.bucket }} is {{ $value | humanizeDuration }} behind"
+          description: "Read the log of the follower {{ $labels.instance }}. Newer writes can't be restored or undone."
+          runbook_url: docs/alerts.md#starlinghistorybehind
+
+      - alert: StarlingHistoryStopped
+        expr: up{job="starling-history"} unless starling_history_buckets > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The follower {{ $labels.instance }} {{ if eq $value 0.0 }}does not respond{{ else }}follows no bucket{{ end }}"
+          description: Read its log with `journalctl -u starling-history`.
+          runbook_url: docs/alerts.md#starlinghistorystopped

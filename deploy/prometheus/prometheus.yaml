@@ -31,3 +31,11 @@ scrape_configs:
       - targets: ["127.0.0.1:7070", "127.0.0.1:7080", "127.0.0.1:7090"]
         labels:
           cluster: local
+
+  # Every `starling backup follow --metrics HOST:PORT`, also those that wait. The alert rules expect this job name.
+  # A follower serves plain HTTP, and needs no token. Without targets, the job causes no alert.
+  - job_name: starling-history
+    static_configs:
+      - targets: []  # such as ["127.0.0.1:7069"]
+        labels:
+          cluster: local

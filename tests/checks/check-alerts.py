@@ -1,6 +1,6 @@
 """Checks the files for Prometheus and Grafana: rules, their tests and pages, and the dashboard.
 
-Takes a scrape of a node. Needs `promtool`.
+Takes a scrape of a node, and one of `starling backup follow`. Needs `promtool`.
 """
 
 import itertools
@@ -104,7 +104,7 @@ def check_board(board: dict[str, Any], queries: list[str]) -> Iterator[str]:
 
 
 def check_names(texts: list[str], scrape: str) -> Iterator[str]:
-    """Rules, dashboard and pages name only metrics that nodes have."""
+    """Rules, dashboard and pages name only metrics that nodes or followers have."""
     exported: set[str] = set()
     for family in text_string_to_metric_families(scrape):
         ends = {"counter": ["_total"], "histogram": ["_bucket", "_sum", "_count"]}.get(family.type, [""])
@@ -115,7 +115,7 @@ def check_names(texts: list[str], scrape: str) -> Iterator[str]:
     for name in sorted(used - exported):
         stem = re.sub(r"_(total|bucket|sum|count)$", "", name.removeprefix("starling_"))
         if f'"{stem}"' not in source:
-            yield f"no node has the metric {name}"
+            yield f"no node or follower has the metric {name}"
 
 
 def promtool(*arguments: str) -> Iterator[str]:
@@ -125,9 +125,9 @@ def promtool(*arguments: str) -> Iterator[str]:
 
 
 def main() -> None:
-    if len(sys.argv) != 2:
-        sys.exit(f"usage: {sys.argv[0]} SCRAPE")
-    scrape = Path(sys.argv[1]).read_text("utf-8")
+    if len(sys.argv) != 3:
+        sys.exit(f"usage: {sys.argv[0]} NODE_SCRAPE FOLLOWER_SCRAPE")
+    scrape = "\n".join(Path(path).read_text("utf-8") for path in sys.argv[1:])
     named = alerts()
     board = json.loads(BOARD.read_text("utf-8"))
     queries = [target["expr"] for panel in board["panels"] for target in panel.get("targets", [])]

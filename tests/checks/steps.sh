@@ -312,7 +312,9 @@ step_monitoring() {
     run_pages
     fetch "$NODE/metrics" -o "$WORK/metrics.txt"
     "$VENV/bin/python" "$CHECKS/check-metrics.py" "$WORK/metrics.txt"
-    "$VENV/bin/python" "$CHECKS/check-alerts.py" "$WORK/metrics.txt"
+    "$VENV/bin/python" "$CHECKS/check-follower.py" "$CLUSTER_BINARY" "$NODE" "127.0.0.1:$((CLUSTER_BASE_PORT + 9))" "$WORK/follower.txt"
+    "$VENV/bin/python" "$CHECKS/check-metrics.py" "$WORK/follower.txt"
+    "$VENV/bin/python" "$CHECKS/check-alerts.py" "$WORK/metrics.txt" "$WORK/follower.txt"
 }
 
 # Upgrades the cluster to a program that claims to be the next release, and finishes that.
