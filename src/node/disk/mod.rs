@@ -262,10 +262,20 @@ impl Disk {
         matches!(*self.runtime.phase.borrow(), Phase::Serving) && self.refusal().is_none()
     }
 
+    /// Whether the disk accepts deletions and the node's own small notes. Counts no refused write.
+    pub fn has_reserve(&self) -> bool {
+        matches!(*self.condition.lock(), Condition::Fine | Condition::Full)
+    }
+
+    /// Like [`Self::refuse_deletions`], for rounds that run without any client's write. Counts no refused write.
+    pub fn refuse_upkeep(&self) -> Result<(), Refusal> {
+        self.refuse_while_failing()?;
+        self.has_reserve().then_some(()).ok_or(Refusal::DiskFull)
+    }
+
     /// Fails unless this node accepts deletions now. A full disk accepts them while the reserve lasts.
     pub fn refuse_deletions(&self) -> Result<(), Refusal> {
-        let has_reserve = *self.condition.lock() == Condition::Full;
-        if has_reserve { self.refuse_while_failing() } else { self.refuse_writes() }
+        if self.has_reserve() { self.refuse_while_failing() } else { self.refuse_writes() }
     }
 
     /// Fails unless this node accepts writes now.

@@ -261,7 +261,7 @@ impl PositionRounds {
             self.awaits_majority = false;
         }
         // The notes date the directory, so they go on while a full disk still takes deletions.
-        if disk.refusal().is_some() && disk.refuse_deletions().is_err() {
+        if !disk.has_reserve() {
             return Ok(RoundOutcome::Waiting("the disk".into()));
         }
         self.greetings.keep_notes().await?;

@@ -130,7 +130,7 @@ impl PullNotes {
     /// too, because it still purges.
     pub async fn store(&self, layout: &Layout) {
         let CoreParts { runtime, disk, .. } = &self.parts;
-        if disk.refusal().is_some() && disk.refuse_deletions().is_err() {
+        if !disk.has_reserve() {
             return;
         }
         let (wall_ms, steady, notes) = (runtime.clock.wall_ms(), self.now(), self.all());

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::world::{World, address, id, keys, path, values_of};
 use crate::layout::Place;
+use crate::operation::Service;
 use crate::view::{NodeState, Readiness};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::Liveness;
@@ -305,4 +306,19 @@ async fn full_disks_take_deletions_until_their_reserve_is_used_up() {
     assert!((1..=3).all(|i| !world.stored(i, &key).expect("a tombstone").has_live_value()));
     leave(floor / 4).await;
     assert!(world.delete(1, &other).level(Level::All).send().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_with_a_full_disk_counts_no_refused_writes() {
+    const REFUSED: &str = "starling_writes_refused_total";
+    let world = World::new(1).started().await;
+    let patch = serde_json::json!({"changes": true, "indexes": {"a": {"fields": ["/a"]}}});
+    let (key, patch) = (path("b", "k"), serde_json::from_value(patch).unwrap());
+    world.member(1).node.patch_bucket(key.bucket.clone(), patch).await.unwrap();
+    world.settle().await;
+    world.member(1).store.leave_free(Some(0));
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(world.metric(1, REFUSED), 0.0);
+    assert!(world.put(1, &key, "v").send().await.is_err());
+    assert_eq!(world.metric(1, REFUSED), 1.0);
 }

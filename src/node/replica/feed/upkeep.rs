@@ -109,7 +109,7 @@ impl FeedUpkeep {
         if replica.feeds.is_empty() {
             return Ok(());
         }
-        replica.disk.refuse_deletions()?;
+        replica.disk.refuse_upkeep()?;
         self.settle().await?;
         self.drop_unused().await?;
         if self.visits.is_empty() {

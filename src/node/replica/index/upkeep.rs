@@ -109,7 +109,7 @@ impl IndexUpkeep {
         if !has_indexes && !is_damaged {
             return Ok(true);
         }
-        replica.disk.refuse_deletions()?;
+        replica.disk.refuse_upkeep()?;
         if is_damaged {
             replica.empty_indexes().await?;
         }

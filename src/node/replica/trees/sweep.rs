@@ -197,7 +197,7 @@ impl Sweep<'_> {
         // A transition waits for the sweep, and may be the only way to move data away from a disk without room.
         match layout.get().is_some_and(|layout| layout.state.transition.is_some()) {
             true => disk.refuse_while_failing()?,
-            false => disk.refuse_deletions()?,
+            false => disk.refuse_upkeep()?,
         }
         let (replica, bucket) = (Arc::clone(self.replica), bucket.clone());
         let (vnode, settled_failures) = (self.vnode, self.settled_failures);
