@@ -230,7 +230,8 @@ async fn a_start_in_the_old_cluster_does_not_hide_the_layout_of_a_folder() {
     assert!(!refusing.serves(2));
     let why = refusing.why_not(2);
     assert!(
-        why.contains("node-1 is an older copy") && why.contains("--accept-differences"),
+        why.contains("node-1 and node-2 have different layouts")
+            && why.contains("--accept-differences"),
         "{why}"
     );
     let alone = launch_copies(4, &copies[..1], &named(&[2, 3, 4], false)).await;

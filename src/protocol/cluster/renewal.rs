@@ -72,7 +72,7 @@ pub enum RenewalError {
          --new-cluster NAME, and name all other nodes in --missing"
     )]
     LeftOut,
-    /// The ring changed between the copies.
+    /// The ring changed between the copies, or may have: see [`CopiedFolder::OUTDATED`].
     #[error(
         "the folders of {0} and {1} have different layouts, so a write that moved between nodes may be in no folder, \
          and deleted keys can come back. To merge them all the same, add --accept-differences on every node"
@@ -84,12 +84,6 @@ pub enum RenewalError {
          all the same, add --accept-differences on every node"
     )]
     OtherAges(NodeId, NodeId),
-    /// The folder has learned a later state in the old cluster, but has not received the data of that state.
-    #[error(
-        "the folder of {0} is an older copy, so a write that moved between nodes may be in no folder, and deleted keys \
-         can come back. To merge the folders all the same, add --accept-differences on every node"
-    )]
-    Outdated(NodeId),
 }
 
 fn newest<'a>(folders: impl Iterator<Item = &'a CopiedFolder>) -> Option<&'a ClusterState> {
@@ -158,11 +152,9 @@ impl NewCluster {
 fn refuse_differences(folders: &Folders, gc_grace: Duration) -> Result<(), RenewalError> {
     let layout = |state: &ClusterState| (state.layout_version, state.transition_id());
     for (one, older) in folders {
-        if older.written_ms == CopiedFolder::OUTDATED && folders.len() > 1 {
-            return Err(RenewalError::Outdated(one.clone()));
-        }
-        for (other, newer) in folders {
-            if layout(&older.state) != layout(&newer.state) {
+        let is_outdated = older.written_ms == CopiedFolder::OUTDATED;
+        for (other, newer) in folders.iter().filter(|(other, _)| *other != one) {
+            if is_outdated || layout(&older.state) != layout(&newer.state) {
                 return Err(RenewalError::OtherLayouts(one.clone(), other.clone()));
             }
             let apart =
