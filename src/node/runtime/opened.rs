@@ -1,7 +1,8 @@
 //! The metadata found in a data directory when it was opened.
 
-use super::copied_in::CopiedIn;
 use serde::{Deserialize, Serialize};
+
+use super::copied_in::CopiedIn;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{Mark, PastBoot, Recovery};
 use starling_protocol::cluster::renewal::{CopiedFolder, Renewal};

@@ -47,6 +47,24 @@ async fn a_cluster_goes_on_without_a_majority_that_is_lost() {
     recovering(&world, 1, &other).await.expect_err("the node finished a different recovery");
 }
 
+async fn begin_endless_rebuild_of_node_2(world: &mut World) {
+    world.crash(2);
+    world.wipe(2);
+    world.network.cut(&address(2), &address(3));
+    world.launch(2).await;
+    world.within(60, "the rebuild begins", |it| it.state(1).transition.is_some()).await;
+}
+
+async fn go_on_with_node_1(world: &mut World) {
+    let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
+    world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
+    world.within(30, "the survivor serves", |it| it.serves(1)).await;
+    let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
+    world.change(1, drop_lost).await.expect("the lost nodes are removed");
+    world.crash(2);
+    world.settled(60).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
     let mut world = World::new(3).started().await;
@@ -57,11 +75,7 @@ async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
     world.stop(3).await;
     world.start(&[3]).await;
     world.settle().await;
-    world.crash(2);
-    world.wipe(2);
-    world.network.cut(&address(2), &address(3));
-    world.launch(2).await;
-    world.within(60, "the rebuild begins", |it| it.state(1).transition.is_some()).await;
+    begin_endless_rebuild_of_node_2(&mut world).await;
     world.settle().await;
     world.crash(3);
     world.put_disk(3, copy);
@@ -73,13 +87,7 @@ async fn a_cluster_is_recovered_if_a_second_disk_goes_back_during_a_rebuild() {
 
     world.crash(3);
     world.settle().await;
-    let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
-    world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
-    world.within(30, "the survivor serves", |it| it.serves(1)).await;
-    let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-    world.change(1, drop_lost).await.expect("the lost nodes are removed");
-    world.crash(2);
-    world.settled(60).await;
+    go_on_with_node_1(&mut world).await;
     assert_eq!(world.values(1, &key).await, ["v"]);
 }
 
@@ -89,11 +97,7 @@ async fn errors_lead_to_a_recovery_if_a_second_node_dies_during_a_rebuild() {
     let key = path("b", "k");
     world.put(1, &key, "v").level(Level::All).ok().await;
     world.settle().await;
-    world.crash(2);
-    world.wipe(2);
-    world.network.cut(&address(2), &address(3));
-    world.launch(2).await;
-    world.within(60, "the rebuild begins", |it| it.state(1).transition.is_some()).await;
+    begin_endless_rebuild_of_node_2(&mut world).await;
     world.within(60, "the new disk serves", |it| it.serves(2)).await;
     world.crash(3);
     tokio::time::sleep(Duration::from_secs(15)).await;
@@ -110,12 +114,7 @@ async fn errors_lead_to_a_recovery_if_a_second_node_dies_during_a_rebuild() {
         let error = world.member(i).node.cluster.topology.recover(request).await.unwrap_err();
         assert!(error.to_string().starts_with("node-2 is being rebuilt"), "{error}");
     }
-    let request = RecoverRequest { survivors: [id(1)].into(), lost: [id(2), id(3)].into() };
-    world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
-    let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-    world.change(1, drop_lost).await.expect("the lost nodes are removed");
-    world.crash(2);
-    world.settled(60).await;
+    go_on_with_node_1(&mut world).await;
     assert_eq!(world.values(1, &key).await, ["v"]);
 }
 
