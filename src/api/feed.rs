@@ -18,6 +18,11 @@ pub struct ChangesView {
     pub reset: bool,
     /// There are no further changes at the moment.
     pub caught_up: bool,
+    /// In an exact bucket, with `caught_up`: the pages so far have all writes up to this revision, and no later one. An
+    /// empty page may lack the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub revision: Option<u64>,
 }
 
 /// The latest state of one key.

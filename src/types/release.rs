@@ -113,6 +113,9 @@ pub const FIRST_VOTERS_SINCE: FeatureLevel = FeatureLevel(4);
 /// vnode. Replicas narrow their comparisons down to the leaves and parts that differ.
 pub const LARGE_NODES_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, every member of an exact bucket reads a page of changes from one snapshot.
+pub const PAGE_REVISIONS_SINCE: FeatureLevel = FeatureLevel(4);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];

@@ -13,7 +13,7 @@ use crate::operation::{
 };
 use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
-use starling_types::{Level, Order, RequestId};
+use starling_types::{Level, Order, PAGE_REVISIONS_SINCE, RequestId};
 
 /// A finished round in an exact bucket.
 pub(super) struct LogRound {
@@ -25,6 +25,8 @@ pub(super) struct LogRound {
     read_to: u64,
     has_more: bool,
     complete_after: u64,
+    /// The revision of the snapshot that was read. `None` if the leader may be of a release that takes none.
+    pub snapshot: Option<u64>,
     /// The memory reserved for the values.
     _share: Option<Share>,
 }
@@ -50,8 +52,8 @@ impl LogRound {
             *revision > after && change.key().as_bytes().starts_with(prefix)
         });
         let changes = news.by_ref().take(limit).map(|(_, change)| Arc::clone(change)).collect();
-        // Advance to just before the first change that did not fit, but never past `self.read_to`. A key that was
-        // written during the round can have a later revision than that.
+        // Advance to just before the first change that did not fit, but never past `self.read_to`. Without a snapshot,
+        // a key that was written during the round can have a later revision than that.
         let left_out = news.next().map(|(revision, _)| *revision);
         let read_to = left_out.map_or(self.read_to, |revision| self.read_to.min(revision - 1));
         let has_more = self.has_more || left_out.is_some();
@@ -73,7 +75,7 @@ impl Asking<'_> {
 
     pub async fn log_round(&self, plan: &RoundPlan, news: u64) -> Result<LogRound, FollowError> {
         let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
-        let ExactChanges { keys, has_more, read_to, complete_after, share, .. } =
+        let ExactChanges { keys, has_more, read_to, revision, complete_after, share, .. } =
             self.changes.exact.changes(&list, plan.after.revision()).await?;
         // Use the latest cluster state instead of `self.layout`, because the bucket's Raft group may have been replaced
         // during the call.
@@ -81,7 +83,18 @@ impl Asking<'_> {
         self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
         let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();
         changes.sort_by_key(|(revision, _)| *revision);
-        Ok(LogRound { origin, news, changes, read_to, has_more, complete_after, _share: share })
+        let snapshot =
+            (self.layout.state.features.level() >= PAGE_REVISIONS_SINCE).then_some(revision);
+        Ok(LogRound {
+            origin,
+            news,
+            changes,
+            read_to,
+            has_more,
+            complete_after,
+            snapshot,
+            _share: share,
+        })
     }
 
     /// Builds the request for the first page of a quorum listing of the keys with `prefix`.

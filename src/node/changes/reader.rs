@@ -51,6 +51,8 @@ struct Stride {
     /// The digests of the changed keys. Empty unless the reader is another site.
     digests: KeyDigests,
     reset: bool,
+    /// See [`ChangesPage::revision`].
+    revision: Option<u64>,
     /// The reader gets this page even if it is empty.
     is_due: bool,
     resume: Resume,
@@ -63,6 +65,7 @@ impl Stride {
             changes: Vec::new(),
             digests: Vec::new(),
             reset: false,
+            revision: None,
             is_due: false,
             resume: Resume::AtOnce,
         }
@@ -101,13 +104,15 @@ impl Follower for FeedReader {
         patience: &'a Patience,
     ) -> BoxFuture<'a, Result<ChangesPage, FollowError>> {
         Box::pin(async move {
-            let Stride { position, changes, reset, .. } = self.next_stride(patience).await?;
+            let Stride { position, changes, reset, revision, .. } =
+                self.next_stride(patience).await?;
             let next = position.seal(&self.follow.bucket, &self.follow.prefix);
             Ok(ChangesPage {
                 changes,
                 next,
                 reset,
                 caught_up: position.phase == FeedPhase::CaughtUp,
+                revision,
             })
         })
     }
@@ -328,7 +333,7 @@ impl FeedReader {
         let is_due = phase != position.phase && !page.has_more;
         self.rest = page.is_full.then_some(SharedRound::Lists(finished));
         let position = FeedPosition { stamps: page.stamps, phase, ..position };
-        Ok(Some(Stride { position, changes, digests, reset: false, is_due, resume }))
+        Ok(Some(Stride { changes, digests, is_due, resume, ..Stride::empty(position) }))
     }
 
     /// Takes the reader's next page from a round of an exact bucket. `None` if the position is no longer valid.
@@ -340,10 +345,11 @@ impl FeedReader {
             true => (FeedPhase::Behind, Resume::AtOnce),
             false => (FeedPhase::CaughtUp, Resume::OnNews(round.news)),
         };
+        let revision = round.snapshot.filter(|revision| !has_more && *revision == read_to);
         self.rest = is_full.then_some(SharedRound::Log(round));
         let is_due = phase != from.phase && !has_more;
         let position = FeedPosition { stamps: Stamps::at_revision(read_to), phase, ..from };
-        Some(Stride { changes, is_due, resume, ..Stride::empty(position) })
+        Some(Stride { changes, revision, is_due, resume, ..Stride::empty(position) })
     }
 }
 

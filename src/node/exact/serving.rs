@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::running::{MemberEvent, RunningMember};
-use super::stored::{ExactStoreError, PAGE_BYTES, StateCopy};
+use super::stored::PAGE_BYTES;
 use super::tidying::TIDIED_AT_ONCE;
 use super::{Exact, holders, peer_with};
 use crate::layout::Layout;
@@ -196,7 +196,7 @@ impl Exact {
                 Box::pin(copy.find(range, query.limit.max(1) as usize)).await
             }
             QueriedKeys::Changed(after, prefix) => {
-                changed(copy, *after, prefix, query.limit, revision).await
+                Box::pin(copy.changed(*after, prefix, query.limit as usize)).await
             }
         };
         let mut page = member.checked(number, page)?;
@@ -242,35 +242,4 @@ fn page_within_memory(mut keys: Vec<(Key, KeyState)>, has_more: bool) -> ExactPa
 fn expired_in(page: &ExactPage, now_ms: u64) -> Vec<Dated> {
     let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
     expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect()
-}
-
-/// A page of changes. A key that changes during the read is returned with its newer state, and again on a later page.
-/// `revision` was read before this call.
-async fn changed(
-    copy: StateCopy<'_>,
-    after: u64,
-    prefix: &[u8],
-    limit: u32,
-    revision: u64,
-) -> Result<ExactPage, ExactStoreError> {
-    let (changes, mut has_more) = copy.changes(after).await?;
-    let (mut keys, mut bytes, mut read_to): (Vec<(Key, KeyState)>, usize, u64) =
-        (Vec::new(), 0, after);
-    for (changed_at, key) in changes {
-        if keys.len() >= limit as usize || bytes >= PAGE_BYTES {
-            has_more = true;
-            break;
-        }
-        if key.as_bytes().starts_with(prefix) {
-            let state = copy.key(&key).await?;
-            bytes += key.memory_bytes() + state.memory_bytes();
-            keys.push((key, state));
-        }
-        read_to = changed_at;
-    }
-    // Read `complete_after` last, so that it accounts for deletions that were removed from the change feed during the
-    // scan.
-    let complete_after = copy.head().await?.unwrap_or_default().complete_after;
-    let read_to = if has_more { read_to } else { read_to.max(revision) };
-    Ok(ExactPage { keys, has_more, read_to, revision, complete_after, index_end: None })
 }

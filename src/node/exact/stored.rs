@@ -164,16 +164,9 @@ impl StateCopy<'_> {
     /// Reads these keys from one snapshot; `None` if the values are too large together.
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot_without_records()?;
-        let row = |name| self.row_in(&*snapshot, name);
         let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
         for key in keys {
-            let state = match row(RowName::Value(key.clone())).await? {
-                Some(StateRow::Value(head, value)) => KeyState { head, value: Some(value) },
-                _ => match row(RowName::Key(key.clone())).await? {
-                    Some(StateRow::Key(head)) => KeyState { head, value: None },
-                    _ => KeyState::default(),
-                },
-            };
+            let state = self.key_in(&*snapshot, key).await?;
             bytes += state.head.bytes.unwrap_or_default();
             memory += state.memory_bytes();
             if bytes > MOST_READ_BYTES || memory > MOST_READ_MEMORY {
@@ -182,6 +175,16 @@ impl StateCopy<'_> {
             found.push((key.clone(), state));
         }
         Ok(Some(found))
+    }
+
+    async fn key_in(self, snapshot: &dyn Snapshot, key: &Key) -> Result<KeyState, ExactStoreError> {
+        Ok(match self.row_in(snapshot, RowName::Value(key.clone())).await? {
+            Some(StateRow::Value(head, value)) => KeyState { head, value: Some(value) },
+            _ => match self.row_in(snapshot, RowName::Key(key.clone())).await? {
+                Some(StateRow::Key(head)) => KeyState { head, value: None },
+                _ => KeyState::default(),
+            },
+        })
     }
 
     async fn row_in(
@@ -293,17 +296,45 @@ impl StateCopy<'_> {
         Ok((page.entries.iter().map(value).collect::<Result<_, _>>()?, page.next.is_some()))
     }
 
-    /// The first changes after a revision, and whether there are more.
-    pub async fn changes(self, after: u64) -> Result<(Vec<(u64, Key)>, bool), ExactStoreError> {
-        let page = self.store.scan(Space::Exact, self.keys.changes_after(after), PAGE).await?;
-        let change = |(key, stored): &(Bytes, Bytes)| match (
-            CopyKeys::revision_of_change(key),
-            decode(stored)?,
-        ) {
-            (Some(revision), StateRow::Change(key)) => Ok((revision, key)),
-            _ => Err(ExactStoreError::Damaged),
-        };
-        Ok((page.entries.iter().map(change).collect::<Result<_, _>>()?, page.next.is_some()))
+    /// The first keys with `prefix` that have changed after a revision, from one snapshot. So a page that reaches the
+    /// end of the list shows no part of a later atomic batch.
+    pub async fn changed(
+        self,
+        after: u64,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<ExactPage, ExactStoreError> {
+        let snapshot = self.store.snapshot_without_records()?;
+        let head =
+            snapshot.scan(Space::Exact, KeyRange::only(self.keys.head()), ScanLimit::ONE).await?;
+        let head = head.entries.first().map(|(_, stored)| decode_head(stored)).transpose()?;
+        let StateHead { revision, complete_after, .. } = head.unwrap_or_default();
+        let list = snapshot.scan(Space::Exact, self.keys.changes_after(after), PAGE).await?;
+        let (mut keys, mut bytes, mut read_to) = (Vec::new(), 0, after);
+        let mut has_more = list.next.is_some();
+        for (row, stored) in &list.entries {
+            if keys.len() >= limit || bytes >= PAGE_BYTES {
+                has_more = true;
+                break;
+            }
+            let (Some(changed_at), StateRow::Change(key)) =
+                (CopyKeys::revision_of_change(row), decode(stored)?)
+            else {
+                return Err(ExactStoreError::Damaged);
+            };
+            if key.as_bytes().starts_with(prefix) {
+                // Each read of a snapshot needs another thread, and most keys have not changed since.
+                let mut state = self.key(&key).await?;
+                if state.head.revision != changed_at {
+                    state = self.key_in(&*snapshot, &key).await?;
+                }
+                bytes += key.memory_bytes() + state.memory_bytes();
+                keys.push((key, state));
+            }
+            read_to = changed_at;
+        }
+        let read_to = if has_more { read_to } else { read_to.max(revision) };
+        Ok(ExactPage { keys, has_more, read_to, revision, complete_after, index_end: None })
     }
 
     /// The oldest rows that await timed cleanup, up to `each` of every kind: expiries, deletions and receipts.

@@ -92,6 +92,8 @@ pub struct ChangesPage {
     pub reset: bool,
     /// There are no further changes now.
     pub caught_up: bool,
+    /// In an exact bucket: the reader now has all writes up to this revision, and no later one.
+    pub revision: Option<u64>,
 }
 
 /// Why a reader gets no page.

@@ -49,8 +49,14 @@ fn put_page(json: &mut LateJson, page: &ChangesPage, with_values: bool) {
             }
         }
     }
-    let (next, reset, caught_up) = (page.next.clone(), page.reset, page.caught_up);
-    let rest = serde_json::to_string(&ChangesView { changes: Vec::new(), next, reset, caught_up });
+    let (&ChangesPage { reset, caught_up, revision, .. }, next) = (page, page.next.clone());
+    let rest = serde_json::to_string(&ChangesView {
+        changes: Vec::new(),
+        next,
+        reset,
+        caught_up,
+        revision,
+    });
     let rest = rest.expect("it has string keys only");
     json.put_text(rest.strip_prefix(START).expect("the changes are its first field"));
 }
