@@ -42,6 +42,12 @@ impl NodeClock {
         Self::starting_at(reported)
     }
 
+    /// Whether this clock showed about the time `reported` during a request that took `round_trip` and has just ended.
+    pub(crate) fn agrees_with(self, reported: OffsetDateTime, round_trip: Duration) -> bool {
+        const MARGIN: Duration = Duration::from_millis(100);
+        (self.now() - round_trip - MARGIN..self.now() + MARGIN).contains(&reported)
+    }
+
     pub(crate) fn now(self) -> OffsetDateTime {
         self.at_boot + uptime()
     }
@@ -57,6 +63,6 @@ impl NodeClock {
 }
 
 /// Unlike `Instant`, the uptime advances while the machine is suspended. Unlike the wall clock, it never jumps.
-fn uptime() -> Duration {
+pub(crate) fn uptime() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
 }

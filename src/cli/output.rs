@@ -5,6 +5,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::Path;
 
 use anyhow::Context as _;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -42,6 +43,30 @@ pub(super) fn write_line(line: &str) -> std::io::Result<()> {
 /// Writes a JSON value, indented.
 pub(super) fn write_json(value: &Value) -> std::io::Result<()> {
     write_line(&format!("{value:#}"))
+}
+
+/// Writes a JSON object whose last field is a list that may not fit in memory.
+pub(super) struct JsonList {
+    separator: &'static str,
+}
+
+impl JsonList {
+    /// Writes the fields of `head`, of which there must be at least one, and the start of the list.
+    pub(super) fn begin(head: &Value, name: &str) -> anyhow::Result<Self> {
+        let head = format!("{head:#}");
+        let fields = head.strip_suffix("\n}").context("the head has no fields")?;
+        write(format!("{fields},\n  \"{name}\": [").as_bytes())?;
+        Ok(Self { separator: "" })
+    }
+
+    pub(super) fn push(&mut self, item: &impl Serialize) -> anyhow::Result<()> {
+        let separator = std::mem::replace(&mut self.separator, ",");
+        Ok(write(format!("{separator}\n    {}", serde_json::to_string(item)?).as_bytes())?)
+    }
+
+    pub(super) fn end(self) -> anyhow::Result<()> {
+        Ok(write_line(if self.separator.is_empty() { "]\n}" } else { "\n  ]\n}" })?)
+    }
 }
 
 /// Prints a response, as JSON or with `render`.

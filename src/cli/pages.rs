@@ -13,9 +13,9 @@ use starling_client::{Answer, Request};
 use super::client::{Client, LONGEST, MAYBE_DONE, doubted, json, problem, read, send_write};
 use super::exit::Unanswered;
 use super::limits::{self, RATE_LIMITED};
-use starling_api::batch::{BatchResults, OperationResult};
+use starling_api::batch::{BatchResults, KeyName, OperationResult};
 use starling_api::keys::KeysView;
-use starling_types::{Bucket, IndexName, Level};
+use starling_types::{Bucket, IndexName, Key, Level};
 
 /// The maximum number of keys that a page can have.
 pub(super) const MAX_KEYS: usize = 1_000;
@@ -153,8 +153,24 @@ pub(super) async fn run_batch(
     parameters: &str,
     operations: Vec<Value>,
 ) -> anyhow::Result<Vec<OperationResult<'static>>> {
-    let path = format!("/v1/batch?timeout=30s&{parameters}");
-    let (mut results, mut waits) = (BTreeMap::new(), WAITS.iter());
+    let mut results = BTreeMap::new();
+    let keep = |at, result| {
+        results.insert(at, result);
+        Ok(())
+    };
+    run_batch_with(client, parameters, operations, keep).await?;
+    Ok(results.into_values().collect())
+}
+
+/// Like [`run_batch`], but gives each result to `ended` with the index of its operation, in any order. The values of all
+/// reads together may not fit in memory.
+pub(super) async fn run_batch_with(
+    client: &Client,
+    parameters: &str,
+    operations: Vec<Value>,
+    mut ended: impl FnMut(usize, OperationResult<'static>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (path, mut waits) = (format!("/v1/batch?timeout=30s&{parameters}"), WAITS.iter());
     let mut left: Vec<usize> = (0..operations.len()).collect();
     while !left.is_empty() {
         let body =
@@ -163,22 +179,34 @@ pub(super) async fn run_batch(
             send_again(|| Ok(client.request("POST", &path).repeatable().json(&body))).await?;
         let answer: BatchResults<'static> = read(&json(&answer)?)?;
         anyhow::ensure!(answer.results.len() == left.len(), "the response lacks results");
-        let (sent, mut limited) = (std::mem::take(&mut left), 0);
-        for (at, result) in sent.iter().zip(answer.results) {
-            if let OperationResult::Failed(failed) = &result
-                && PASSING.iter().any(|status| status.as_u16() == failed.status)
-            {
-                left.push(*at);
-                limited += usize::from(failed.code == RATE_LIMITED);
+        let (mut passing, mut limited) = (Vec::new(), 0);
+        for (at, result) in left.iter().zip(answer.results) {
+            match &result {
+                OperationResult::Failed(failed)
+                    if PASSING.iter().any(|it| it.as_u16() == failed.status) =>
+                {
+                    limited += usize::from(failed.code == RATE_LIMITED);
+                    passing.push((*at, result));
+                }
+                _ => ended(*at, result)?,
             }
-            results.insert(*at, result);
         }
-        if left.len() == sent.len() && limited < left.len() {
-            let Some(wait) = waits.next() else { break };
+        if passing.len() == left.len() && limited < left.len() {
+            let Some(wait) = waits.next() else {
+                return passing.into_iter().try_for_each(|(at, result)| ended(at, result));
+            };
             tokio::time::sleep(*wait).await;
         } else if limited > 0 {
             limits::wait(None).await;
         }
+        left = passing.into_iter().map(|(at, _)| at).collect();
     }
-    Ok(results.into_values().collect())
+    Ok(())
+}
+
+/// The operation of a batch that reads a key.
+pub(super) fn read_of(bucket: &Bucket, key: &Key) -> Value {
+    let mut read = json!(KeyName::of(key.as_bytes()));
+    (read["method"], read["bucket"]) = ("GET".into(), bucket.as_str().into());
+    read
 }

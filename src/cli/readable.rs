@@ -1,4 +1,4 @@
-//! The human-readable exports: `export --format json` and `--format csv`.
+//! Entries for people: `export --format json` and `--format csv`, and short forms for reports.
 
 use std::io::{BufWriter, Write, stdout};
 use std::path::Path;
@@ -84,7 +84,7 @@ async fn write_all(
 }
 
 /// Replaces base64 values with JSON or text where possible.
-fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
+pub(super) fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
     entry.versions = entry.versions.into_iter().map(readable).collect::<anyhow::Result<_>>()?;
     let is_binary =
         |text: &str| text.chars().any(|it| it.is_control() && !it.is_ascii_whitespace());
@@ -100,4 +100,27 @@ fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
         false => entry.text = Some(text),
     }
     Ok(entry)
+}
+
+/// Formats the start of a value as one line.
+pub(super) fn shortened(value: &[u8]) -> String {
+    const MOST_CHARACTERS: usize = 200;
+    let line = super::list::shown(value);
+    match line.char_indices().nth(MOST_CHARACTERS) {
+        Some((end, _)) => format!("{}… ({} bytes)", &line[..end], value.len()),
+        None => line,
+    }
+}
+
+/// Formats a key's value or siblings as one line.
+pub(super) fn in_short(entry: Option<&Entry>) -> String {
+    let Some(entry) = entry else { return "(none)".into() };
+    let one = |version: &Entry| {
+        let mut line =
+            version.body().ok().flatten().map_or_else(|| in_short(None), |body| shortened(&body));
+        line.extend(version.expires.as_ref().map(|date| format!(" (expires {date})")));
+        line
+    };
+    let all: Vec<String> = entry.all_versions().iter().map(one).collect();
+    format!("{}{}", if all.len() > 1 { "siblings: " } else { "" }, all.join(" | "))
 }

@@ -28,6 +28,7 @@ mod readers;
 mod recent_syncs;
 mod record_cache;
 mod salvage;
+mod scratch;
 mod snapshot;
 mod statistics;
 mod stop;
@@ -60,6 +61,7 @@ use starling_storage::{
 pub use checkpoint::CheckpointReader;
 pub use open::Recovery;
 pub use options::RocksOptions;
+pub use scratch::ScratchMap;
 pub use values::is_value_file;
 
 use closing::{blocking, flush};

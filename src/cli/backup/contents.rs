@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
 use super::documents::BackupPlan;
-use super::history::StoredBackup;
+use super::order::StoredBackup;
 use super::target::BackupTarget;
 use super::workspace::Workspace;
 use crate::exit::WrongUsage;

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::catalog::plan_path;
 use super::copy::{Copied, Copying};
 use super::documents::{BackupPlan, Completion};
-use super::history::{StoredBackup, followed_by};
 use super::list::{describe, name_at, now_ms, state};
 use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent, note_backup};
+use super::order::{StoredBackup, followed_by};
 use super::target::{BackupTarget, TargetArgs};
 use super::{coverage, delete};
 use crate::client::NodeArgs;
@@ -195,7 +195,7 @@ impl BackupAttempt<'_> {
         let member = self.member(node)?;
         self.wait_for_turn().await?;
         let is_own = |it: &StoredBackup| it.cluster() == Some(&self.members.cluster_id);
-        let backups = self.target.history().await?.into_iter().rev().filter(is_own);
+        let backups = self.target.backups_in_order().await?.into_iter().rev().filter(is_own);
         for StoredBackup { name, plan, .. } in backups.take_while(|it| !it.folder.is_complete) {
             if let Some(plan) = plan.filter(|plan| plan.is_shared && plan.nodes.contains_key(node))
                 && member.checkpoint(plan.id).await.is_ok()
@@ -236,8 +236,8 @@ impl BackupAttempt<'_> {
     /// Deletes the unfinished backups of this cluster that are older than this one, and their checkpoints.
     async fn remove_abandoned(&self, completed: &str) -> anyhow::Result<()> {
         let mut abandoned = Vec::new();
-        let history = self.target.history().await?.into_iter().rev();
-        for StoredBackup { name, folder, plan, .. } in history.skip_while(|it| it.name != completed)
+        let backups = self.target.backups_in_order().await?.into_iter().rev();
+        for StoredBackup { name, folder, plan, .. } in backups.skip_while(|it| it.name != completed)
         {
             if !folder.is_complete
                 && let Some(plan) = plan

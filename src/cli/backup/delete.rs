@@ -11,10 +11,12 @@ use object_store::path::Path;
 use serde_json::json;
 
 use super::catalog::{FILES, UsedFiles, completion_path, manifest_path, node_of_file, plan_path};
+use super::history::ClusterChoice;
 use super::marker::Marker;
-use super::target::{BackupTarget, TargetArgs, is_half_written};
+use super::target::{BackupTarget, TargetArgs};
 use crate::exit::Outcome;
 use crate::output::{self, tell};
+use starling_types::Bucket;
 
 /// How many files are deleted in one step.
 const AT_ONCE: usize = 16;
@@ -27,11 +29,16 @@ pub(crate) struct DeleteBackupArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// The backup, as `starling backup list` names it
-    #[arg(required_unless_present = "keep", conflicts_with = "keep")]
+    #[arg(required_unless_present_any = ["keep", "history"], conflicts_with_all = ["keep", "cluster"])]
     backup: Option<String>,
     /// Keep the latest N complete backups of each cluster, and delete all that are older
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "cluster")]
     keep: Option<u32>,
+    /// Delete the whole history of this bucket, and no backup
+    #[arg(long, value_name = "BUCKET", conflicts_with_all = ["backup", "keep"])]
+    history: Option<Bucket>,
+    #[command(flatten)]
+    choice: ClusterChoice,
     /// Write the result as JSON
     #[arg(long)]
     json: bool,
@@ -39,11 +46,16 @@ pub(crate) struct DeleteBackupArgs {
 
 pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
-    let names = match args.keep {
-        Some(keep) => older_than_latest(&target, keep as usize).await?,
-        None => vec![target.choose(args.backup.as_deref()).await?.name],
+    let (freed_bytes, names) = if let Some(bucket) = &args.history {
+        let history = args.choice.choose(&target, Some(bucket)).await?.remove(0);
+        (history.delete().await?, vec![history.folder()])
+    } else {
+        let names = match args.keep {
+            Some(keep) => older_than_latest(&target, keep as usize).await?,
+            None => vec![target.choose(args.backup.as_deref()).await?.name],
+        };
+        (delete(&target, &names).await?, names)
     };
-    let freed_bytes = delete(&target, &names).await?;
     if args.json {
         output::write_json(&json!({"deleted": names, "freed_bytes": freed_bytes}))?;
     } else {
@@ -59,14 +71,14 @@ pub(super) async fn older_than_latest(
     target: &BackupTarget,
     keep: usize,
 ) -> anyhow::Result<Vec<String>> {
-    let (history, files) = (target.history().await?, target.files().await?);
-    if history.is_empty() {
+    let (backups, files) = (target.backups_in_order().await?, target.files().await?);
+    if backups.is_empty() {
         tell!("starling: warning: {} has no backups", target.name);
     }
     let mut kept: BTreeMap<&str, usize> =
-        history.iter().filter_map(|backup| Some((backup.cluster()?, 0))).collect();
+        backups.iter().filter_map(|backup| Some((backup.cluster()?, 0))).collect();
     let mut older = Vec::new();
-    for backup in history.iter().rev() {
+    for backup in backups.iter().rev() {
         let is_older = match backup.cluster().and_then(|cluster| kept.get_mut(cluster)) {
             Some(count) if *count < keep => {
                 *count += usize::from(target.is_whole(backup, &files).await?);
@@ -187,8 +199,8 @@ impl Sweep<'_> {
             self.freed.set(self.freed.get() + bytes);
             bar.inc(bytes);
         }
-        if let Some(folder) = target.folder().filter(|_| !is_any_running && !has_lapsed()) {
-            remove_half_written(&folder.join(FILES));
+        if !is_any_running && !has_lapsed() {
+            target.remove_half_written(FILES);
         }
         for (name, folder) in doomed {
             if has_lapsed() {
@@ -200,17 +212,5 @@ impl Sweep<'_> {
             target.remove(&plan_path(&name)).await?;
         }
         Ok(true)
-    }
-}
-
-/// Deletes the temporary files that a killed `create` has left in a folder. `BackupTarget::list` hides them, so the
-/// sweep would miss them. Errors are ignored, because the next deletion tries again.
-fn remove_half_written(files: &std::path::Path) {
-    let entries =
-        |folder: &std::path::Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
-    for file in entries(files).flat_map(|node| entries(&node.path())) {
-        if is_half_written(&file.file_name().to_string_lossy()) {
-            drop(std::fs::remove_file(file.path()));
-        }
     }
 }

@@ -8,7 +8,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::coverage;
 use super::documents::{BackupPlan, Completion};
-use super::history::StoredBackup;
+use super::history::overview::{self, HistorySummary};
+use super::order::StoredBackup;
 use super::target::TargetArgs;
 use crate::exit::Outcome;
 use crate::output::{self, span, tell};
@@ -29,23 +30,32 @@ pub(crate) struct ListBackupsArgs {
 pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
     let mut backups = Vec::new();
-    for StoredBackup { name, folder, completion, .. } in target.history().await? {
+    for StoredBackup { name, folder, completion, .. } in target.backups_in_order().await? {
         if folder.is_complete {
             backups.push((name, completion));
         } else {
             tell!("starling: {name} is unfinished; the next backup uses its files, and deletes it");
         }
     }
+    let histories = overview::summaries(&target, false).await?;
     if args.json {
         let one = |(name, completion): &(String, Option<Completion>)| match completion {
             Some(completion) => describe(name, completion),
             None => json!({"name": name, "state": "damaged"}),
         };
-        output::write_json(&json!({"backups": backups.iter().map(one).collect::<Vec<_>>()}))?;
-    } else if backups.is_empty() {
+        let mut listed = json!({"backups": backups.iter().map(one).collect::<Vec<_>>()});
+        if !histories.is_empty() {
+            listed["histories"] = histories.iter().map(HistorySummary::describe).collect();
+        }
+        output::write_json(&listed)?;
+    } else if backups.is_empty() && histories.is_empty() {
         tell!("starling: {} has no complete backup", target.name);
     } else {
-        output::write(render(&backups).as_bytes())?;
+        let tables = [
+            (!backups.is_empty()).then(|| render(&backups)),
+            (!histories.is_empty()).then(|| overview::render(&histories)),
+        ];
+        output::write(tables.into_iter().flatten().collect::<Vec<_>>().join("\n").as_bytes())?;
     }
     Ok(Outcome::Done)
 }
@@ -81,18 +91,17 @@ pub(super) fn state(plan: &BackupPlan) -> &'static str {
 
 /// Names a finished backup, with its age and its cluster.
 pub(super) fn introduce(name: &str, plan: &BackupPlan) -> String {
-    let age = match age_seconds(plan) {
+    let age = match seconds_since(plan.begun_ms) {
         Some(seconds) => format!("{} old", span(seconds)),
         None => "dated in the future".into(),
     };
     format!("backup {name}, {}, {age}, of cluster {}", state(plan), short_cluster(plan))
 }
 
-/// How long ago a backup began. `None` if its date is well in the future.
-pub(super) fn age_seconds(plan: &BackupPlan) -> Option<u64> {
+/// How long ago a time was. `None` if it is well in the future.
+pub(super) fn seconds_since(ms: u64) -> Option<u64> {
     let now_ms = now_ms();
-    (plan.begun_ms <= now_ms + CLOCKS_DIFFER_MS)
-        .then(|| now_ms.saturating_sub(plan.begun_ms) / 1_000)
+    (ms <= now_ms + CLOCKS_DIFFER_MS).then(|| now_ms.saturating_sub(ms) / 1_000)
 }
 
 fn short_cluster(plan: &BackupPlan) -> String {

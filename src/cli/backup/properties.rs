@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use http::StatusCode;
+use rand::rngs::{StdRng, SysRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 use starling_client::{Answer, Request};
 
-use super::documents::BackupPlan;
 use super::indexes::{self, SavedIndexes};
 use super::limits::SavedLimits;
 use crate::client::{Client, json as json_of, problem, read};
@@ -18,6 +19,15 @@ use crate::pages::send_again;
 use crate::transition::wait_for_transition;
 use starling_api::buckets::BucketPatch;
 use starling_types::{Bucket, DROPS_SINCE};
+
+/// The properties that a bucket had, as the API has shown them.
+#[derive(Clone, Copy)]
+pub(super) struct SavedProperties<'a> {
+    /// `None` if it had only the defaults.
+    pub own: Option<&'a Value>,
+    /// The defaults of its cluster.
+    pub defaults: &'a Value,
+}
 
 /// The bucket properties of the destination cluster.
 pub(super) struct ClusterBuckets {
@@ -57,8 +67,9 @@ enum PropertyStep {
 }
 
 impl ClusterBuckets {
-    /// Fetches the cluster's bucket properties. Gets the defaults by asking for `unused`, a name that no bucket has.
-    pub(super) async fn ask(client: &Client, unused: &Bucket) -> anyhow::Result<Self> {
+    /// Fetches the cluster's bucket properties. Gets the defaults by asking for a name that no bucket has.
+    pub(super) async fn ask(client: &Client) -> anyhow::Result<Self> {
+        let unused: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
         let cluster: Value = client.get_patiently("/v1/cluster").await?;
         let listed: Value = client.get_patiently("/v1/buckets").await?;
         let defaults = client
@@ -80,19 +91,18 @@ impl ClusterBuckets {
         self.own.get(bucket).or(self.defaults.as_ref())?["n"].as_u64()
     }
 
-    /// The change that gives `bucket` the properties that `source` has in a backup.
+    /// The change that gives `bucket` these properties.
     pub(super) fn change_to(
         &self,
         bucket: &Bucket,
-        plan: &BackupPlan,
-        source: &Bucket,
+        SavedProperties { own: saved, defaults: old_defaults }: SavedProperties<'_>,
     ) -> PropertyChange {
-        let defaults = self.defaults.as_ref().unwrap_or(&plan.defaults);
-        let (present, saved) = (self.own.get(bucket), plan.buckets.get(source));
+        let defaults = self.defaults.as_ref().unwrap_or(old_defaults);
+        let present = self.own.get(bucket);
         let mut wanted = saved.unwrap_or(defaults).clone();
         // A backup does not record whether `n` was set explicitly. Don't carry a small cluster's default over to a
         // larger cluster.
-        if wanted["n"] == plan.defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {
+        if wanted["n"] == old_defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {
             wanted["n"] = defaults["n"].clone();
         }
         if self.is_declared_only || !self.knows_declared {

@@ -107,23 +107,77 @@ impl BackupTarget {
 
     /// All objects below a folder.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ObjectMeta>> {
+        let all = self.list_as(folder, Some).await?;
+        Ok(if self.folder().is_some() { all } else { without_folders(all, folder) })
+    }
+
+    /// Like [`Self::list`], but keeps only what `parse` makes of each object.
+    pub(super) async fn list_as<T: Send + 'static>(
+        &self,
+        folder: &str,
+        parse: fn(ObjectMeta) -> Option<T>,
+    ) -> anyhow::Result<Vec<T>> {
         let listed = match self.folder().map(Path::to_owned) {
             Some(root) => {
                 let folder = root.join(folder);
-                spawn_blocking(move || files_below(&root, &folder)).await?
+                spawn_blocking(move || files_below(&root, &folder, parse)).await?
             }
             None => {
                 self.call(S3Call::Read, async |store, patience| {
                     let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
                     while let Some(object) = within(patience, objects.next()).await? {
-                        all.push(object?);
+                        all.extend(parse(object?));
                     }
-                    Ok(without_folders(all, folder))
+                    Ok(all)
                 })
                 .await
             }
         };
         listed.with_context(|| format!("can't list {}", self.name))
+    }
+
+    /// The names of the folders directly below a folder, sorted.
+    pub(super) async fn folders(&self, folder: &str) -> anyhow::Result<BTreeSet<String>> {
+        let listed = self.call(S3Call::Read, async |store, patience| {
+            let Some(root) = self.folder() else {
+                let listed =
+                    within(patience, store.list_with_delimiter(Some(&folder.into()))).await??;
+                return Ok(listed
+                    .common_prefixes
+                    .iter()
+                    .filter_map(|it| Some(it.filename()?.to_owned()))
+                    .collect());
+            };
+            let entries = match std::fs::read_dir(root.join(folder)) {
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+                {
+                    Vec::new()
+                }
+                entries => entries?.collect::<Result<_, _>>()?,
+            };
+            Ok(entries
+                .iter()
+                .filter(|it| it.path().is_dir())
+                .filter_map(|it| it.file_name().into_string().ok())
+                .collect())
+        });
+        listed.await.with_context(|| format!("can't list {}", self.name))
+    }
+
+    /// Deletes the temporary files that killed uploads have left below a local folder. [`Self::list`] hides them. Errors
+    /// are ignored, because the next call tries again.
+    pub(super) fn remove_half_written(&self, folder: &str) {
+        for file in self
+            .folder()
+            .into_iter()
+            .flat_map(|root| WalkDir::new(root.join(folder)).follow_links(true).max_depth(2))
+            .flatten()
+        {
+            if is_half_written(&file.file_name().to_string_lossy()) {
+                drop(std::fs::remove_file(file.path()));
+            }
+        }
     }
 
     /// The bytes of an object; `None` if it does not exist.
@@ -188,7 +242,11 @@ fn without_folders(mut objects: Vec<ObjectMeta>, listed: &str) -> Vec<ObjectMeta
 
 /// Lists a folder of the target at `root`. The library's listing would stop at the first invalid object name, such as
 /// the `Icon\r` of macOS. Blocks.
-fn files_below(root: &Path, folder: &Path) -> anyhow::Result<Vec<ObjectMeta>> {
+fn files_below<T>(
+    root: &Path,
+    folder: &Path,
+    parse: fn(ObjectMeta) -> Option<T>,
+) -> anyhow::Result<Vec<T>> {
     let is_listed = |entry: &DirEntry| {
         let name = entry.file_name().to_str();
         name.is_some_and(|name| {
@@ -204,20 +262,20 @@ fn files_below(root: &Path, folder: &Path) -> anyhow::Result<Vec<ObjectMeta>> {
             found => found?,
         };
         if found.is_file() {
-            all.push(ObjectMeta {
+            all.extend(parse(ObjectMeta {
                 location: ObjectPath::parse(entry.path().strip_prefix(root)?.to_string_lossy())?,
                 last_modified: found.modified()?.into(),
                 size: found.len(),
                 e_tag: Some(found.ino().to_string()),
                 version: None,
-            });
+            }));
         }
     }
     Ok(all)
 }
 
 /// Whether this is the temporary file of an upload into a folder. Its name ends in `#` and a number.
-pub(super) fn is_half_written(name: &str) -> bool {
+fn is_half_written(name: &str) -> bool {
     name.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok())
 }
 

@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 use super::catalog::{completion_path, file_path, manifest_path, plan_path};
 use super::delete::{delete, older_than_latest};
 use super::documents::{BackupPlan, Completion};
-use super::history::followed_by;
 use super::marker::wait_for_deletions;
+use super::order::followed_by;
 use super::s3::{Hanging, S3Call, S3Server};
 use super::target::{BackupTarget, TargetStorage};
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_types::NodeId;
 
-fn target_on(store: Arc<dyn object_store::ObjectStore>) -> BackupTarget {
+pub(super) fn target_on(store: Arc<dyn object_store::ObjectStore>) -> BackupTarget {
     let storage = TargetStorage::S3(S3Server::of(Arc::clone(&store), store));
     BackupTarget { storage, name: "memory".into() }
 }
@@ -96,9 +96,9 @@ async fn a_stalled_deletion_keeps_the_files_of_a_new_backup() {
     assert!(tokio::time::timeout(Duration::from_millis(1_500), &mut deleting).await.is_err());
     create(&other, "2", "c", "shared").await;
     deleting.await.expect("it ends");
-    let (history, files) =
-        (other.history().await.expect("listed"), other.files().await.expect("listed"));
-    assert!(history.len() == 1 && other.is_whole(&history[0], &files).await.expect("read"));
+    let (backups, files) =
+        (other.backups_in_order().await.expect("listed"), other.files().await.expect("listed"));
+    assert!(backups.len() == 1 && other.is_whole(&backups[0], &files).await.expect("read"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,10 +16,12 @@ use super::catalog::{
 };
 use super::coverage;
 use super::documents::{BackupPlan, Completion, Document};
-use super::history::StoredBackup;
-use super::list::age_seconds;
+use super::history::overview::{self, HistorySummary};
+use super::list::seconds_since;
+use super::order::StoredBackup;
 use super::target::{BackupTarget, TargetArgs};
 use crate::exit::Outcome;
+use crate::import::counted;
 use crate::output::{self, span, tell};
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
@@ -33,9 +35,9 @@ use starling_types::{NodeId, Ttl};
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// The backup, as `starling backup list` names it [default: the latest]
+    /// The backup, as `starling backup list` names it [default: the latest, and all histories]
     backup: Option<String>,
-    /// Fail if the backup is partial, or began longer ago than this, such as 26h
+    /// Fail if the backup is partial, or if it or a history's latest moment is older than this, such as 26h
     #[arg(long, value_name = "TIME")]
     max_age: Option<Ttl>,
     /// Name foreign files, and exit with 0 anyway
@@ -57,45 +59,118 @@ struct Verification<'a> {
     damaged: BTreeSet<Path>,
 }
 
+/// The result of the check of one backup. The paths are formatted for messages.
+#[derive(Default)]
+struct VerifiedBackup {
+    /// `None` if the target has only histories.
+    name: Option<String>,
+    plan: Option<BackupPlan>,
+    files: usize,
+    bytes: u64,
+    missing: Vec<String>,
+    damaged: Vec<String>,
+    foreign: Vec<String>,
+}
+
 pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
-    let StoredBackup { name, folder, plan, .. } = target.choose(args.backup.as_deref()).await?;
-    let (missing, damaged) = Default::default();
-    let mut check = Verification { target: &target, name: &name, missing, damaged };
-    let (nodes, files) = check.documents(folder).await?;
-    let bytes = check.contents(&files, args.jobs).await?;
-    let foreign = check.foreign(&nodes).await?;
-    let is_sound = check.missing.is_empty() && check.damaged.is_empty();
-    let found = [("missing", &check.missing), ("damaged", &check.damaged), ("foreign", &foreign)];
-    if args.json {
-        let mut result =
-            json!({"name": name, "sound": is_sound, "files": files.len(), "bytes": bytes});
-        for (kind, paths) in found {
-            result[kind] = paths.iter().map(|path| target.shown(path)).collect();
-        }
-        output::write_json(&result)?;
-    } else {
-        for (kind, path) in
-            found.iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, it)))
-        {
-            output::write_line(&format!("{kind}: {}", target.shown(path)))?;
-        }
-        if is_sound {
-            let size = format!("{} files, {}", files.len(), HumanBytes(bytes));
-            output::write_line(&format!("backup {name} is sound: {size}"))?;
-        }
-    }
+    let histories = match args.backup {
+        Some(_) => Vec::new(),
+        None => overview::summaries(&target, true).await?,
+    };
+    let backup = match !histories.is_empty() && target.backups().await?.is_empty() {
+        true => VerifiedBackup::default(),
+        false => VerifiedBackup::of(&target, &args).await?,
+    };
+    print(&backup, &histories, args.json)?;
+    let name = backup.name.as_deref().unwrap_or_default();
     anyhow::ensure!(
-        is_sound,
+        backup.is_sound(),
         "backup {name} is not sound: {} missing, {} damaged. Delete the damaged files, because later backups would use \
          them too, and make a new backup",
-        check.missing.len(),
-        check.damaged.len()
+        backup.missing.len(),
+        backup.damaged.len()
     );
-    if let (Some(most), Some(plan)) = (args.max_age, &plan) {
-        check_age(&name, plan, most)?;
+    anyhow::ensure!(
+        histories.iter().all(HistorySummary::is_sound),
+        "the history is not sound: moments after a damaged or missing file can't be restored. Put a good copy of the file \
+         back. If there is none, move the damaged file out of the target, and restart `starling backup follow`, which then \
+         copies the bucket again"
+    );
+    if let Some(most) = args.max_age {
+        backup.plan.iter().try_for_each(|plan| check_age(name, plan, most))?;
+        overview::check_ages(&histories, most)?;
     }
-    Ok(if foreign.is_empty() || args.allow_foreign { Outcome::Done } else { Outcome::Code(4) })
+    Ok(if backup.foreign.is_empty() || args.allow_foreign {
+        Outcome::Done
+    } else {
+        Outcome::Code(4)
+    })
+}
+
+impl VerifiedBackup {
+    async fn of(target: &BackupTarget, args: &VerifyArgs) -> anyhow::Result<Self> {
+        let StoredBackup { name, folder, plan, .. } = target.choose(args.backup.as_deref()).await?;
+        let (missing, damaged) = Default::default();
+        let mut check = Verification { target, name: &name, missing, damaged };
+        let (nodes, files) = check.documents(folder).await?;
+        let bytes = check.contents(&files, args.jobs).await?;
+        let [foreign, missing, damaged] =
+            [check.foreign(&nodes).await?, check.missing, check.damaged]
+                .map(|paths| paths.iter().map(|path| target.shown(path)).collect());
+        Ok(Self { name: Some(name), plan, files: files.len(), bytes, missing, damaged, foreign })
+    }
+
+    const fn is_sound(&self) -> bool {
+        self.missing.is_empty() && self.damaged.is_empty()
+    }
+}
+
+fn print(
+    backup: &VerifiedBackup,
+    histories: &[HistorySummary<'_>],
+    as_json: bool,
+) -> std::io::Result<()> {
+    let found: [(&str, Vec<&String>); 3] = [
+        (
+            "missing",
+            backup.missing.iter().chain(histories.iter().flat_map(|it| &it.missing)).collect(),
+        ),
+        (
+            "damaged",
+            backup.damaged.iter().chain(histories.iter().flat_map(|it| &it.damaged)).collect(),
+        ),
+        ("foreign", backup.foreign.iter().collect()),
+    ];
+    if as_json {
+        let is_sound = backup.is_sound() && histories.iter().all(HistorySummary::is_sound);
+        let mut result = json!({"name": backup.name, "sound": is_sound, "files": backup.files, "bytes": backup.bytes});
+        result["histories"] = histories.iter().map(HistorySummary::describe).collect();
+        found.iter().for_each(|(kind, paths)| result[kind] = json!(paths));
+        return output::write_json(&result);
+    }
+    for (kind, paths) in found {
+        paths.iter().try_for_each(|path| output::write_line(&format!("{kind}: {path}")))?;
+    }
+    if let Some(name) = backup.name.as_ref().filter(|_| backup.is_sound()) {
+        output::write_line(&format!(
+            "backup {name} is sound: {} files, {}",
+            backup.files,
+            HumanBytes(backup.bytes)
+        ))?;
+    }
+    for HistorySummary { history, files, bytes, missing, .. } in
+        histories.iter().filter(|it| it.is_sound())
+    {
+        let since = if missing.is_empty() {
+            ""
+        } else {
+            " since its last copy, and missing files have left a gap"
+        };
+        let size = format!("{}, {}", counted(*files as u64, "file", "files"), HumanBytes(*bytes));
+        output::write_line(&format!("the history of {} is sound{since}: {size}", history.bucket))?;
+    }
+    Ok(())
 }
 
 fn check_age(name: &str, plan: &BackupPlan, most: Ttl) -> anyhow::Result<()> {
@@ -108,7 +183,7 @@ fn check_age(name: &str, plan: &BackupPlan, most: Ttl) -> anyhow::Result<()> {
             "the age of backup {name} is not known: its date is in the future, so a clock is wrong"
         )
     };
-    let seconds = age_seconds(plan).with_context(future)?;
+    let seconds = seconds_since(plan.begun_ms).with_context(future)?;
     anyhow::ensure!(
         seconds.saturating_mul(1_000) <= most.ms(),
         "backup {name} is {} old, and --max-age allows {most}. See why no newer one was completed",

@@ -1,37 +1,35 @@
-//! The local folder of a restore. It has the nodes' checkpoints and the progress, so that an interrupted restore continues.
+//! The local folder of a restore, an undo or a follower. It has downloads, temporary files, and the notes with which an
+//! interrupted command continues.
 
 use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::file_path;
 use super::target::{BackupTarget, create_private};
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedFile};
+use starling_rocks::ScratchMap;
 use starling_server::backup::hashes;
 use starling_types::{Bucket, NodeId};
 
 const FOLDER_PREFIX: &str = "starling-restore-";
 
-const PROGRESS: &str = "progress";
+/// The start of the name of an empty file for each bucket that a restore has written to.
+const WRITTEN_PREFIX: &str = "written-";
 
 /// The file with a [`BegunRestore`].
 const BEGUN: &str = "begun";
 
 /// A restore counts as abandoned after a pause of this length.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
-
-/// How often the progress is stored.
-const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// How many files are fetched at once.
 const AT_ONCE: usize = 4;
@@ -45,12 +43,13 @@ pub(super) struct BegunRestore {
     pub destination: Option<Bucket>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the same command is running already")]
+pub(super) struct InUse;
+
 pub(super) struct Workspace {
     folder: PathBuf,
-    /// For each bucket, how many keys were written, counting from the first in the backup's order.
-    progress: BTreeMap<Bucket, u64>,
     has_downloads: Cell<bool>,
-    kept_at: Instant,
     _lock: File,
 }
 
@@ -65,16 +64,12 @@ impl Workspace {
         let folder = parent.join(format!("{FOLDER_PREFIX}{:016x}", xxh3_64(identity.as_bytes())));
         create_private(&folder).context("name another folder with --work-dir")?;
         let lock = File::open(&folder)?;
-        lock.try_lock().map_err(|_| anyhow!("the same restore is running already"))?;
-        let progress = fs::read(folder.join(PROGRESS)).unwrap_or_default();
-        let progress = serde_json::from_slice(&progress).unwrap_or_default();
-        Ok(Self {
-            folder,
-            progress,
-            has_downloads: Cell::new(false),
-            kept_at: Instant::now(),
-            _lock: lock,
-        })
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => return Err(InUse.into()),
+            locked => locked
+                .with_context(|| format!("can't lock {}; see --work-dir", folder.display()))?,
+        }
+        Ok(Self { folder, has_downloads: Cell::new(false), _lock: lock })
     }
 
     /// Puts each node's checkpoint into a folder, and checks all its files. Returns the folders.
@@ -109,7 +104,15 @@ impl Workspace {
 
     /// Notes that the restore begins to change the cluster.
     pub(super) fn begin(&self, restore: &BegunRestore) -> anyhow::Result<()> {
-        let stored = fs::write(self.folder.join(BEGUN), serde_json::to_vec(restore)?);
+        self.write(BEGUN, &serde_json::to_string(restore)?)
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.folder.join(BEGUN).exists()
+    }
+
+    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        let stored = fs::write(self.folder.join(name), text);
         stored.with_context(|| format!("can't write in {}; see --work-dir", self.folder.display()))
     }
 
@@ -133,40 +136,37 @@ impl Workspace {
         }
     }
 
-    pub(super) fn has_progress(&self) -> bool {
-        !self.progress.is_empty()
+    /// Notes that the restore begins to write the keys of a bucket.
+    pub(super) fn begin_bucket(&self, bucket: &Bucket) -> anyhow::Result<()> {
+        self.write(&format!("{WRITTEN_PREFIX}{bucket}"), "")
     }
 
-    /// How many keys of a bucket an earlier run has written, counting from the first. They may have been changed or
-    /// deleted since.
-    pub(super) fn progress_of(&self, bucket: &Bucket) -> u64 {
-        self.progress.get(bucket).copied().unwrap_or_default()
+    pub(super) fn has_written_to(&self, bucket: &Bucket) -> bool {
+        self.folder.join(format!("{WRITTEN_PREFIX}{bucket}")).exists()
     }
 
-    pub(super) fn forget_progress(&mut self) {
-        self.progress.clear();
+    /// Stores the id of the follower that uses this folder. Returns that of the one before it.
+    pub(super) fn replace_owner(&self, id: u64) -> anyhow::Result<Option<u64>> {
+        let before =
+            fs::read_to_string(self.folder.join("owner")).ok().and_then(|it| it.parse().ok());
+        self.write("owner", &id.to_string()).map(|()| before)
     }
 
-    /// Records that the first `keys` keys of a bucket are written. Saves the progress at most once per `KEEP_EVERY`.
-    pub(super) fn advance(&mut self, bucket: &Bucket, keys: u64) {
-        self.progress.insert(bucket.clone(), keys.max(self.progress_of(bucket)));
-        if self.kept_at.elapsed() >= KEEP_EVERY {
-            self.keep();
-        }
+    /// Creates an empty map. Only one can exist at a time.
+    pub(super) fn scratch(&self) -> anyhow::Result<ScratchMap> {
+        // Somebody may have emptied the cache while a follower ran.
+        create_private(&self.folder)?;
+        ScratchMap::create(&self.folder.join("scratch")).context("see --work-dir")
     }
 
-    /// Stores the progress. If that fails, the next command writes some keys again.
-    pub(super) fn keep(&mut self) {
-        self.kept_at = Instant::now();
-        let (new, path) = (self.folder.join("progress.new"), self.folder.join(PROGRESS));
-        let progress = serde_json::to_vec(&self.progress).expect("names and numbers");
-        drop(fs::write(&new, progress).and_then(|()| fs::rename(new, path)));
+    pub(super) fn temporary_file(&self) -> anyhow::Result<File> {
+        tempfile::tempfile_in(&self.folder).context("can't create a temporary file; see --work-dir")
     }
 
     /// Keeps the folder so that a later run can resume, if the restore has begun or has downloaded files. Otherwise
     /// deletes it.
     pub(super) fn leave(self) -> anyhow::Result<()> {
-        if !self.folder.join(BEGUN).exists() && !self.has_downloads.get() {
+        if !self.has_begun() && !self.has_downloads.get() {
             return self.remove();
         }
         tell!(

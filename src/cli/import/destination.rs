@@ -78,36 +78,25 @@ impl Destination {
         writer.check_batch_support().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
-        let (this, writer, mut read) = (&self, &writer, 0);
-        let writes = batches.map(|batch| {
-            let before = read;
-            read += batch.as_ref().map_or(0, |batch| batch.entries);
-            async move {
-                let mut batch = batch.map_err(before_batch)?;
-                let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
-                if this.is_lww {
-                    batch.writes.values_mut().for_each(Write::keep_newest_value);
-                }
-                let writing = async {
-                    writer.wait_for_turn(&batch).await?;
-                    let place = (&this.client, &this.bucket, this.level);
-                    let left_out = this.replacing.select(place, before, &mut batch).await?;
-                    if this.keeps_dates {
-                        batch.writes.values_mut().flatten().for_each(Write::keep_date);
-                    }
-                    Ok((left_out, writer.write(batch).await?))
-                };
-                let stopped = |error| Stopped { error, is_within_batch: true };
-                let (left_out, Conflicts { left_alone, in_doubt }) =
-                    writing.await.map_err(stopped)?;
-                Ok(WrittenBatch {
-                    entries,
-                    expired,
-                    left_alone: left_out + left_alone,
-                    in_doubt,
-                    last,
-                })
+        let (this, writer) = (&self, &writer);
+        let writes = batches.map(|batch| async move {
+            let mut batch = batch.map_err(before_batch)?;
+            let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
+            if this.is_lww {
+                batch.writes.values_mut().for_each(Write::keep_newest_value);
             }
+            let writing = async {
+                writer.wait_for_turn(&batch).await?;
+                let place = (&this.client, &this.bucket, this.level);
+                let left_out = this.replacing.select(place, &mut batch).await?;
+                if this.keeps_dates {
+                    batch.writes.values_mut().flatten().for_each(Write::keep_date);
+                }
+                Ok((left_out, writer.write(batch).await?))
+            };
+            let stopped = |error| Stopped { error, is_within_batch: true };
+            let (left_out, Conflicts { left_alone, in_doubt }) = writing.await.map_err(stopped)?;
+            Ok(WrittenBatch { entries, expired, left_alone: left_out + left_alone, in_doubt, last })
         });
         let mut writes = pin!(writes.buffered(usize::from(self.jobs)));
         while let Some(batch) = writes.next().await {

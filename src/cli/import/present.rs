@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use anyhow::{anyhow, bail};
-use serde_json::json;
 use time::OffsetDateTime;
 
 use super::batches::Batch;
@@ -11,8 +10,8 @@ use super::newer::parse;
 use super::write::{Write, WriteCondition};
 use crate::client::Client;
 use crate::output;
-use crate::pages::run_batch;
-use starling_api::batch::{KeyName, OperationResult};
+use crate::pages::{read_of, run_batch, run_batch_with};
+use starling_api::batch::OperationResult;
 use starling_api::siblings::Sibling;
 use starling_types::{Bucket, Key, Level};
 
@@ -22,11 +21,8 @@ pub(crate) enum Replacing {
     Everything,
     /// Only values that are not newer than the imported entry, and half-written keys.
     Older,
-    /// Like `Everything`, but compares the first `among_first` entries with the bucket, and skips those that are
-    /// already stored unchanged. Used to resume a restore.
-    Differing {
-        among_first: u64,
-    },
+    /// Only values that differ from the entry.
+    Differing,
     /// Only half-written keys.
     Nothing,
     /// Like `Nothing`, but deleted keys stay deleted. Lists the keys that differ.
@@ -46,11 +42,9 @@ struct PresentKey {
 
 impl Replacing {
     /// Removes unneeded writes from a batch, and adds conditions to the rest. Returns how many keys were removed.
-    /// `before` is the number of entries before the batch.
     pub(super) async fn select(
         self,
         (client, bucket, level): (&Client, &Bucket, Option<Level>),
-        before: u64,
         batch: &mut Batch,
     ) -> anyhow::Result<u64> {
         let count = batch.writes.len();
@@ -59,16 +53,19 @@ impl Replacing {
             Self::Older => {
                 leave_out_newer(read(client, bucket, Level::Quorum, keys.collect()).await?, batch)?
             }
-            Self::Differing { among_first } if before < among_first => {
+            Self::Differing => {
                 let level = level.filter(|level| *level != Level::Any).unwrap_or(Level::Quorum);
-                for (key, present) in read(client, bucket, level, keys.collect()).await? {
-                    let writes = &batch.writes[&key];
-                    if writes.len() == 1
-                        && present.ok().flatten().is_some_and(|it| it.begins(writes))
-                    {
-                        batch.writes.remove(&key);
+                let keys: Vec<Key> = keys.collect();
+                let reads = keys.iter().map(|key| read_of(bucket, key)).collect();
+                let leave_out_if_equal = |at: usize, result| {
+                    let present = PresentKey::of(result).ok().flatten();
+                    if present.is_some_and(|it| it.equals(&batch.writes[&keys[at]])) {
+                        batch.writes.remove(&keys[at]);
                     }
-                }
+                    Ok(())
+                };
+                run_batch_with(client, &format!("consistency={level}"), reads, leave_out_if_equal)
+                    .await?;
             }
             Self::Nothing => {
                 let with_siblings = keys.filter(|key| batch.writes[key].len() > 1).collect();
@@ -80,7 +77,7 @@ impl Replacing {
                 let results = get_all(client, bucket, Level::Quorum, &keys).await?;
                 add_missing(keys.into_iter().zip(results), batch)?;
             }
-            Self::Everything | Self::Differing { .. } => {}
+            Self::Everything => {}
         }
         Ok((count - batch.writes.len()) as u64)
     }
@@ -129,6 +126,14 @@ impl PresentKey {
             && writes.iter().take(self.versions.len()).all(is_stored)
     }
 
+    /// Whether the key holds exactly what these writes would store.
+    fn equals(&self, writes: &VecDeque<Write>) -> bool {
+        let is_written = |version| writes.iter().any(|write| write.is_stored_as(version));
+        self.versions.len() == writes.len()
+            && self.begins(writes)
+            && self.versions.iter().all(is_written)
+    }
+
     /// Whether an earlier run seems to have stopped between two siblings, which are separate writes.
     ///
     /// A client that resolved the siblings in favour of the oldest one leaves the same state. Its value then gets the
@@ -156,14 +161,7 @@ async fn get_all(
     level: Level,
     keys: &[Key],
 ) -> anyhow::Result<Vec<OperationResult<'static>>> {
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    let read = |key: &Key| {
-        let mut read = json!(KeyName::of(key.as_bytes()));
-        (read["method"], read["bucket"]) = ("GET".into(), bucket.as_str().into());
-        read
-    };
+    let read = |key| read_of(bucket, key);
     run_batch(client, &format!("consistency={level}"), keys.iter().map(read).collect()).await
 }
 

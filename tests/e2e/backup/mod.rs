@@ -6,6 +6,7 @@ mod dates;
 mod documents;
 mod exact;
 mod folder;
+mod history;
 mod keeping;
 mod large_values;
 mod restoring;

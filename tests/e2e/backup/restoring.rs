@@ -61,10 +61,7 @@ async fn a_stray_write_fails_only_its_bucket_and_the_next_run_checks_what_the_fi
         result["buckets"]["orders"],
         json!({"keys": 2, "present": 118, "expired": 0, "refused": 0})
     );
-    assert_eq!(
-        result["buckets"]["kinds"]["present"], 5,
-        "only siblings are written again: {result}"
-    );
+    assert_eq!(result["buckets"]["kinds"]["present"], 7, "siblings are compared too: {result}");
     for bucket in ["early", "kinds", "locks", "orders"] {
         assert_eq!(contents(&shell, bucket).await, contents(&at_old, bucket).await, "{bucket}");
     }
@@ -218,7 +215,7 @@ async fn a_small_default_n_is_not_restored_and_a_stuck_transition_fails_only_its
     new.wait_state(0, 2, "down").await;
     let (result, told) = shell.ends(1, &format!("backup restore {target}")).await;
     assert!(
-        told.contains("node-3, which is down") && result.contains("sessions: 40 keys"),
+        told.contains("node-3, which is down") && result.contains("40 were there already"),
         "{told}"
     );
 
@@ -316,7 +313,7 @@ async fn a_backup_leaves_out_a_bucket_that_is_being_dropped() {
     shell.ends(0, "bucket drop gone --yes").await;
     let restored = shell.json(&format!("backup restore {target}")).await;
     assert_eq!(
-        (&restored["keys"], shell.json("bucket list").await),
+        (&restored["present"], shell.json("bucket list").await),
         (&json!(3), json!({"buckets": {}}))
     );
 }
@@ -408,4 +405,21 @@ async fn a_share_goes_on_when_another_one_sets_the_kind_or_the_limits_of_its_buc
     shell.ends(0, &format!("{restore} --only 1/2 --node {relay}")).await;
     shell.ends(0, &format!("{restore} --only 2/2")).await;
     assert_eq!(contents(&shell, "orders").await, contents(&at_old, "orders").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_writes_only_the_keys_that_differ() {
+    let (cluster, shell, target) = start().await;
+    write_all_kinds(&cluster).await;
+    shell.ends(0, &format!("backup create {target}")).await;
+    cluster.ask(0, Request::put("/v1/kv/kinds/empty", "damaged")).await.expect(204);
+    let list = async || {
+        cluster.ask(0, Request::get("/v1/keys/kinds")).await.expect(200).json()["keys"].take()
+    };
+    let before = list().await;
+    shell.ends(0, &format!("backup restore {target}")).await;
+    let after = list().await;
+    let written = (0..7).filter(|at| before[at]["etag"] != after[at]["etag"]);
+    assert_eq!(written.map(|at| &after[at]["key"]).collect::<Vec<_>>(), ["empty"]);
+    assert_eq!(shell.json(&format!("backup restore {target} --fresh")).await["keys"], 7);
 }

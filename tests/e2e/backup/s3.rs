@@ -12,7 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use super::{Shell, Source, assert_each_flip_is_named, files_below};
+use super::history::Follower;
+use super::{Shell, Source, assert_each_flip_is_named, contents, files_below, fill};
+use crate::cluster::Cluster;
 use crate::ports::Port;
 use crate::process::eventually;
 
@@ -24,8 +26,15 @@ fn using(shell: &Shell, address: SocketAddr) -> Shell {
     shell.clone().with("AWS_ENDPOINT_URL", &url).with("AWS_METADATA_ENDPOINT", &url)
 }
 
-/// Serves each folder in `root` as a bucket.
+fn with_keys(folder: &Path, port: &Port) -> Shell {
+    using(&Shell::new(folder), port.address())
+        .with("AWS_ACCESS_KEY_ID", "test-key")
+        .with("AWS_SECRET_ACCESS_KEY", "test-secret")
+}
+
+/// Serves the bucket `backups` from a folder in `root`.
 async fn serve(root: &Path, port: &Port) -> Child {
+    fs::create_dir_all(root.join("backups")).expect("a bucket");
     let mut rclone = Command::new("rclone");
     rclone.args(["serve", "s3", "--config", "", "--auth-key", "test-key,test-secret"]);
     rclone.args(["--addr", &port.address().to_string()]).arg(root);
@@ -66,11 +75,7 @@ async fn stalling(server: SocketAddr, bytes: usize) -> (SocketAddr, watch::Recei
 async fn a_backup_that_is_killed_half_way_continues_and_is_restored() {
     let folder = tempfile::tempdir().expect("a folder");
     let (root, port) = (folder.path().join("s3"), Port::any());
-    fs::create_dir_all(root.join("backups")).expect("a bucket");
-    let _server = serve(&root, &port).await;
-    let shell = using(&Shell::new(folder.path()), port.address())
-        .with("AWS_ACCESS_KEY_ID", "test-key")
-        .with("AWS_SECRET_ACCESS_KEY", "test-secret");
+    let (_server, shell) = (serve(&root, &port).await, with_keys(folder.path(), &port));
     let source = Source::start().await;
     let at_source = shell.at(&source.cluster, 0);
 
@@ -120,4 +125,24 @@ async fn no_request_is_sent_without_credentials_or_with_a_wrong_address() {
     }
     listener.set_nonblocking(true).expect("a socket");
     assert!(listener.accept().is_err(), "it was asked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs rclone 1.65 or later"]
+async fn a_history_outlasts_an_outage_of_the_server() {
+    let cluster = Cluster::start(1).await;
+    let (root, port) = (cluster.folder().join("s3"), Port::any());
+    let (mut server, shell) =
+        (serve(&root, &port).await, with_keys(cluster.folder(), &port).at(&cluster, 0));
+    shell.ends(0, "bucket set b --changes true").await;
+    let follower = Follower::start(&shell, TARGET);
+    follower.logs("b: moments from").await;
+    server.kill().await.expect("it is killed");
+    fill(&cluster, "b", 100, "quorum").await;
+    follower.logs("S3 is busy or unreachable").await;
+    let _server = serve(&root, &port).await;
+    follower.stop().await;
+    shell.ends(0, &format!("backup verify {TARGET} --max-age 1h")).await;
+    shell.ends(0, &format!("backup restore {TARGET} --at latest --bucket b --as copy")).await;
+    assert_eq!(contents(&shell, "copy").await, contents(&shell, "b").await);
 }

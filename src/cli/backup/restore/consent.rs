@@ -7,8 +7,8 @@ use anyhow::bail;
 use tokio::task::spawn_blocking;
 
 use super::jobs::BucketJob;
-use crate::backup::history::StoredBackup;
 use crate::backup::list::{introduce, state};
+use crate::backup::order::StoredBackup;
 use crate::backup::properties;
 use crate::backup::target::BackupTarget;
 use crate::backup::workspace::{BegunRestore, Workspace};
@@ -25,9 +25,9 @@ pub(super) async fn choose(
     if name.is_some() {
         return target.choose(name).await;
     }
-    let mut history = target.history().await?;
-    history.retain(|backup| backup.folder.is_complete);
-    let latest_of_each: BTreeMap<&str, String> = history
+    let mut backups = target.backups_in_order().await?;
+    backups.retain(|backup| backup.folder.is_complete);
+    let latest_of_each: BTreeMap<&str, String> = backups
         .iter()
         .filter_map(|it| Some((it.cluster()?, introduce(&it.name, it.plan.as_ref()?))))
         .collect();
@@ -39,7 +39,14 @@ pub(super) async fn choose(
         );
         return Err(WrongUsage(why).into());
     }
-    let Some(latest) = history.pop() else { bail!("{} has no complete backup", target.name) };
+    let Some(latest) = backups.pop() else {
+        let advice = if target.histories().await?.is_empty() {
+            ""
+        } else {
+            "; --at TIME restores from its history"
+        };
+        bail!("{} has no complete backup{advice}", target.name)
+    };
     if latest.plan.as_ref().is_some_and(|plan| state(plan) == "partial") {
         let why = format!(
             "the latest backup, {}, is partial, so name the one to restore; `starling backup list` shows them",

@@ -36,15 +36,11 @@ impl BucketJob {
 
 impl Restoring<'_> {
     pub(super) async fn prepare(&self) -> anyhow::Result<Vec<BucketJob>> {
-        let (cluster, mut jobs) = (self.cluster_buckets().await?, Vec::new());
-        for source in self.contents.buckets.keys() {
+        let (cluster, mut jobs) = (ClusterBuckets::ask(&self.client).await?, Vec::new());
+        for (source, _) in self.source.buckets() {
             jobs.push(self.job(&cluster, source).await?);
         }
         Ok(jobs)
-    }
-
-    pub(super) async fn cluster_buckets(&self) -> anyhow::Result<ClusterBuckets> {
-        ClusterBuckets::ask(&self.client, &self.contents.plan.unused_name()).await
     }
 
     pub(super) async fn job(
@@ -53,9 +49,9 @@ impl Restoring<'_> {
         source: &Bucket,
     ) -> anyhow::Result<BucketJob> {
         let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
-        let (plan, is_selective) = (&self.contents.plan, self.args.is_selective());
+        let (saved, is_selective) = (self.source.properties(source), self.args.is_selective());
         let destination = new_name.as_ref().unwrap_or(source).clone();
-        let whole = cluster.change_to(&destination, plan, source);
+        let whole = cluster.change_to(&destination, saved);
         let differs =
             is_selective && !keep_properties && whole.changes.keys().any(|name| name != "declared");
         let would_block_properties = differs
@@ -68,7 +64,7 @@ impl Restoring<'_> {
         }
         // With `--as`, the user may have configured the destination beforehand. Keep its properties if the backed-up
         // bucket had only the defaults.
-        let is_set_up = destination != *source && !plan.buckets.contains_key(source);
+        let is_set_up = destination != *source && saved.own.is_none();
         let keeps = is_selective || *keep_properties || is_set_up;
         Ok(BucketJob {
             source: source.clone(),
@@ -83,7 +79,11 @@ impl Restoring<'_> {
         })
     }
 
-    async fn holds_keys(&self, bucket: &Bucket, prefix: Option<&OsStr>) -> anyhow::Result<bool> {
+    pub(super) async fn holds_keys(
+        &self,
+        bucket: &Bucket,
+        prefix: Option<&OsStr>,
+    ) -> anyhow::Result<bool> {
         Pages::new(self.client.clone(), bucket, None).with("prefix", prefix).may_have_keys().await
     }
 }

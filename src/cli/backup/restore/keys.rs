@@ -1,7 +1,5 @@
 //! Turns the keys of a backup into the entries of an import.
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
@@ -17,41 +15,52 @@ use starling_api::batch::KeyName;
 use starling_server::backup::merged::Version;
 use starling_types::{Bucket, Key};
 
-/// Reads the keys of one bucket from the checkpoints.
-pub(super) struct BucketReading {
-    pub contents: Arc<BackupContents>,
+pub(super) type EntrySender = mpsc::Sender<anyhow::Result<FoundEntry>>;
+
+/// Numbers the keys of one bucket, and leaves out those that the cluster would reject.
+pub(super) struct KeyFilter {
     pub bucket: Bucket,
     pub limits: Limits,
     pub bar: ProgressBar,
+    pub admitted: u64,
+    pub refused: u64,
 }
 
-impl BucketReading {
-    /// Sends the keys to the channel, and stops if the receiver is dropped. Skips the keys that the cluster would
-    /// reject, and returns their number. Blocks the thread.
-    pub(super) fn send(&self, sender: &mpsc::Sender<anyhow::Result<FoundEntry>>) -> u64 {
-        let (mut count, mut refused) = (0, 0);
-        for partition in &self.contents.buckets[&self.bucket] {
-            for found in self.contents.keys(&self.bucket, *partition) {
-                let found = found.map(|(key, versions)| (entry_of(&key, &versions), key));
-                if let Ok((entry, key)) = &found
-                    && let Err(why) = self.limits.check(entry)
-                {
-                    let (bucket, why) = (&self.bucket, in_one_line(&why));
-                    self.bar.suspend(|| tell!("starling: {bucket}/{key} is left out: {why}"));
-                    refused += 1;
-                    continue;
-                }
-                count += 1;
-                let has_failed = found.is_err();
-                let found = found.map(|(entry, _)| FoundEntry::of_backup(entry, count));
-                if sender.blocking_send(found).is_err() || has_failed {
-                    return refused;
-                }
-            }
-            self.bar.inc(1);
+impl KeyFilter {
+    pub(super) fn admit(&mut self, entry: Entry) -> Option<FoundEntry> {
+        if let Err(why) = self.limits.check(&entry) {
+            let key = entry.name().map(|key| key.to_string()).unwrap_or_default();
+            self.bar.suspend(|| {
+                tell!("starling: {}/{key} is left out: {}", self.bucket, in_one_line(&why))
+            });
+            self.refused += 1;
+            return None;
         }
-        refused
+        self.admitted += 1;
+        Some(FoundEntry::of_backup(entry, self.admitted))
     }
+}
+
+/// Sends the keys of the filter's bucket to the channel, and stops if the receiver is dropped. Blocks the thread.
+pub(super) fn send_keys(
+    contents: &BackupContents,
+    filter: &mut KeyFilter,
+    sender: &EntrySender,
+) -> anyhow::Result<()> {
+    let bucket = filter.bucket.clone();
+    for partition in &contents.buckets[&bucket] {
+        for found in contents.keys(&bucket, *partition) {
+            let (key, versions) = found?;
+            if filter
+                .admit(entry_of(&key, &versions))
+                .is_some_and(|found| sender.blocking_send(Ok(found)).is_err())
+            {
+                return Ok(());
+            }
+        }
+        filter.bar.inc(1);
+    }
+    Ok(())
 }
 
 /// Converts a key and its versions to an export entry.

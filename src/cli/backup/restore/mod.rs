@@ -4,7 +4,9 @@ mod consent;
 mod jobs;
 mod keys;
 mod outcome;
+mod past;
 mod share;
+mod source;
 
 use std::sync::Arc;
 
@@ -13,18 +15,20 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::jobs::BucketJob;
-use self::keys::BucketReading;
-use self::outcome::{Restored, RestoredKeys, report};
+use self::keys::KeyFilter;
+use self::outcome::{Origin, Restored, RestoredKeys, report};
 use self::share::Share;
-use super::contents::{BackupContents, BackupDocuments, PartArgs};
+use self::source::RestoreSource;
+use super::contents::{BackupDocuments, PartArgs};
 use super::coverage;
+use super::history::ClusterChoice;
+use super::history::times::TimeArg;
 use super::limits::SavedLimits;
 use super::list::introduce;
-use super::properties;
+use super::properties::{self, ClusterBuckets};
 use super::target::TargetArgs;
 use super::workspace::{BegunRestore, Workspace};
 use crate::bucket_drop::last_drop;
@@ -46,11 +50,18 @@ const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and 
     drop the index with `starling index drop`, or restore the whole bucket with its properties";
 
 #[derive(Args, Debug)]
+#[command(mut_arg("cluster", |cluster| cluster.requires("at").conflicts_with("backup")))]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// The backup, as `starling backup list` names it [default: the latest]
     backup: Option<String>,
+    /// Restore this moment of the history into empty buckets: RFC 3339, a local 13:05 or '2026-12-29 13:05', 90m for that
+    /// long ago, or latest
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing"])]
+    at: Option<TimeArg>,
+    #[command(flatten)]
+    choice: ClusterChoice,
     #[command(flatten)]
     part: PartArgs,
     /// Restore the bucket under this name
@@ -68,7 +79,7 @@ pub(crate) struct RestoreArgs {
     /// Replace present values without a question or a warning
     #[arg(long)]
     yes: bool,
-    /// Write all keys again, even if a part was restored already
+    /// Write all keys, also those that have the right value already
     #[arg(long)]
     fresh: bool,
     /// Restore only this share of the keys, such as 2/3. Run the command once for each share, on any machines
@@ -98,13 +109,16 @@ impl RestoreArgs {
 struct Restoring<'a> {
     args: &'a RestoreArgs,
     client: Client,
-    contents: Arc<BackupContents>,
+    source: RestoreSource<'a>,
     limits: Limits,
     clock: NodeClock,
     keeps_dates: bool,
 }
 
 pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
+    if let Some(at) = args.at {
+        return past::run(&args, at).await;
+    }
     let (target, client) = (args.target.open()?, args.node.client()?);
     let backup = consent::choose(&target, args.backup.as_deref()).await?;
     let documents = BackupDocuments::read(&target, &backup, &args.part.without).await?;
@@ -116,7 +130,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let identity = json!([plan.id.to_string(), cluster_id, args.part.bucket, args.new_name]);
     let identity = format!("{identity}{}", args.only.map_or_else(String::new, |it| it.to_string()));
-    let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
+    let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
     let own = BegunRestore {
         backup: backup.name.clone(),
         cluster_id: cluster_id.clone(),
@@ -128,8 +142,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
         }
         let mut contents = documents.open(&target, &workspace, &args.part, clock).await?;
         args.only.inspect(|share| share.select(&mut contents));
-        let contents = Arc::new(contents);
-        let restoring = Restoring { args: &args, client, contents, limits, clock, keeps_dates };
+        let source = RestoreSource::Backup(Arc::new(contents));
+        let restoring = Restoring { args: &args, client, source, limits, clock, keeps_dates };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
         if !args.yes {
@@ -149,14 +163,15 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             return Err(error);
         }
     };
-    let restored = restoring.restore_all(&jobs, &mut workspace).await;
+    let restored = restoring.restore_all(&jobs, &workspace).await;
     let lacking = if args.part.without.is_empty() { Vec::new() } else { restoring.lacking() };
     drop(restoring);
     if restored.failed.is_empty() && !args.is_selective() && args.only.is_none() {
         workspace.remove_replaced(&own);
     }
     let cleaned = if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() };
-    report(&args, &backup.name, &restored, began.elapsed().saturating_sub(waited).as_secs_f64())?;
+    let origin = Origin { name: backup.name, moments: None };
+    report(&args, &origin, &restored, began.elapsed().saturating_sub(waited).as_secs_f64())?;
     ensure!(
         lacking.is_empty(),
         "keys of {} may be missing, because --without leaves too few of their replicas",
@@ -167,16 +182,15 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
 
 impl Restoring<'_> {
     /// Restores one bucket after the other. One that fails does not stop the others.
-    async fn restore_all(&self, jobs: &[BucketJob], workspace: &mut Workspace) -> Restored {
-        if self.args.fresh {
-            workspace.forget_progress();
-        } else if workspace.has_progress() && !self.args.only_missing {
+    async fn restore_all(&self, jobs: &[BucketJob], workspace: &Workspace) -> Restored {
+        let continues = jobs.iter().any(|job| workspace.has_written_to(&job.source));
+        if continues && !self.args.fresh && !self.args.only_missing {
             tell!(
                 "starling: continuing an earlier restore; its keys are read, and written again if they differ"
             );
         }
-        let partitions = self.contents.buckets.values().map(|it| it.len() as u64).sum();
-        let bar = super::bar(partitions, "{bar:24} {percent:>3} %  {msg}, {eta} to go");
+        let steps = self.source.buckets().iter().map(|(_, steps)| steps).sum();
+        let bar = super::bar(steps, "{bar:24} {percent:>3} %  {msg}, {eta} to go");
         let (mut all, mut is_away) = (Restored::default(), false);
         for job in jobs {
             let (bucket, mut counts) = (job.destination.clone(), RestoredKeys::default());
@@ -190,7 +204,6 @@ impl Restoring<'_> {
                 bar.suspend(|| tell!("starling: can't restore {bucket}: {}", in_one_line(&error)));
                 all.failed.insert(bucket.clone(), in_one_line(&error));
             }
-            workspace.keep();
             all.buckets.insert(bucket, counts);
         }
         all
@@ -201,7 +214,7 @@ impl Restoring<'_> {
         &self,
         planned: &BucketJob,
         counts: &mut RestoredKeys,
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let has_other_n = planned.restores_properties
@@ -210,7 +223,7 @@ impl Restoring<'_> {
         let mut drop_before = last_drop(&self.client, &planned.destination).await?;
         // Plan again if a transition or a drop has changed the bucket's properties since the first plan.
         let job = match has_other_n || drop_before > planned.finished_drops {
-            true => &self.job(&self.cluster_buckets().await?, &planned.source).await?,
+            true => &self.job(&ClusterBuckets::ask(&self.client).await?, &planned.source).await?,
             false => planned,
         };
         let outcome = self.restore_bucket(job, &mut drop_before, counts, workspace, bar).await;
@@ -229,7 +242,7 @@ impl Restoring<'_> {
         job: &BucketJob,
         known_drop: &mut u64,
         counts: &mut RestoredKeys,
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (client, BucketJob { source, destination, .. }) = (&self.client, job);
@@ -245,8 +258,8 @@ impl Restoring<'_> {
             *known_drop = last_drop(client, destination).await?;
         }
         applied?;
-        if let Some(revision) = self.contents.merged.revisions().get(source) {
-            properties::raise_revisions(client, destination, *revision).await?;
+        if let Some(revision) = self.source.revision(source) {
+            properties::raise_revisions(client, destination, revision).await?;
         }
         let Some(indexes) = &job.properties.indexes else {
             let written = self.write_keys(job, counts, workspace, bar).await;
@@ -279,7 +292,7 @@ impl Restoring<'_> {
         job: &BucketJob,
         (limits, share): (&SavedLimits, Share),
         counts: &mut RestoredKeys,
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (client, bucket, mut attempts) = (&self.client, &job.destination, 1);
@@ -302,19 +315,14 @@ impl Restoring<'_> {
         &self,
         job: &BucketJob,
         counts: &mut RestoredKeys,
-        workspace: &mut Workspace,
+        workspace: &Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (client, BucketJob { source, destination, .. }) = (&self.client, job);
         let limits = self.limits.of_bucket(client, destination).await?;
-        let reading = BucketReading {
-            contents: Arc::clone(&self.contents),
-            bucket: source.clone(),
-            limits,
-            bar: bar.clone(),
-        };
+        let filter =
+            KeyFilter { bucket: source.clone(), limits, bar: bar.clone(), admitted: 0, refused: 0 };
         let (sender, found) = mpsc::channel(AHEAD);
-        let refused = spawn_blocking(move || reading.send(&sender));
         let writing = Destination {
             client: client.clone(),
             bucket: destination.clone(),
@@ -325,11 +333,9 @@ impl Restoring<'_> {
             keeps_dates: self.keeps_dates,
             is_lww: limits.is_lww,
             is_exact: limits.is_exact,
-            replacing: match self.args.only_missing {
-                true => Replacing::Nothing,
-                false => Replacing::Differing { among_first: workspace.progress_of(source) },
-            },
+            replacing: self.replacing(destination).await?,
         };
+        workspace.begin_bucket(source)?;
         let mut read = 0;
         let written = writing.write_all(found, 0, |batch| {
             read += batch.entries;
@@ -337,19 +343,38 @@ impl Restoring<'_> {
             counts.in_doubt += batch.in_doubt;
             (counts.expired, counts.present) =
                 (counts.expired + batch.expired, counts.present + batch.left_alone);
-            workspace.advance(source, read);
             bar.set_message(format!("{destination}: {}", counted(read, "key", "keys")));
         });
-        let written = written.await;
-        counts.refused = refused.await?;
+        let (refused, written) =
+            tokio::join!(self.source.send(self.args, workspace, filter, sender), written);
+        counts.refused = refused?;
         written.map_err(|stopped| stopped.error)
+    }
+
+    async fn replacing(&self, bucket: &Bucket) -> anyhow::Result<Replacing> {
+        if self.args.only_missing {
+            return Ok(Replacing::Nothing);
+        }
+        // A comparison needs a majority, and would only slow down the restore of an empty bucket.
+        let compares = !self.args.fresh
+            && matches!(self.args.consistency, Level::Quorum | Level::All)
+            && self.holds_keys(bucket, self.args.part.prefix.as_deref()).await?;
+        // A key that is equal here may have a wrong value at another site, which would replace it later.
+        if compares && site::wait::before_bulk_writes(&self.client, bucket, true).await.is_err() {
+            tell!(
+                "starling: all keys of {bucket} are written, because it may lack writes of another site"
+            );
+            return Ok(Replacing::Everything);
+        }
+        Ok(if compares { Replacing::Differing } else { Replacing::Everything })
     }
 
     /// The buckets that have too few replicas on the nodes being read.
     fn lacking(&self) -> Vec<String> {
-        let (read, only) = (&self.contents.plan, self.args.part.bucket.as_ref());
+        let RestoreSource::Backup(contents) = &self.source else { return Vec::new() };
+        let (read, only) = (&contents.plan, self.args.part.bucket.as_ref());
         let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);
-        let named = self.contents.buckets.keys().filter(|bucket| is_lacking(bucket));
+        let named = contents.buckets.keys().filter(|bucket| is_lacking(bucket));
         let mut lacking: Vec<String> = named.map(Bucket::to_string).collect();
         // A bucket without properties is known only by its keys. If all of them were on the nodes in `--without`, it is
         // missing from `contents.buckets`. So also check the coverage for the default properties.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::RestoreArgs;
 use crate::import::{check_doubt, counted};
@@ -35,10 +35,17 @@ pub(super) struct Restored {
     pub failed: BTreeMap<Bucket, String>,
 }
 
+/// The backup or the time that was restored.
+pub(super) struct Origin {
+    pub name: String,
+    /// With `--at`: the moment of each bucket.
+    pub moments: Option<BTreeMap<Bucket, Value>>,
+}
+
 /// Prints the result. Fails unless everything was restored.
 pub(super) fn report(
     args: &RestoreArgs,
-    name: &str,
+    Origin { name, moments }: &Origin,
     restored: &Restored,
     seconds: f64,
 ) -> anyhow::Result<()> {
@@ -46,10 +53,11 @@ pub(super) fn report(
     let sum = |of: fn(&RestoredKeys) -> u64| buckets.values().map(of).sum::<u64>();
     let (keys, present) = (sum(|it| it.keys), sum(|it| it.present));
     let (expired, refused) = (sum(|it| it.expired), sum(|it| it.refused));
+    let origin = format!("{} {name}", if moments.is_some() { "history at" } else { "backup" });
     if args.json {
         output::write_json(&json!({
             "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
-            "failed": failed, "seconds": seconds
+            "failed": failed, "seconds": seconds, "moments": moments
         }))?;
     } else {
         for (bucket, restored) in buckets {
@@ -59,10 +67,8 @@ pub(super) fn report(
                 counted(restored.keys, "key", "keys")
             ))?;
         }
-        let mut line = format!(
-            "restored {} from backup {name} in {seconds:.1} s",
-            counted(keys, "key", "keys")
-        );
+        let mut line =
+            format!("restored {} from {origin} in {seconds:.1} s", counted(keys, "key", "keys"));
         line.extend((present > 0).then(|| format!("; {present} were there already")));
         line.extend((expired > 0).then(|| format!("; {expired} expired since")));
         output::write_line(&line)?;
@@ -74,7 +80,7 @@ pub(super) fn report(
     };
     ensure!(
         failed.is_empty(),
-        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again{shares}",
+        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the {origin} again{shares}",
         names.join(", ")
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
@@ -93,10 +99,16 @@ pub(super) fn report(
             (0, 0, Some(_)) => "It has no key with this prefix",
             (0, 0, None) => "It has no keys",
         };
+        let advice = match moments {
+            Some(_) => "`starling backup history` shows when they had a value",
+            None => {
+                "it may have been made after their loss: `starling backup list` shows the other backups, and \
+                     `starling backup show` what each holds"
+            }
+        };
         let share = args.only.map_or_else(String::new, |share| format!("share {share} of "));
         tell!(
-            "starling: warning: NO KEY WAS RESTORED from {share}backup {name}. {why}. If keys are missing, it may have been made \
-             after their loss: `starling backup list` shows the other backups, and `starling backup show` what each holds"
+            "starling: warning: NO KEY WAS RESTORED from {share}{origin}. {why}. If keys are missing, {advice}"
         );
     }
     Ok(())

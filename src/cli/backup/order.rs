@@ -37,7 +37,7 @@ impl StoredBackup {
 
 impl BackupTarget {
     /// All backups, also unfinished ones, the oldest first.
-    pub(super) async fn history(&self) -> anyhow::Result<Vec<StoredBackup>> {
+    pub(super) async fn backups_in_order(&self) -> anyhow::Result<Vec<StoredBackup>> {
         let all = stream::iter(self.backups().await?).map(|(name, folder)| self.load(name, folder));
         let all: Vec<StoredBackup> = all.buffered(AT_ONCE).try_collect().await?;
         let mut left: BTreeMap<_, _> = all.into_iter().map(|it| (it.name.clone(), it)).collect();
@@ -52,7 +52,8 @@ impl BackupTarget {
     pub(super) async fn choose(&self, name: Option<&str>) -> anyhow::Result<StoredBackup> {
         let target = &self.name;
         let Some(name) = name else {
-            let latest = self.history().await?.into_iter().rfind(|it| it.folder.is_complete);
+            let latest =
+                self.backups_in_order().await?.into_iter().rfind(|it| it.folder.is_complete);
             return latest.with_context(|| format!("{target} has no complete backup"));
         };
         let (name, folder) = self.backups().await?.remove_entry(name).with_context(|| {

@@ -1,0 +1,88 @@
+//! The log of a follower.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::metrics::FollowerMetrics;
+use crate::backup::history::times::shown_time;
+use crate::backup::list::{now_ms, rfc3339_with_ms};
+use crate::exit::in_one_line;
+use crate::output::{self, tell};
+use starling_types::Bucket;
+
+/// How often a lasting failure is logged.
+const REPEAT_EVERY: Duration = Duration::from_secs(300);
+
+/// A shorter failure of the cluster is not logged: another node usually responds.
+const FAILOVER: Duration = Duration::from_secs(3);
+
+pub struct Events {
+    pub as_json: bool,
+    pub metrics: FollowerMetrics,
+}
+
+impl Events {
+    pub fn tell(&self, event: &str, bucket: Option<&Bucket>, message: &str) {
+        if self.as_json {
+            let line = json!({"time": rfc3339_with_ms(now_ms()), "event": event, "bucket": bucket, "message": message});
+            // The history matters more than its log.
+            drop(output::write_line(&line.to_string()));
+        } else {
+            tell!(
+                "{} {}{message}",
+                shown_time(now_ms()),
+                bucket.map_or_else(String::new, |it| format!("{it}: "))
+            );
+        }
+    }
+}
+
+/// The place of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Cluster,
+    Target,
+}
+
+/// Counts the failures of a step that is repeated, and logs when they begin and end.
+pub struct Trouble<'a> {
+    events: &'a Events,
+    side: Side,
+    bucket: Option<&'a Bucket>,
+    /// When a failure is logged next; `None` while the step works.
+    due: Option<Instant>,
+    has_told: bool,
+}
+
+impl<'a> Trouble<'a> {
+    pub const fn new(events: &'a Events, side: Side, bucket: Option<&'a Bucket>) -> Self {
+        Self { events, side, bucket, due: None, has_told: false }
+    }
+
+    pub const fn is_failing(&self) -> bool {
+        self.due.is_some()
+    }
+
+    pub fn check<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+        if let Err(error) = &outcome {
+            self.events.metrics.count_failure(self.side);
+            let (now, grace) = (
+                Instant::now(),
+                if self.side == Side::Cluster { FAILOVER } else { Duration::ZERO },
+            );
+            if now >= *self.due.get_or_insert(now + grace) {
+                self.events.tell(
+                    "failing",
+                    self.bucket,
+                    &format!("{}; still trying", in_one_line(error)),
+                );
+                (self.due, self.has_told) = (Some(now + REPEAT_EVERY), true);
+            }
+        } else if self.due.take().is_some() && std::mem::take(&mut self.has_told) {
+            self.events.tell("recovered", self.bucket, "it works again");
+        }
+        outcome.ok()
+    }
+}

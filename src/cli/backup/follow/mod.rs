@@ -1,0 +1,298 @@
+//! `starling backup follow`.
+//!
+//! `nodes` finds the buckets, and `claims` shares them with other followers. For each bucket, `bucket` moves pages from
+//! the nodes through a `recorder` into the target, and `keeping` deletes old files. All of this runs in one task.
+
+mod bucket;
+mod claims;
+mod events;
+mod keeping;
+mod metrics;
+mod nodes;
+mod recorder;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::claims::Claims;
+use self::events::{Events, Side, Trouble};
+use self::metrics::FollowerMetrics;
+use self::nodes::{ClusterFacts, NodeRotation};
+use super::target::{BackupTarget, TargetArgs};
+use super::workspace::{InUse, Workspace};
+use crate::client::{Client, NodeArgs};
+use crate::exit::{Outcome, WrongUsage};
+use crate::node_clock::NodeClock;
+use crate::signals::StopSignals;
+use starling_types::{Bucket, Ttl};
+
+/// How often the parts of a follower look at each other's state.
+const TICK: Duration = Duration::from_millis(100);
+
+/// How often the buckets and their properties are polled.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a follower that stops tries to store its last files, and then its note.
+const LAST_FILES: Duration = Duration::from_secs(15);
+const LAST_NOTE: Duration = Duration::from_secs(5);
+
+/// How many pages are fetched at once. Buckets whose last request has failed have places of their own, so that their
+/// timeouts delay no others.
+const PAGES_AT_ONCE: usize = 6;
+const RETRIES_AT_ONCE: usize = 2;
+
+/// How many buckets use the target at once.
+const UPLOADS_AT_ONCE: usize = 32;
+
+/// How many buckets list and read their histories at once. Each needs memory for its list and a file.
+const LISTS_AT_ONCE: usize = 4;
+
+#[derive(Args, Debug)]
+pub(crate) struct FollowHistoryArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Follow this bucket; can be repeated [default: every bucket that has changes on, now or later]
+    #[arg(long, value_name = "NAME")]
+    bucket: Vec<Bucket>,
+    /// How long each moment can be restored
+    #[arg(long, value_name = "TIME", default_value = "7d")]
+    keep: Ttl,
+    /// Serve metrics for Prometheus at this address, under /metrics
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<String>,
+    /// Where a lock and temporary files are kept [default: ~/.cache]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
+    /// Write each event as JSON to stdout, an object a line
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// The state that the buckets of one cluster share.
+struct Follower<'a> {
+    args: &'a FollowHistoryArgs,
+    target: &'a BackupTarget,
+    nodes: &'a [Client],
+    events: &'a Events,
+    workspace: Workspace,
+    cluster: ClusterFacts,
+    clock: Cell<NodeClock>,
+    claims: Claims<'a>,
+    /// The buckets to follow, with their properties.
+    wanted: RefCell<BTreeMap<Bucket, Value>>,
+    /// The buckets whose histories are being written.
+    running: RefCell<BTreeSet<Bucket>>,
+    /// The size of the changes that are not stored yet.
+    buffered_bytes: Cell<usize>,
+    pages: Semaphore,
+    retries: Semaphore,
+    uploads: Semaphore,
+    lists: Semaphore,
+    /// Has one permit, because there is one scratch map.
+    upkeep: Semaphore,
+    stop: CancellationToken,
+}
+
+pub(super) async fn run(args: FollowHistoryArgs) -> anyhow::Result<Outcome> {
+    let mut signals = StopSignals::catch()?;
+    let stop = CancellationToken::new();
+    let stopping = stop.clone();
+    tokio::spawn(async move {
+        signals.received().await;
+        stopping.cancel();
+    });
+    let nodes = args
+        .node
+        .urls()
+        .iter()
+        .map(|url| args.node.client_at(url))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    ensure!(!nodes.is_empty(), WrongUsage("--node needs the address of a node".into()));
+    let events = Events {
+        as_json: args.json,
+        metrics: FollowerMetrics::serve(args.metrics.as_deref()).await?,
+    };
+    let Some(first) = stop.run_until_cancelled(nodes::check_start(&args, &events)).await else {
+        return Ok(Outcome::Done);
+    };
+    let (mut next, target) = (Some(first?), args.target.create()?);
+    while let Some(cluster) = next {
+        let starting =
+            Follower::start(&args, &target, &nodes, &events, cluster, stop.child_token());
+        let Some(follower) = stop.run_until_cancelled(starting).await else { break };
+        next = follower?.run().await;
+    }
+    Ok(Outcome::Done)
+}
+
+impl<'a> Follower<'a> {
+    async fn start(
+        args: &'a FollowHistoryArgs,
+        target: &'a BackupTarget,
+        nodes: &'a [Client],
+        events: &'a Events,
+        cluster: ClusterFacts,
+        stop: CancellationToken,
+    ) -> anyhow::Result<Self> {
+        // Wrong credentials should end the command. Later failures of the target only delay it.
+        target.followers(&cluster.id).await?;
+        let place = target.folder().map_or(target.name.as_str().into(), |it| it.to_string_lossy());
+        let (identity, mut has_told) =
+            (json!(["follow", place, cluster.id, args.bucket]).to_string(), false);
+        let workspace = loop {
+            match Workspace::open(args.work_dir.as_deref(), &identity) {
+                Err(error) if error.is::<InUse>() => {}
+                opened => break opened?,
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                events.tell(
+                    "waiting",
+                    None,
+                    "the same follower runs on this machine; this one takes over when it ends",
+                );
+            }
+            sleep(TICK).await;
+        };
+        Ok(Self {
+            claims: Claims::new(target, &cluster.id, &workspace)?,
+            clock: Cell::new(cluster.clock),
+            args,
+            target,
+            nodes,
+            events,
+            workspace,
+            cluster,
+            wanted: RefCell::default(),
+            running: RefCell::default(),
+            buffered_bytes: Cell::new(0),
+            pages: Semaphore::new(PAGES_AT_ONCE),
+            retries: Semaphore::new(RETRIES_AT_ONCE),
+            uploads: Semaphore::new(UPLOADS_AT_ONCE),
+            lists: Semaphore::new(LISTS_AT_ONCE),
+            upkeep: Semaphore::new(1),
+            stop,
+        })
+    }
+
+    /// Runs until it is stopped, or until the nodes belong to another cluster. Returns that cluster.
+    async fn run(&self) -> Option<ClusterFacts> {
+        let watching = async {
+            let other = self.stop.run_until_cancelled(self.watch_cluster()).await;
+            self.stop.cancel();
+            other
+        };
+        let following = async {
+            tokio::select! {
+                () = self.follow_buckets() => {}
+                () = self.renew_claims() => {}
+            }
+        };
+        let (other, ()) = tokio::join!(watching, following);
+        // Without this note, the next follower only waits longer.
+        drop(timeout(LAST_NOTE, self.claims.give_up()).await);
+        other
+    }
+
+    /// Keeps the clock and the wanted buckets up to date. Returns if another cluster responds.
+    async fn watch_cluster(&self) -> ClusterFacts {
+        let (mut nodes, mut trouble) =
+            (NodeRotation::new(self.nodes), Trouble::new(self.events, Side::Cluster, None));
+        loop {
+            match trouble.check(nodes.look(self.clock.get()).await) {
+                Some((cluster, _)) if cluster.id != self.cluster.id => {
+                    let news = format!(
+                        "the nodes now belong to cluster {:.8}, which gets a history of its own",
+                        cluster.id
+                    );
+                    self.events.tell("other-cluster", None, &news);
+                    return cluster;
+                }
+                Some((cluster, listed)) => {
+                    let mut buckets = listed.followable();
+                    self.claims.note_off(|bucket| {
+                        listed.may_read(bucket) && !buckets.contains_key(bucket)
+                    });
+                    self.clock.set(cluster.clock);
+                    buckets.retain(|bucket, _| {
+                        self.args.bucket.is_empty() || self.args.bucket.contains(bucket)
+                    });
+                    self.wanted.replace(buckets);
+                }
+                None => nodes.turn(),
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn renew_claims(&self) {
+        let (mut trouble, mut awaited) =
+            (Trouble::new(self.events, Side::Target, None), BTreeSet::new());
+        loop {
+            sleep(TICK).await;
+            let mut needed = self.running.borrow().clone();
+            needed.extend(self.wanted.borrow().keys().cloned());
+            let watched =
+                needed.iter().chain(&self.args.bucket).filter(|it| !awaited.contains(*it));
+            self.events.metrics.set_buckets(needed.len(), &watched.collect());
+            if self.claims.is_due(&needed) {
+                let quiet = self.claims.quiet_marks();
+                let Some(taken) = trouble.check(self.claims.renew(&needed).await) else {
+                    sleep(LOOK_EVERY).await;
+                    continue;
+                };
+                for bucket in taken.difference(&awaited) {
+                    self.events.tell(
+                        "waiting",
+                        Some(bucket),
+                        "another follower has it; this one takes over when that one ends",
+                    );
+                }
+                awaited = taken;
+                quiet.iter().for_each(|(bucket, ms)| self.note_stored(bucket, *ms));
+            }
+        }
+    }
+
+    /// Notes the time of a bucket's latest mark in the target.
+    fn note_stored(&self, bucket: &Bucket, ms: u64) {
+        self.events.metrics.set_age(bucket, self.clock.get().now_ms().saturating_sub(ms));
+    }
+
+    /// Follows each bucket that is wanted and claimed, until the follower is stopped.
+    async fn follow_buckets(&self) {
+        let mut buckets = FuturesUnordered::new();
+        while !self.stop.is_cancelled() {
+            for bucket in self.wanted.borrow().keys().filter(|bucket| self.claims.holds(bucket)) {
+                if self.running.borrow_mut().insert(bucket.clone()) {
+                    buckets.push(bucket::follow(self, bucket.clone()));
+                }
+            }
+            tokio::select! {
+                Some(bucket) = buckets.next() => drop(self.running.borrow_mut().remove(&bucket)),
+                () = sleep(TICK) => {}
+            }
+        }
+        if timeout(LAST_FILES, buckets.count()).await.is_err() {
+            self.events.tell(
+                "failing",
+                None,
+                "the last changes are not stored; the next follower fetches their keys again",
+            );
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! `starling backup history`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use anyhow::ensure;
+use clap::Args;
+use futures_util::TryStreamExt;
+use serde::Serialize;
+use serde_json::json;
+
+use super::ClusterChoice;
+use super::file::{HistoryFile, KeyState};
+use super::times::shown_time;
+use crate::backup::list::rfc3339_with_ms;
+use crate::backup::target::TargetArgs;
+use crate::client::quoted_key;
+use crate::dump::Entry;
+use crate::exit::{Outcome, WrongUsage};
+use crate::output::{self, JsonList, tell};
+use crate::readable::{in_short, readable};
+use starling_types::{Bucket, Key};
+
+#[derive(Args, Debug)]
+pub(crate) struct KeyHistoryArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// The bucket
+    bucket: Bucket,
+    /// The key
+    key: OsString,
+    #[command(flatten)]
+    choice: ClusterChoice,
+    /// Write the states as JSON, with their whole values
+    #[arg(long)]
+    json: bool,
+}
+
+/// A state with the first and the last moment that have it.
+struct LastingState {
+    state: Option<KeyState>,
+    from_ms: u64,
+    until_ms: u64,
+}
+
+#[derive(Serialize)]
+struct StateView {
+    from: String,
+    until: String,
+    /// `None` if the key has no value.
+    entry: Option<Entry>,
+}
+
+pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
+    let key =
+        Key::new(args.key.as_bytes().to_vec()).map_err(|error| WrongUsage(error.to_string()))?;
+    let target = args.target.open()?;
+    let timeline = args.choice.choose(&target, Some(&args.bucket)).await?[0].timeline().await?;
+    let stretches = timeline.stretches();
+    let mut printer = Printer { json: None, last: None, has_printed: false };
+    if args.json {
+        printer.json = Some(JsonList::begin(&json!({"bucket": args.bucket}), "states")?);
+    }
+    let (mut files, mut state) = (timeline.read(0..timeline.files.len()), None);
+    while let Some((index, HistoryFile { head, changes })) = files.try_next().await? {
+        if timeline.files[index].name.is_reset() {
+            state = None;
+        }
+        let is_too_early = |ms| {
+            stretches.first().is_some_and(|it| index == *it.files.start() && ms < it.span.from_ms)
+        };
+        let marks = head.marks.iter().map(|(count, mark)| (*count, Some(mark.ended_ms)));
+        let mut read = 0;
+        for (count, ended_ms) in marks.chain([(changes.len(), None)]) {
+            if let Some(change) = changes[read..count].iter().rfind(|it| it.key == key.as_bytes()) {
+                state = KeyState::decode(&change.state)?;
+            }
+            read = count;
+            if let Some(ms) = ended_ms.filter(|ms| !is_too_early(*ms)) {
+                printer.note(state.as_ref(), ms)?;
+            }
+        }
+    }
+    if let Some(quiet) = timeline.quiet() {
+        printer.note(state.as_ref(), quiet.ended_ms)?;
+    }
+    let had_value = printer.finish()?;
+    if stretches.len() > 1 {
+        tell!(
+            "starling: the history has gaps, which may hide states; `starling backup list` shows them"
+        );
+    }
+    timeline.refuse_if_broken()?;
+    ensure!(
+        had_value,
+        "key {} has no value at any moment in the history of {}",
+        quoted_key(&key),
+        args.bucket
+    );
+    Ok(Outcome::Done)
+}
+
+/// Prints each state once it has ended.
+struct Printer {
+    json: Option<JsonList>,
+    last: Option<LastingState>,
+    has_printed: bool,
+}
+
+impl Printer {
+    /// Notes the key's state at the next mark.
+    fn note(&mut self, state: Option<&KeyState>, ms: u64) -> anyhow::Result<()> {
+        match &mut self.last {
+            Some(last) if last.state.as_ref().map(|it| &it.etag) == state.map(|it| &it.etag) => {
+                last.until_ms = ms
+            }
+            _ => {
+                self.print_last()?;
+                self.last = Some(LastingState { state: state.cloned(), from_ms: ms, until_ms: ms });
+            }
+        }
+        Ok(())
+    }
+
+    fn print_last(&mut self) -> anyhow::Result<()> {
+        let Some(LastingState { state, from_ms, until_ms }) = self.last.take() else {
+            return Ok(());
+        };
+        let (entry, is_first) =
+            (state.map(|it| it.entry), !std::mem::replace(&mut self.has_printed, true));
+        if let Some(list) = &mut self.json {
+            let (from, until) = (rfc3339_with_ms(from_ms), rfc3339_with_ms(until_ms));
+            return list.push(&StateView { from, until, entry: entry.map(readable).transpose()? });
+        }
+        let (from, until) = (shown_time(from_ms), shown_time(until_ms));
+        if is_first {
+            output::write_line(&format!("{:1$}  {2:1$}  VALUE", "FROM", from.len(), "UNTIL"))?;
+        }
+        Ok(output::write_line(&format!("{from}  {until}  {}", in_short(entry.as_ref())))?)
+    }
+
+    /// Returns whether the key has ever had a value.
+    fn finish(mut self) -> anyhow::Result<bool> {
+        if self.has_printed || self.last.as_ref().is_some_and(|last| last.state.is_some()) {
+            self.print_last()?;
+        }
+        self.json.map(JsonList::end).transpose()?;
+        Ok(self.has_printed)
+    }
+}

@@ -1,0 +1,313 @@
+//! Decides what an undo does with one key. It does no I/O.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+
+use super::fields::{ChangedFields, FieldUndo, ThreeValues, is_object};
+use super::window::WindowKey;
+use crate::backup::history::file::KeyState;
+use crate::dump::Entry;
+use crate::exit::in_one_line;
+use crate::import::Limits;
+use crate::node_clock::{NodeClock, TOLERANCE};
+use starling_api::batch::{KeyName, WRITTEN};
+use starling_types::{Bucket, Key, Ttl};
+
+const CHANGED_LATER: &str = "it was changed after --to";
+
+/// The largest value that fits into a batch, in base64.
+const MOST_VALUE_BYTES: usize = 15 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyAction {
+    /// The window has changed nothing in it, or all its changes are skipped.
+    Nothing,
+    /// It has changed, but not in a field of `--field`.
+    Outside,
+    /// It has its earlier state already.
+    Done,
+    PutBack,
+    Delete,
+}
+
+/// A part of a key with its three values.
+#[derive(Debug)]
+pub enum Difference {
+    Key(Box<ThreeValues<Entry>>),
+    Field(String, ThreeValues<String>),
+}
+
+#[derive(Debug)]
+pub struct KeyPlan {
+    pub key: Key,
+    pub action: KeyAction,
+    /// The writes, in their order. The first is conditional, and the others add siblings.
+    pub operations: Vec<Value>,
+    pub changes: Vec<Difference>,
+    /// Each with its reason.
+    pub skipped: Vec<(String, Difference)>,
+    /// The key, or one of its fields, has its earlier state already.
+    pub has_done_part: bool,
+}
+
+impl KeyPlan {
+    fn new(key: &Key, action: KeyAction) -> Self {
+        let (operations, changes, skipped) = Default::default();
+        Self {
+            key: key.clone(),
+            action,
+            operations,
+            changes,
+            skipped,
+            has_done_part: action == KeyAction::Done,
+        }
+    }
+
+    /// Leaves a whole key alone.
+    pub fn skipping(key: &WindowKey, now: Option<&KeyState>, why: &str) -> Self {
+        Self {
+            skipped: vec![(why.into(), whole(key, now))],
+            ..Self::new(&key.key, KeyAction::Nothing)
+        }
+    }
+
+    /// Turns the planned changes into skipped ones.
+    pub fn give_up(&mut self, why: &str) {
+        self.skipped.extend(self.changes.drain(..).map(|change| (why.to_owned(), change)));
+        (self.action, self.operations) = (KeyAction::Nothing, Vec::new());
+    }
+}
+
+fn entries<'a>(key: &'a WindowKey, now: Option<&'a KeyState>) -> ThreeValues<&'a Entry> {
+    ThreeValues { from: key.from.as_ref(), to: key.to.as_ref(), now }
+        .and_then(|state| Some(&state.entry))
+}
+
+fn whole(key: &WindowKey, now: Option<&KeyState>) -> Difference {
+    Difference::Key(Box::new(entries(key, now).and_then(|entry| Some(entry.clone()))))
+}
+
+fn of_field((path, values): (String, ThreeValues<&str>)) -> Difference {
+    Difference::Field(path, values.and_then(|json| Some(json.to_owned())))
+}
+
+/// The value of a key, if it is one JSON object.
+pub fn object_in(entry: &Entry) -> Option<String> {
+    let text = String::from_utf8(entry.body().ok()??).ok()?;
+    let text = text.trim_start_matches('\u{feff}');
+    (entry.content_encoding.is_none() && is_object(text)).then(|| text.to_owned())
+}
+
+fn has_same_labels(one: &Entry, other: &Entry) -> bool {
+    (&one.content_type, &one.content_encoding, &one.meta)
+        == (&other.content_type, &other.content_encoding, &other.meta)
+}
+
+/// Whether two versions are equal, with expiry dates at most `apart_ms` apart.
+fn is_same_version(one: &Entry, other: &Entry, apart_ms: u64) -> bool {
+    let [end, other_end] = [one, other]
+        .map(|it| it.left_ms(OffsetDateTime::UNIX_EPOCH).ok().flatten().unwrap_or(u64::MAX));
+    one.value == other.value && has_same_labels(one, other) && end.abs_diff(other_end) <= apart_ms
+}
+
+fn are_same(one: &[&Entry], other: &[&Entry], apart_ms: u64) -> bool {
+    let covers = |all: &[&Entry], some: &[&Entry]| {
+        some.iter().all(|a| all.iter().any(|b| is_same_version(a, b, apart_ms)))
+    };
+    covers(one, other) && covers(other, one)
+}
+
+/// The rules of one undo.
+pub struct UndoRules<'a> {
+    pub bucket: &'a Bucket,
+    pub fields: &'a [String],
+    pub limits: Limits,
+    pub clock: NodeClock,
+    pub keeps_dates: bool,
+}
+
+impl UndoRules<'_> {
+    pub fn decide(&self, key: &WindowKey, now: Option<&KeyState>) -> KeyPlan {
+        let entries = entries(key, now);
+        let [from, to, present] =
+            [entries.from, entries.to, entries.now].map(|entry| self.live_versions(entry));
+        if are_same(&from, &to, 0) {
+            return KeyPlan::new(&key.key, KeyAction::Nothing);
+        }
+        let objects = entries.and_then(object_in);
+        let objects = objects.as_ref().and_then(|json| Some(json.as_str()));
+        let is_untouched =
+            key.later.is_none() && key.to.as_ref().map(|it| &it.etag) == now.map(|it| &it.etag);
+        // A node computes an expiry date from the remaining time, so a value that was put back has a slightly later one.
+        let apart_ms = TOLERANCE.as_millis() as u64;
+        // Siblings are separate writes, and an undo may have stopped between them.
+        let is_ours = |it: &&Entry| {
+            from.iter().any(|old| is_same_version(it, old, apart_ms) && it.modified == old.modified)
+        };
+        let is_half_written =
+            (1..from.len()).contains(&present.len()) && present.iter().all(is_ours);
+        let mut plan = match (objects.from, objects.to, objects.now, now) {
+            _ if !is_untouched && are_same(&from, &present, apart_ms) => {
+                KeyPlan::new(&key.key, KeyAction::Done)
+            }
+            _ if self.fields.is_empty() && (is_untouched || is_half_written) => {
+                self.whole_key(key, &from, now, objects)
+            }
+            (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
+            _ if self.fields.is_empty() => KeyPlan::skipping(key, now, CHANGED_LATER),
+            _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
+            _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),
+        };
+        for operation in &mut plan.operations {
+            operation["bucket"] = self.bucket.as_str().into();
+            match KeyName::of(key.key.as_bytes()) {
+                KeyName::Text(text) => operation["key"] = text.into(),
+                KeyName::Base64(text) => operation["key64"] = text.into(),
+            }
+        }
+        match (plan.operations.first_mut(), now) {
+            (Some(first), Some(now)) => first["if_match"] = now.etag.as_str().into(),
+            (Some(first), None) => first["if_none_match"] = "*".into(),
+            (None, _) => {}
+        }
+        plan
+    }
+
+    /// The versions that have not expired by now: values from the oldest to the newest, and then deletions.
+    fn live_versions<'e>(&self, entry: Option<&'e Entry>) -> Vec<&'e Entry> {
+        let is_live = |version: &&Entry| !matches!(version.left_ms(self.clock.now()), Ok(Some(0)));
+        let mut live: Vec<&Entry> =
+            entry.iter().flat_map(|entry| entry.all_versions()).filter(is_live).collect();
+        live.sort_by_key(|version| (!version.has_value(), &version.modified));
+        match live.iter().rfind(|version| version.has_value()) {
+            None => Vec::new(),
+            Some(newest) if self.limits.is_lww => vec![newest],
+            Some(_) => live,
+        }
+    }
+
+    /// Whether `--field` excludes the change of a key that is not an object at all times. It creates and deletes no key.
+    fn is_outside(&self, from: &[&Entry], to: &[&Entry], objects: ThreeValues<&str>) -> bool {
+        if objects.from.is_some() && objects.to.is_some() {
+            let undo = FieldUndo::plan(
+                ThreeValues { now: objects.to, ..objects },
+                self.fields,
+                &ChangedFields::default(),
+            );
+            return undo.put_back.is_empty() && undo.skipped.is_empty();
+        }
+        to.is_empty() || from.iter().all(|version| object_in(version).is_none())
+    }
+
+    fn whole_key(
+        &self,
+        key: &WindowKey,
+        from: &[&Entry],
+        now: Option<&KeyState>,
+        objects: ThreeValues<&str>,
+    ) -> KeyPlan {
+        let mut plan = KeyPlan::new(
+            &key.key,
+            if from.is_empty() { KeyAction::Delete } else { KeyAction::PutBack },
+        );
+        if !from.is_empty() && objects.from.is_some() && objects.to.is_some() {
+            plan.changes.extend(
+                FieldUndo::plan(objects, &[], &ChangedFields::default())
+                    .put_back
+                    .into_iter()
+                    .map(of_field),
+            );
+        }
+        if plan.changes.is_empty() {
+            plan.changes.push(whole(key, now));
+        }
+        for version in from {
+            let left_ms = version.left_ms(self.clock.now()).ok().flatten();
+            let ttl =
+                left_ms.map_or("none".into(), |ms| format!("{}ms", ms.clamp(1, Ttl::MOST_MS)));
+            let mut operation = write_of(version, &ttl);
+            if self.keeps_dates && version.has_value() {
+                operation["meta"][WRITTEN] = version.modified.clone().into();
+            }
+            if !plan.operations.is_empty() {
+                operation["context"] = "none".into();
+            }
+            plan.operations.push(operation);
+        }
+        match key.from.as_ref().filter(|_| !from.is_empty()) {
+            Some(state) => self.check(&mut plan, &state.entry),
+            None => plan.operations.push(json!({"method": "DELETE"})),
+        }
+        plan
+    }
+
+    /// In a document bucket, the node turns this PUT into an edit that sets and deletes the fields that differ.
+    fn by_fields(&self, key: &WindowKey, now: &KeyState, objects: ThreeValues<&str>) -> KeyPlan {
+        let undo = FieldUndo::plan(
+            objects,
+            self.fields,
+            key.later.as_ref().unwrap_or(&ChangedFields::default()),
+        );
+        let why = |path: &str| match self
+            .fields
+            .iter()
+            .any(|field| field.starts_with(&format!("{path}/")))
+        {
+            true => "it is not an object at all three times, so --field can't name a part of it",
+            false => CHANGED_LATER,
+        };
+        let mut plan = KeyPlan::new(&key.key, KeyAction::Nothing);
+        plan.skipped
+            .extend(undo.skipped.into_iter().map(|field| (why(&field.0).into(), of_field(field))));
+        if self.fields.is_empty() && has_other_damage(entries(key, Some(now))) {
+            let why = "its type, metadata or expiry stays, because it was changed after --to";
+            plan.skipped.push((why.into(), whole(key, Some(now))));
+        }
+        plan.has_done_part = undo.has_done_field;
+        if !undo.put_back.is_empty() {
+            let merged = Entry {
+                value: Some(STANDARD.encode(undo.result)),
+                expires: None,
+                ..now.entry.clone()
+            };
+            plan.changes.extend(undo.put_back.into_iter().map(of_field));
+            (plan.action, plan.operations) = (KeyAction::PutBack, vec![write_of(&merged, "keep")]);
+            self.check(&mut plan, &merged);
+        } else if plan.skipped.is_empty() && (undo.has_done_field || !self.fields.is_empty()) {
+            plan.action = if undo.has_done_field { KeyAction::Done } else { KeyAction::Outside };
+        }
+        plan
+    }
+
+    /// Gives the plan up if the cluster can't take the entry.
+    fn check(&self, plan: &mut KeyPlan, entry: &Entry) {
+        if let Err(why) = self.limits.check(entry) {
+            plan.give_up(&in_one_line(&why));
+        } else if entry
+            .all_versions()
+            .iter()
+            .flat_map(|it| &it.value)
+            .any(|it| it.len() > MOST_VALUE_BYTES)
+        {
+            plan.give_up("it is too large for an undo; get it with `starling backup restore --at TIME --as NAME`");
+        }
+    }
+}
+
+/// Whether the window has changed more than the value, and that change is still there.
+fn has_other_damage(entries: ThreeValues<&Entry>) -> bool {
+    let ThreeValues { from: Some(from), to: Some(to), now: Some(now) } = entries else {
+        return false;
+    };
+    (!has_same_labels(from, to) && !has_same_labels(from, now))
+        || (from.expires != to.expires && to.expires == now.expires)
+}
+
+fn write_of(version: &Entry, ttl: &str) -> Value {
+    let Entry { value: Some(value), content_type, content_encoding, meta, .. } = version else {
+        return json!({"method": "DELETE"});
+    };
+    json!({"method": "PUT", "value": value, "content_type": content_type, "content_encoding": content_encoding, "meta": meta, "ttl": ttl})
+}

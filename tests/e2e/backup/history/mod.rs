@@ -1,0 +1,195 @@
+//! `starling backup follow`, and the commands that read its history.
+
+mod faults;
+mod following;
+mod undoing;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Map, Value, json};
+use tempfile::{NamedTempFile, TempDir};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::process::Child;
+
+use super::{Shell, files_below};
+use crate::cluster::Cluster;
+use crate::http::Request;
+use crate::process::eventually;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A running `backup follow`. It is killed when it is dropped.
+pub(super) struct Follower {
+    process: Child,
+    log: NamedTempFile,
+}
+
+impl Follower {
+    pub(super) fn start(shell: &Shell, arguments: &str) -> Self {
+        let log = NamedTempFile::new().expect("a file");
+        let mut command = shell.command(&format!("backup follow {arguments}"));
+        Self {
+            process: command.stderr(log.reopen().expect("it exists")).spawn().expect("it starts"),
+            log,
+        }
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.log.path()).expect("readable")
+    }
+
+    pub(super) async fn logs(&self, text: &str) {
+        eventually(text, PATIENCE, || async { self.log().contains(text) }).await;
+    }
+
+    fn signal(&self, signal: Signal) {
+        let id = self.process.id().and_then(|id| Pid::from_raw(id as i32));
+        kill_process(id.expect("it runs"), signal).expect("it gets the signal");
+    }
+
+    pub(super) async fn stop(mut self) {
+        self.signal(Signal::TERM);
+        assert!(self.process.wait().await.expect("it ends").success());
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        eprintln!("{}", self.log());
+    }
+}
+
+/// A cluster, and a folder for its history.
+struct Site {
+    cluster: Cluster,
+    shell: Shell,
+    target: String,
+    folder: TempDir,
+}
+
+impl Site {
+    /// Each bucket is a name with options for `bucket set`.
+    async fn start(nodes: usize, buckets: &[&str]) -> Self {
+        let (cluster, folder) =
+            (Cluster::start(nodes).await, tempfile::tempdir().expect("a folder"));
+        let addresses: Vec<String> = cluster.http_all().iter().map(ToString::to_string).collect();
+        let shell =
+            Shell::new(folder.path()).with("STARLING_NODE", addresses.join(",")).with("TZ", "UTC");
+        for bucket in buckets {
+            shell.ends(0, &format!("bucket set {bucket} --changes true")).await;
+        }
+        let target = folder.path().join("target").display().to_string();
+        fs::create_dir(&target).expect("a folder");
+        Self { cluster, shell, target, folder }
+    }
+
+    fn follow(&self) -> Follower {
+        Follower::start(&self.shell, &self.target)
+    }
+
+    /// Runs `backup COMMAND TARGET …`.
+    async fn backup(&self, code: i32, line: &str) -> (String, String) {
+        let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
+        self.shell.ends(code, &format!("backup {command} {} {rest}", self.target)).await
+    }
+
+    async fn json(&self, code: i32, line: &str) -> Value {
+        serde_json::from_str(&self.backup(code, &format!("{line} --json")).await.0).expect("JSON")
+    }
+
+    async fn listed(&self, bucket: &str) -> Value {
+        let listed = self.json(0, "list").await;
+        listed["histories"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|it| it["bucket"] == bucket)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// Waits until the history of a bucket has a moment after now, and returns its time.
+    async fn next_moment(&self, bucket: &str) -> String {
+        let now = OffsetDateTime::now_utc();
+        let is_later = || async {
+            self.listed(bucket).await["latest"].as_str().is_some_and(|it| parse(it) > now)
+        };
+        eventually("a later moment", PATIENCE, is_later).await;
+        self.listed(bucket).await["latest"].as_str().expect("a time").into()
+    }
+
+    /// Follows a bucket until the history has all writes so far. Returns the time of that moment.
+    async fn moment(&self, bucket: &str) -> String {
+        let now = OffsetDateTime::now_utc();
+        loop {
+            let follower = self.follow();
+            follower.logs(&format!("{bucket}: co")).await;
+            follower.stop().await;
+            if let Some(latest) =
+                self.listed(bucket).await["latest"].as_str().filter(|it| parse(it) > now)
+            {
+                return latest.into();
+            }
+            assert!(OffsetDateTime::now_utc() < now + PATIENCE, "the follower does not catch up");
+        }
+    }
+
+    fn files(&self, bucket: &str) -> Vec<PathBuf> {
+        let mut files = files_below(Path::new(&self.target));
+        files.retain(|file| {
+            file.parent().is_some_and(|it| it.ends_with(format!("bucket-{bucket}")))
+        });
+        files
+    }
+
+    async fn put(&self, path: &str, value: Value) {
+        self.cluster
+            .ask(0, Request::json("PUT", &format!("/v1/kv/{path}?timeout=30s"), &value))
+            .await
+            .expect(204);
+    }
+
+    async fn delete(&self, path: &str) {
+        self.cluster.ask(0, Request::delete(format!("/v1/kv/{path}"))).await.expect(204);
+    }
+
+    /// Edits each of the keys with these numbers.
+    async fn edit(
+        &self,
+        bucket: &str,
+        keys: std::ops::Range<usize>,
+        edit: impl Fn(usize) -> Value,
+    ) {
+        let all: Vec<Value> = keys.map(|key| json!({"method": "POST", "bucket": bucket, "key": key.to_string(), "edit": edit(key)})).collect();
+        for operations in all.chunks(100) {
+            let batch =
+                Request::json("POST", "/v1/batch?timeout=30s", &json!({"operations": operations}));
+            assert_eq!(self.cluster.ask(0, batch).await.expect(200).json()["failed"], 0);
+        }
+    }
+
+    /// An object with the JSON value of each key.
+    async fn values(&self, bucket: &str) -> Value {
+        let all = super::contents(&self.shell, bucket).await;
+        all.into_iter().map(|(key, entry)| (key, json_in(&entry))).collect::<Map<_, _>>().into()
+    }
+}
+
+fn json_in(entry: &Value) -> Value {
+    let body = STANDARD.decode(entry["value"].as_str().expect("a value")).expect("base64");
+    serde_json::from_slice(&body).expect("JSON")
+}
+
+fn parse(time: &str) -> OffsetDateTime {
+    OffsetDateTime::parse(time, &Rfc3339).expect("a time")
+}
+
+fn format(time: OffsetDateTime) -> String {
+    time.format(&Rfc3339).expect("a time")
+}

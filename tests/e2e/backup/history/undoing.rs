@@ -1,0 +1,188 @@
+//! `starling backup undo`.
+
+use serde_json::{Value, json};
+
+use super::Site;
+use crate::backup::{contents, write_all_kinds};
+use crate::http::Request;
+
+fn counts(result: &Value) -> [&Value; 4] {
+    ["put_back", "deleted", "skipped", "present"].map(|name| &result["keys"][name])
+}
+
+/// Deploys a bad edit to 500 of 600 issues, and then votes on 30 damaged and 30 other ones. Returns the undo's command.
+async fn the_night_before(site: &Site, deployed: Value) -> String {
+    site.edit(
+        "issues",
+        0..600,
+        |key| json!({"set": {"/title": format!("issue {key}"), "/votes": 3}}),
+    )
+    .await;
+    site.backup(0, "create").await;
+    site.moment("issues").await;
+    site.edit("issues", 0..20, |key| json!({"set": {"/title": format!("edited {key}")}})).await;
+    let from = site.moment("issues").await;
+    site.edit("issues", 0..500, |_| json!({"set": deployed})).await;
+    let to = site.moment("issues").await;
+    site.edit("issues", 470..530, |_| json!({"increment": {"/votes": 1}})).await;
+    format!("undo issues --from {from} --to {to}")
+}
+
+async fn assert_issues(site: &Site, votes: impl Fn(usize) -> u64) {
+    let values = site.values("issues").await;
+    for key in 0..600 {
+        let title = format!("{} {key}", if key < 20 { "edited" } else { "issue" });
+        assert_eq!(values[key.to_string()], json!({"title": title, "votes": votes(key)}));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_morning_after_one_undo_brings_all_titles_back_and_keeps_all_votes() {
+    let site = Site::start(3, &["issues --documents true"]).await;
+    let undo = the_night_before(&site, json!({"/title": "undefined"})).await;
+    let damaged = site.values("issues").await;
+    let (shown, _) = site.backup(0, &undo).await;
+    assert!(
+        shown.contains(r#""0" /title: "undefined" -> "edited 0""#)
+            && shown.contains("would put back 500 keys"),
+        "{shown}"
+    );
+    assert_eq!(site.values("issues").await, damaged);
+
+    let before = site.moment("issues").await;
+    let command = &shown[shown.rfind("backup undo").expect("it has the command")..];
+    assert_eq!(counts(&site.shell.json(command).await), [500, 0, 0, 0]);
+    assert_issues(&site, |key| if (470..530).contains(&key) { 4 } else { 3 }).await;
+    let after = site.moment("issues").await;
+    assert_eq!(counts(&site.shell.json(command).await), [0, 0, 0, 500]);
+
+    site.backup(0, &format!("undo issues --from {before} --to {after} --yes")).await;
+    assert_eq!(site.values("issues").await, damaged, "an undo can be undone");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn votes_that_were_reset_and_changed_later_are_named() {
+    let site = Site::start(1, &["issues --documents true"]).await;
+    let undo = the_night_before(&site, json!({"/title": "undefined", "/votes": 0})).await;
+    let result = site.json(4, &format!("{undo} --yes")).await;
+    let reason = "it was changed after --to";
+    let named = (470..500).map(|key| json!({"key": key.to_string(), "field": "/votes", "reason": reason, "from": 3, "to": 0, "now": 1}));
+    assert_eq!(result["skipped"], named.collect::<Value>());
+    let votes = |key| match key {
+        470..500 => 1,
+        500..530 => 4,
+        _ => 3,
+    };
+    assert_issues(&site, votes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_later_write_is_overwritten() {
+    let site = Site::start(1, &["b"]).await;
+    for key in ["plain", "gone", "again", "back", "removed"] {
+        site.put(&format!("b/{key}"), json!(1)).await;
+    }
+    let from = site.moment("b").await;
+    for key in ["plain", "again", "back", "removed", "new", "adopted"] {
+        site.put(&format!("b/{key}"), json!(2)).await;
+    }
+    site.delete("b/gone").await;
+    let to = site.moment("b").await;
+    site.put("b/back", json!(3)).await;
+    site.moment("b").await;
+    for (key, value) in [("again", 2), ("back", 2), ("adopted", 3)] {
+        site.put(&format!("b/{key}"), json!(value)).await;
+    }
+    site.delete("b/removed").await;
+    assert_eq!(
+        counts(&site.json(4, &format!("undo b --from {from} --to {to} --yes")).await),
+        [2, 1, 4, 0]
+    );
+    assert_eq!(
+        site.values("b").await,
+        json!({"plain": 1, "gone": 1, "again": 2, "back": 2, "adopted": 3})
+    );
+
+    let states = site.json(0, "history b back").await;
+    let values: Vec<&Value> = states["states"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|it| &it["entry"]["json"])
+        .collect();
+    assert_eq!((json!(values), &states["states"][0]["until"]), (json!([1, 2, 3]), &json!(from)));
+    assert!(site.backup(1, "history b never").await.1.contains("no value at any moment"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn field_and_prefix_keep_the_good_writes_of_the_window() {
+    let site = Site::start(1, &["b"]).await;
+    for key in ["b/a1", "b/z"] {
+        site.put(key, json!({"title": "good", "votes": 1})).await;
+    }
+    let from = site.moment("b").await;
+    let bad = json!({"title": "bad", "votes": 2});
+    for key in ["b/a1", "b/a2", "b/z"] {
+        site.put(key, bad.clone()).await;
+    }
+    let undo = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    assert!(site.backup(0, &format!("{undo} --field /titel")).await.1.contains("NOTHING TO UNDO"));
+    site.backup(0, &format!("{undo} --field /title --prefix a")).await;
+    assert_eq!(
+        site.values("b").await,
+        json!({"a1": {"title": "good", "votes": 2}, "a2": bad, "z": bad})
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_kinds_of_values_come_back_also_across_a_reset() {
+    let site = Site::start(1, &["kinds"]).await;
+    write_all_kinds(&site.cluster).await;
+    site.shell.ends(0, "bucket set kinds --ttl 7d").await;
+    let (expected, from) = (contents(&site.shell, "kinds").await, site.moment("kinds").await);
+    site.shell.ends(0, "bucket set kinds --changes false").await;
+    site.shell.ends(0, "bucket clear kinds --yes").await;
+    site.cluster.ask(0, Request::put("/v1/kv/kinds/siblings", "bad")).await.expect(204);
+    site.shell.ends(0, "bucket set kinds --changes true --ttl 1d").await;
+    let undo = format!("undo kinds --from {from} --to {} --yes", site.moment("kinds").await);
+    assert_eq!(counts(&site.json(0, &undo).await), [7, 0, 0, 0]);
+    assert_eq!(counts(&site.json(0, &undo).await), [0, 0, 0, 7]);
+    site.backup(0, &format!("restore --at {from} --bucket kinds --as copy")).await;
+    for bucket in ["kinds", "copy"] {
+        assert_eq!(contents(&site.shell, bucket).await, expected, "{bucket}");
+    }
+    assert_eq!(site.shell.json("bucket get copy").await["ttl"], "7d");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_undo_of_an_exact_bucket_makes_no_money() {
+    let site = Site::start(1, &["bank --exact true"]).await;
+    let set = async |balances: [u64; 3]| {
+        site.edit("bank", 0..3, |key| json!({"set": {"/n": balances[key]}})).await;
+        site.values("bank").await
+    };
+    let (first, from) = (set([100, 100, 100]).await, site.moment("bank").await);
+    set([50, 150, 100]).await;
+    let undo = format!("undo bank --from {from} --to {} --yes", site.moment("bank").await);
+    site.backup(0, &undo).await;
+    assert_eq!(site.values("bank").await, first);
+    assert_eq!(counts(&site.json(0, &undo).await), [0, 0, 0, 2]);
+
+    for (balances, why) in [([50, 100, 150], "coincidence"), ([50, 140, 110], "all or nothing")] {
+        let later = set(balances).await;
+        assert!(site.backup(1, &undo).await.1.contains(why));
+        assert_eq!(site.values("bank").await, later);
+    }
+    assert_eq!(counts(&site.json(4, &format!("{undo} --partial")).await), [1, 0, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_that_is_too_large_for_one_batch_says_to_stop_the_clients() {
+    let site = Site::start(1, &["bank --exact true"]).await;
+    let from = site.moment("bank").await;
+    site.edit("bank", 0..1_001, |_| json!({"set": {"/n": 1}})).await;
+    let undo = format!("undo bank --from {from} --to {}", site.moment("bank").await);
+    assert!(site.backup(0, &undo).await.1.contains("clients have to be stopped"));
+    site.backup(0, &format!("{undo} --yes")).await;
+    assert_eq!(site.values("bank").await, json!({}));
+}
