@@ -42,12 +42,6 @@ impl NodeClock {
         Self::starting_at(reported)
     }
 
-    /// Whether this clock showed about the time `reported` during a request that took `round_trip` and has just ended.
-    pub(crate) fn agrees_with(self, reported: OffsetDateTime, round_trip: Duration) -> bool {
-        const MARGIN: Duration = Duration::from_millis(100);
-        (self.now() - round_trip - MARGIN..self.now() + MARGIN).contains(&reported)
-    }
-
     pub(crate) fn now(self) -> OffsetDateTime {
         self.at_boot + uptime()
     }

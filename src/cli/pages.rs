@@ -104,16 +104,21 @@ impl Pages {
         Ok(Some(page))
     }
 
-    /// Whether the listing has at least one key. An error response also gives `true`. Fails only if no node responds.
-    pub(super) async fn may_have_keys(mut self) -> anyhow::Result<bool> {
-        loop {
-            match self.next(1).await {
-                Ok(Some(page)) if page.keys.is_empty() => {}
-                Ok(page) => return Ok(page.is_some()),
-                Err(error) if error.is::<Unanswered>() => return Err(error),
-                Err(_) => return Ok(true),
+    /// Whether the listing has at least one key.
+    pub(super) async fn has_keys(mut self) -> anyhow::Result<bool> {
+        while let Some(page) = self.next(1).await? {
+            if !page.keys.is_empty() {
+                return Ok(true);
             }
         }
+        Ok(false)
+    }
+
+    /// Like [`Self::has_keys`], but an error response also gives `true`. Fails only if no node responds.
+    pub(super) async fn may_have_keys(self) -> anyhow::Result<bool> {
+        self.has_keys()
+            .await
+            .or_else(|error| if error.is::<Unanswered>() { Err(error) } else { Ok(true) })
     }
 }
 

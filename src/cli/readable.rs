@@ -104,12 +104,14 @@ pub(super) fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
 
 /// Formats the start of a value as one line.
 pub(super) fn shortened(value: &[u8]) -> String {
-    const MOST_CHARACTERS: usize = 200;
-    let line = super::list::shown(value);
-    match line.char_indices().nth(MOST_CHARACTERS) {
-        Some((end, _)) => format!("{}… ({} bytes)", &line[..end], value.len()),
-        None => line,
+    const MOST_BYTES: usize = 200;
+    if value.len() <= MOST_BYTES {
+        return super::list::shown(value);
     }
+    // Don't cut a character of UTF-8 in two.
+    let end =
+        (MOST_BYTES - 3..=MOST_BYTES).rfind(|at| value[*at] & 0xc0 != 0x80).unwrap_or(MOST_BYTES);
+    format!("{}… ({} bytes)", super::list::shown(&value[..end]), value.len())
 }
 
 /// Formats a key's value or siblings as one line.

@@ -100,6 +100,8 @@ impl Copying<'_> {
     /// Marks the backup as complete by storing `complete.json`. Returns `None` if some node's files are still missing.
     pub(super) async fn complete(&self) -> anyhow::Result<Option<Completion>> {
         let Some(completion) = self.take_stock().await? else { return Ok(None) };
+        // Credentials may be limited to the folders of backups.
+        drop(self.target.note_backups(true).await);
         let path = completion_path(self.name);
         self.target.write(&path, &completion).await?;
         // Another command may have taken this backup for abandoned just before `complete.json` was stored. Wait for its

@@ -37,6 +37,9 @@ pub(crate) struct DeleteBackupArgs {
     /// Delete the whole history of this bucket, and no backup
     #[arg(long, value_name = "BUCKET", conflicts_with_all = ["backup", "keep"])]
     history: Option<Bucket>,
+    /// Of that history, delete only the files that can't be used because an earlier one is missing
+    #[arg(long, requires = "history", conflicts_with_all = ["backup", "keep"])]
+    unusable: bool,
     #[command(flatten)]
     choice: ClusterChoice,
     /// Write the result as JSON
@@ -48,13 +51,23 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
     let (freed_bytes, names) = if let Some(bucket) = &args.history {
         let history = args.choice.choose(&target, Some(bucket)).await?.remove(0);
-        (history.delete().await?, vec![history.folder()])
+        let name = format!("the history of {bucket} from cluster {}", history.short_cluster());
+        match args.unusable {
+            true => {
+                (history.delete_unusable().await?, vec![format!("the unusable files in {name}")])
+            }
+            false => (history.delete().await?, vec![name]),
+        }
     } else {
         let names = match args.keep {
             Some(keep) => older_than_latest(&target, keep as usize).await?,
             None => vec![target.choose(args.backup.as_deref()).await?.name],
         };
-        (delete(&target, &names).await?, names)
+        let freed_bytes = delete(&target, &names).await?;
+        if args.backup.is_some() && target.backups().await?.is_empty() {
+            target.note_backups(false).await?;
+        }
+        (freed_bytes, names)
     };
     if args.json {
         output::write_json(&json!({"deleted": names, "freed_bytes": freed_bytes}))?;

@@ -44,6 +44,7 @@ pub(super) struct ClusterBuckets {
 #[derive(Debug, Default)]
 pub(super) struct PropertyChange {
     step: Option<PropertyStep>,
+    defers_changes: bool,
     /// The properties that change, with their new values.
     pub changes: Map<String, Value>,
     /// The bucket has properties of its own now, and some of them change.
@@ -137,6 +138,7 @@ impl ClusterBuckets {
         };
         PropertyChange {
             step: Some(step),
+            defers_changes: false,
             changes,
             replaces_own: present.is_some(),
             indexes,
@@ -156,6 +158,24 @@ impl ClusterBuckets {
 }
 
 impl PropertyChange {
+    /// Leaves `changes` off until [`Self::finish`]. A follower would take a half-restored bucket for its latest state.
+    pub(super) fn defer_changes(&mut self) {
+        if let (Some(PropertyStep::Set(saved)), Some(Value::Bool(true))) =
+            (&mut self.step, self.changes.get("changes"))
+        {
+            (saved["changes"], self.defers_changes) = (false.into(), true);
+        }
+    }
+
+    pub(super) async fn finish(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+        let request = || {
+            client
+                .request("PATCH", &format!("/v1/buckets/{bucket}"))
+                .json(&json!({"changes": true}))
+        };
+        if self.defers_changes { change(client, bucket, request).await } else { Ok(()) }
+    }
+
     /// Whether only an empty bucket can take this change.
     pub(super) fn needs_empty_bucket(&self) -> bool {
         ["exact", "documents", "group_by"].iter().any(|name| self.changes.contains_key(*name))

@@ -78,8 +78,11 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
         Some(_) => Vec::new(),
         None => overview::summaries(&target, true).await?,
     };
-    let backup = match !histories.is_empty() && target.backups().await?.is_empty() {
-        true => VerifiedBackup::default(),
+    let backup = match !histories.is_empty() && !target.expects_backups().await? {
+        true => {
+            tell!("starling: {} has histories, but no backup", target.name);
+            VerifiedBackup::default()
+        }
         false => VerifiedBackup::of(&target, &args).await?,
     };
     print(&backup, &histories, args.json)?;
@@ -94,8 +97,9 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
     anyhow::ensure!(
         histories.iter().all(HistorySummary::is_sound),
         "the history is not sound: moments after a damaged or missing file can't be restored. Put a good copy of the file \
-         back. If there is none, move the damaged file out of the target, and restart `starling backup follow`, which then \
-         copies the bucket again"
+         back. If there is none: move the damaged file out of the target, restart `starling backup follow` so that it copies \
+         the bucket again, and then run `starling backup delete {} --history BUCKET --unusable`",
+        target.name
     );
     if let Some(most) = args.max_age {
         backup.plan.iter().try_for_each(|plan| check_age(name, plan, most))?;
@@ -159,16 +163,14 @@ fn print(
             HumanBytes(backup.bytes)
         ))?;
     }
-    for HistorySummary { history, files, bytes, missing, .. } in
-        histories.iter().filter(|it| it.is_sound())
+    for HistorySummary { history, files, bytes, .. } in histories.iter().filter(|it| it.is_sound())
     {
-        let since = if missing.is_empty() {
-            ""
-        } else {
-            " since its last copy, and missing files have left a gap"
-        };
         let size = format!("{}, {}", counted(*files as u64, "file", "files"), HumanBytes(*bytes));
-        output::write_line(&format!("the history of {} is sound{since}: {size}", history.bucket))?;
+        output::write_line(&format!(
+            "the history of {} from cluster {} is sound: {size}",
+            history.bucket,
+            history.short_cluster()
+        ))?;
     }
     Ok(())
 }

@@ -22,9 +22,6 @@ use starling_types::{Bucket, NodeId};
 
 const FOLDER_PREFIX: &str = "starling-restore-";
 
-/// The start of the name of an empty file for each bucket that a restore has written to.
-const WRITTEN_PREFIX: &str = "written-";
-
 /// The file with a [`BegunRestore`].
 const BEGUN: &str = "begun";
 
@@ -41,6 +38,14 @@ pub(super) struct BegunRestore {
     pub cluster_id: String,
     /// Set if the restore writes to a single bucket.
     pub destination: Option<Bucket>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum BucketProgress {
+    Begun,
+    /// An undo has written no key after this one.
+    UpTo(Vec<u8>),
+    Finished,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +112,7 @@ impl Workspace {
         self.write(BEGUN, &serde_json::to_string(restore)?)
     }
 
-    pub(super) fn has_begun(&self) -> bool {
+    fn has_begun(&self) -> bool {
         self.folder.join(BEGUN).exists()
     }
 
@@ -136,13 +141,15 @@ impl Workspace {
         }
     }
 
-    /// Notes that the restore begins to write the keys of a bucket.
-    pub(super) fn begin_bucket(&self, bucket: &Bucket) -> anyhow::Result<()> {
-        self.write(&format!("{WRITTEN_PREFIX}{bucket}"), "")
+    /// Notes how far the command has come in a bucket.
+    pub(super) fn advance(&self, bucket: &Bucket, progress: &BucketProgress) -> anyhow::Result<()> {
+        self.write(&format!("bucket-{bucket}"), &serde_json::to_string(progress)?)
     }
 
-    pub(super) fn has_written_to(&self, bucket: &Bucket) -> bool {
-        self.folder.join(format!("{WRITTEN_PREFIX}{bucket}")).exists()
+    /// `None` if no run of this command has written to the bucket.
+    pub(super) fn progress(&self, bucket: &Bucket) -> Option<BucketProgress> {
+        let stored = fs::read(self.folder.join(format!("bucket-{bucket}"))).ok()?;
+        Some(serde_json::from_slice(&stored).unwrap_or(BucketProgress::Begun))
     }
 
     /// Stores the id of the follower that uses this folder. Returns that of the one before it.
@@ -169,10 +176,7 @@ impl Workspace {
         if !self.has_begun() && !self.has_downloads.get() {
             return self.remove();
         }
-        tell!(
-            "starling: {} stays, so that a restore of this backup can continue",
-            self.folder.display()
-        );
+        tell!("starling: {} stays, so that this restore can continue", self.folder.display());
         Ok(())
     }
 

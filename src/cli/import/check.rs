@@ -32,7 +32,7 @@ pub(crate) struct Limits {
     pub is_lww: bool,
     /// Some node's clock is wrong. That node may be the replica that computes a write's expiry date. The import could
     /// then replace a live value with one that has already expired.
-    has_wrong_clock: bool,
+    pub has_wrong_clock: bool,
 }
 
 impl Limits {

@@ -128,7 +128,9 @@ impl PresentKey {
 
     /// Whether the key holds exactly what these writes would store.
     fn equals(&self, writes: &VecDeque<Write>) -> bool {
-        let is_written = |version| writes.iter().any(|write| write.is_stored_as(version));
+        let is_written = |version| {
+            writes.iter().any(|write| write.is_stored_as(version) && !write.outlasts(version))
+        };
         self.versions.len() == writes.len()
             && self.begins(writes)
             && self.versions.iter().all(is_written)

@@ -157,6 +157,13 @@ impl Write {
             && version.meta == found.meta
     }
 
+    /// Whether the stored version would expire noticeably earlier than this write's.
+    pub(super) fn outlasts(&self, found: &Sibling) -> bool {
+        let [own, stored] = [&self.version.expires, &found.expires]
+            .map(|date| super::newer::parse(date.as_ref()?).ok());
+        own.zip(stored).is_some_and(|(own, stored)| own - stored > time::Duration::SECOND)
+    }
+
     pub(super) fn quoted_key(&self) -> String {
         client::quoted_key(&self.key)
     }

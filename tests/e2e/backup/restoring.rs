@@ -421,5 +421,11 @@ async fn a_restore_writes_only_the_keys_that_differ() {
     let after = list().await;
     let written = (0..7).filter(|at| before[at]["etag"] != after[at]["etag"]);
     assert_eq!(written.map(|at| &after[at]["key"]).collect::<Vec<_>>(), ["empty"]);
+    cluster.ask(0, Request::put("/v1/kv/kinds/expiring?ttl=59m", "soon")).await.expect(204);
+    assert_eq!(
+        shell.json(&format!("backup restore {target}")).await["keys"],
+        1,
+        "it would expire too early"
+    );
     assert_eq!(shell.json(&format!("backup restore {target} --fresh")).await["keys"], 7);
 }

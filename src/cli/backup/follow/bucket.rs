@@ -9,10 +9,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::events::{Side, Trouble};
 use super::keeping::Keeping;
-use super::nodes::{NodeRotation, how_to_switch_on};
+use super::nodes::NodeRotation;
 use super::recorder::Recorder;
 use super::{Follower, TICK};
 use crate::backup::history::History;
+use crate::backup::history::feed::PageSize;
 use crate::backup::history::file::Mark;
 use crate::backup::history::names::{FileId, FileName};
 use crate::backup::history::notes::HistoryEnd;
@@ -70,12 +71,15 @@ struct FollowedBucket<'a> {
     needs_reset: Cell<bool>,
     /// The end of the latest span that this follower has stored.
     stored_until_ms: Cell<Option<u64>>,
+    /// The last page was empty, so the next request is only a probe.
+    is_idle: Cell<bool>,
     has_read_all: Cell<bool>,
 }
 
 impl<'a> FollowedBucket<'a> {
     async fn open(follower: &'a Follower<'a>, history: &'a History<'a>) -> anyhow::Result<Self> {
         let (_permit, bucket) = (follower.lists.acquire().await?, &history.bucket);
+        follower.claims.refuse_vanished()?;
         let term = follower.claims.term();
         history.target.remove_half_written(&history.folder());
         let timeline = history.timeline_to(follower.claims.end_of(bucket)).await?;
@@ -107,6 +111,7 @@ impl<'a> FollowedBucket<'a> {
             stored: Cell::new(timeline.tip().map(|tip| tip.id)),
             checked_term: Cell::new(term),
             needs_reset,
+            is_idle: Cell::new(true),
             stored_until_ms: Cell::new(
                 timeline.files.iter().rev().find_map(|it| Some(it.name.span()?.until_ms)),
             ),
@@ -176,15 +181,22 @@ impl<'a> FollowedBucket<'a> {
         while self.recorder.borrow().bytes() > MOST_BUFFERED_BYTES / 2 {
             sleep(TICK).await;
         }
-        let _permit = if is_retry { &follower.retries } else { &follower.pages }.acquire().await?;
-        while self.is_memory_short() {
+        let (places, size) = match (self.is_idle.get(), is_retry) {
+            (true, _) => (&follower.probes, PageSize::Probe),
+            (false, true) => (&follower.retries, PageSize::Full),
+            (false, false) => (&follower.pages, PageSize::Full),
+        };
+        let _permit = places.acquire().await?;
+        while size == PageSize::Full && self.is_memory_short() {
             sleep(TICK).await;
         }
         let position =
             self.recorder.borrow().head().position.clone().filter(|_| !self.needs_reset.get());
         let clock = follower.clock.get();
         let begun_ms = clock.now_ms();
-        let page = nodes.page(bucket, position.clone()).await?;
+        let page = nodes.page(bucket, position.as_deref(), size).await?;
+        self.is_idle.set(page.as_ref().is_some_and(|it| it.changes.is_empty() && it.caught_up));
+        let Some(page) = page else { return Ok(false) };
         let mark = Mark { begun_ms, ended_ms: clock.now_ms() + 1, revision: page.revision };
         if page.reset {
             let properties = nodes.properties(bucket, &follower.cluster.id).await?;
@@ -196,7 +208,7 @@ impl<'a> FollowedBucket<'a> {
             self.record(|recorder| recorder.set_properties(properties));
         }
         let has_moved = !page.changes.is_empty() || position.as_ref() != Some(&page.next);
-        self.record(|recorder| recorder.add(&page.changes, page.next));
+        self.record(|recorder| recorder.add(page.changes, page.next));
         self.recorded.notify_one();
         ensure!(page.caught_up || has_moved, "too few of its replicas respond");
         if page.caught_up {
@@ -225,6 +237,10 @@ impl<'a> FollowedBucket<'a> {
             if !self.recorder.borrow().sealed.is_empty() {
                 stored_at = Instant::now();
             }
+            if follower.claims.term().is_none() && !is_last {
+                sleep(TRY_AGAIN).await;
+                continue;
+            }
             match trouble.check(self.store_sealed().await) {
                 Some(false) => return,
                 Some(true) if is_last && self.recorder.borrow().sealed.is_empty() => {
@@ -242,6 +258,7 @@ impl<'a> FollowedBucket<'a> {
         while let Some(term) =
             follower.claims.term().filter(|_| follower.claims.holds(&history.bucket))
         {
+            follower.claims.refuse_vanished()?;
             let next = self.recorder.borrow().sealed.front().cloned();
             if self.checked_term.get() != Some(term) {
                 let _permit = follower.lists.acquire().await?;
@@ -290,20 +307,18 @@ impl<'a> FollowedBucket<'a> {
     fn set_end(&self, quiet: Option<Mark>) {
         let (file, followed_ms) =
             (self.stored.get().unwrap_or_default(), self.recorder.borrow().followed_ms());
-        self.follower
-            .claims
-            .set_end(&self.history.bucket, HistoryEnd { file, followed_ms, quiet, is_off: false });
+        self.follower.claims.set_end(
+            &self.history.bucket,
+            HistoryEnd { file, followed_ms, quiet, ..HistoryEnd::default() },
+        );
     }
 
     fn end(&self) {
         if !self.is_wanted() {
             self.follower.claims.note_off(|bucket| *bucket == self.history.bucket);
-            let advice = how_to_switch_on(&self.history.bucket);
             self.tell(
                 "ended",
-                &format!(
-                    "it was dropped, or its changes are off. Its history stays; to go on, {advice}"
-                ),
+                "it was dropped, or its changes were switched off; its history stays",
             );
         }
     }
@@ -321,6 +336,7 @@ impl<'a> FollowedBucket<'a> {
 
     async fn upkeep(&self) -> anyhow::Result<bool> {
         let _permit = self.follower.upkeep.acquire().await?;
+        self.follower.claims.refuse_vanished()?;
         let Some(file) = self.stored.get() else { return Ok(true) };
         let timeline =
             self.history.timeline_to(HistoryEnd { file, ..HistoryEnd::default() }).await?;
@@ -330,12 +346,13 @@ impl<'a> FollowedBucket<'a> {
         let followed_ms = self.recorder.borrow().followed_ms();
         let keeping =
             Keeping { timeline: &timeline, followed_ms, keep_ms: self.follower.args.keep.ms() };
-        keeping.delete_unused().await?;
-        let Some(before) = keeping.due_copy() else { return Ok(true) };
-        let copied = keeping.copy_before(before, self.follower.workspace.scratch()?).await;
-        if copied.as_ref().is_err_and(anyhow::Error::is::<BadFile>) {
-            self.needs_reset.set(timeline.run_start(timeline.files.len() - 1) <= before);
+        let mut kept = keeping.delete_unused().await;
+        if let (Ok(()), Some(file)) = (&kept, keeping.due_copy()) {
+            kept = keeping.copy_before(file, self.follower.workspace.scratch()?).await;
         }
-        copied.map(|()| true)
+        if kept.as_ref().is_err_and(anyhow::Error::is::<BadFile>) && keeping.is_in_last_run() {
+            self.needs_reset.set(true);
+        }
+        kept.map(|()| true)
     }
 }

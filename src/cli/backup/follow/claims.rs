@@ -86,6 +86,20 @@ impl<'a> Claims<'a> {
         (uptime() < self.trusted_until.get()).then(|| self.term.get())
     }
 
+    /// Fails if a target's folder has lost the notes. Files would otherwise go to the disk below an unmounted one.
+    pub fn refuse_vanished(&self) -> anyhow::Result<()> {
+        let notes = self
+            .target
+            .folder()
+            .map(|root| root.join(note_path(&self.cluster, self.id).as_ref()).with_file_name(""));
+        anyhow::ensure!(
+            self.term.get() == 0 || notes.is_none_or(|notes| notes.exists()),
+            "the history has vanished from {}. Mount its disk again, or restart the follower to begin a new history",
+            self.target.name
+        );
+        Ok(())
+    }
+
     pub fn end_of(&self, bucket: &Bucket) -> HistoryEnd {
         self.note.borrow().ends.get(bucket).copied().unwrap_or_default()
     }
@@ -150,6 +164,7 @@ impl<'a> Claims<'a> {
     }
 
     async fn store(&self, claims: BTreeSet<Bucket>) -> anyhow::Result<()> {
+        self.refuse_vanished()?;
         self.note.replace_with(|note| FollowerNote {
             count: note.count + 1,
             claims,

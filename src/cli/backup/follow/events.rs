@@ -81,7 +81,12 @@ impl<'a> Trouble<'a> {
                 (self.due, self.has_told) = (Some(now + REPEAT_EVERY), true);
             }
         } else if self.due.take().is_some() && std::mem::take(&mut self.has_told) {
-            self.events.tell("recovered", self.bucket, "it works again");
+            let news = if self.side == Side::Cluster {
+                "the nodes respond again"
+            } else {
+                "the target works again"
+            };
+            self.events.tell("recovered", self.bucket, news);
         }
         outcome.ok()
     }

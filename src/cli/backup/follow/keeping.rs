@@ -28,16 +28,25 @@ impl Keeping<'_> {
         self.timeline.files.iter().rposition(|file| is_older(file.name))
     }
 
-    /// Deletes the files that no moment of the window needs.
+    /// Deletes the files that no moment of the window needs, once the copy that replaces them has proved sound.
     pub async fn delete_unused(&self) -> anyhow::Result<()> {
         let Timeline { history, files, listed, .. } = self.timeline;
         let Some(oldest) = self.last_older_than(self.keep_ms) else { return Ok(()) };
         let first = files[self.timeline.run_start(oldest)].name.rank();
+        if listed[0].name.rank() < first {
+            self.timeline.check_up_to(Point::before(oldest)).await?;
+        }
         // In this order, an interruption leaves a shorter run, and not one that lacks files.
         for file in listed.iter().rev().filter(|file| file.name.rank() < first) {
             history.target.remove(&history.path(&file.name)).await?;
         }
         Ok(())
+    }
+
+    /// Whether the window begins in the last run. Upkeep reads only the run in which it begins.
+    pub fn is_in_last_run(&self) -> bool {
+        self.last_older_than(self.keep_ms)
+            >= Some(self.timeline.run_start(self.timeline.files.len() - 1))
     }
 
     /// The index of the file before which a new copy is due.

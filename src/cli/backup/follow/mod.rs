@@ -5,6 +5,7 @@
 
 mod bucket;
 mod claims;
+mod clock;
 mod events;
 mod keeping;
 mod metrics;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -28,14 +29,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::claims::Claims;
+use self::clock::MarkClock;
 use self::events::{Events, Side, Trouble};
 use self::metrics::FollowerMetrics;
-use self::nodes::{ClusterFacts, NodeRotation};
+use self::nodes::{ClusterFacts, ClusterNews, NodeRotation};
 use super::target::{BackupTarget, TargetArgs};
 use super::workspace::{InUse, Workspace};
 use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, WrongUsage};
-use crate::node_clock::NodeClock;
 use crate::signals::StopSignals;
 use starling_types::{Bucket, Ttl};
 
@@ -49,10 +50,16 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const LAST_FILES: Duration = Duration::from_secs(15);
 const LAST_NOTE: Duration = Duration::from_secs(5);
 
+/// A slower renewal of the claims counts as a failure. Requests to S3 are repeated for minutes before they fail.
+const LONGEST_RENEWAL: Duration = Duration::from_secs(20);
+
 /// How many pages are fetched at once. Buckets whose last request has failed have places of their own, so that their
 /// timeouts delay no others.
 const PAGES_AT_ONCE: usize = 6;
 const RETRIES_AT_ONCE: usize = 2;
+
+/// How many idle buckets are probed at once. That needs little memory.
+const PROBES_AT_ONCE: usize = 128;
 
 /// How many buckets use the target at once.
 const UPLOADS_AT_ONCE: usize = 32;
@@ -91,7 +98,7 @@ struct Follower<'a> {
     events: &'a Events,
     workspace: Workspace,
     cluster: ClusterFacts,
-    clock: Cell<NodeClock>,
+    clock: MarkClock,
     claims: Claims<'a>,
     /// The buckets to follow, with their properties.
     wanted: RefCell<BTreeMap<Bucket, Value>>,
@@ -101,10 +108,14 @@ struct Follower<'a> {
     buffered_bytes: Cell<usize>,
     pages: Semaphore,
     retries: Semaphore,
+    probes: Semaphore,
     uploads: Semaphore,
     lists: Semaphore,
     /// Has one permit, because there is one scratch map.
     upkeep: Semaphore,
+    /// The process has to end.
+    signalled: CancellationToken,
+    /// Like `signalled`, but also cancelled if another cluster responds.
     stop: CancellationToken,
 }
 
@@ -132,10 +143,9 @@ pub(super) async fn run(args: FollowHistoryArgs) -> anyhow::Result<Outcome> {
     };
     let (mut next, target) = (Some(first?), args.target.create()?);
     while let Some(cluster) = next {
-        let starting =
-            Follower::start(&args, &target, &nodes, &events, cluster, stop.child_token());
+        let starting = Follower::start(&args, &target, &nodes, &events, cluster, stop.clone());
         let Some(follower) = stop.run_until_cancelled(starting).await else { break };
-        next = follower?.run().await;
+        next = follower?.run().await?;
     }
     Ok(Outcome::Done)
 }
@@ -147,7 +157,7 @@ impl<'a> Follower<'a> {
         nodes: &'a [Client],
         events: &'a Events,
         cluster: ClusterFacts,
-        stop: CancellationToken,
+        signalled: CancellationToken,
     ) -> anyhow::Result<Self> {
         // Wrong credentials should end the command. Later failures of the target only delay it.
         target.followers(&cluster.id).await?;
@@ -170,7 +180,7 @@ impl<'a> Follower<'a> {
         };
         Ok(Self {
             claims: Claims::new(target, &cluster.id, &workspace)?,
-            clock: Cell::new(cluster.clock),
+            clock: MarkClock::new(cluster.clock),
             args,
             target,
             nodes,
@@ -182,15 +192,17 @@ impl<'a> Follower<'a> {
             buffered_bytes: Cell::new(0),
             pages: Semaphore::new(PAGES_AT_ONCE),
             retries: Semaphore::new(RETRIES_AT_ONCE),
+            probes: Semaphore::new(PROBES_AT_ONCE),
             uploads: Semaphore::new(UPLOADS_AT_ONCE),
             lists: Semaphore::new(LISTS_AT_ONCE),
             upkeep: Semaphore::new(1),
-            stop,
+            stop: signalled.child_token(),
+            signalled,
         })
     }
 
     /// Runs until it is stopped, or until the nodes belong to another cluster. Returns that cluster.
-    async fn run(&self) -> Option<ClusterFacts> {
+    async fn run(&self) -> anyhow::Result<Option<ClusterFacts>> {
         let watching = async {
             let other = self.stop.run_until_cancelled(self.watch_cluster()).await;
             self.stop.cancel();
@@ -198,14 +210,18 @@ impl<'a> Follower<'a> {
         };
         let following = async {
             tokio::select! {
-                () = self.follow_buckets() => {}
-                () = self.renew_claims() => {}
+                is_stored = self.follow_buckets() => is_stored,
+                () = self.renew_claims() => false,
             }
         };
-        let (other, ()) = tokio::join!(watching, following);
+        let (other, is_stored) = tokio::join!(watching, following);
         // Without this note, the next follower only waits longer.
         drop(timeout(LAST_NOTE, self.claims.give_up()).await);
-        other
+        ensure!(
+            is_stored,
+            "the target has not taken the last changes; the next follower fetches their keys again"
+        );
+        Ok(other)
     }
 
     /// Keeps the clock and the wanted buckets up to date. Returns if another cluster responds.
@@ -213,8 +229,8 @@ impl<'a> Follower<'a> {
         let (mut nodes, mut trouble) =
             (NodeRotation::new(self.nodes), Trouble::new(self.events, Side::Cluster, None));
         loop {
-            match trouble.check(nodes.look(self.clock.get()).await) {
-                Some((cluster, _)) if cluster.id != self.cluster.id => {
+            match trouble.check(nodes.look(&self.cluster.id, &self.clock).await) {
+                Some(ClusterNews::OtherCluster(cluster)) => {
                     let news = format!(
                         "the nodes now belong to cluster {:.8}, which gets a history of its own",
                         cluster.id
@@ -222,12 +238,11 @@ impl<'a> Follower<'a> {
                     self.events.tell("other-cluster", None, &news);
                     return cluster;
                 }
-                Some((cluster, listed)) => {
+                Some(ClusterNews::Buckets(listed)) => {
                     let mut buckets = listed.followable();
                     self.claims.note_off(|bucket| {
                         listed.may_read(bucket) && !buckets.contains_key(bucket)
                     });
-                    self.clock.set(cluster.clock);
                     buckets.retain(|bucket, _| {
                         self.args.bucket.is_empty() || self.args.bucket.contains(bucket)
                     });
@@ -251,7 +266,10 @@ impl<'a> Follower<'a> {
             self.events.metrics.set_buckets(needed.len(), &watched.collect());
             if self.claims.is_due(&needed) {
                 let quiet = self.claims.quiet_marks();
-                let Some(taken) = trouble.check(self.claims.renew(&needed).await) else {
+                let renewed = timeout(LONGEST_RENEWAL, self.claims.renew(&needed)).await;
+                let renewed = renewed
+                    .unwrap_or_else(|_| Err(anyhow!("{} does not respond", self.target.name)));
+                let Some(taken) = trouble.check(renewed) else {
                     sleep(LOOK_EVERY).await;
                     continue;
                 };
@@ -273,8 +291,8 @@ impl<'a> Follower<'a> {
         self.events.metrics.set_age(bucket, self.clock.get().now_ms().saturating_sub(ms));
     }
 
-    /// Follows each bucket that is wanted and claimed, until the follower is stopped.
-    async fn follow_buckets(&self) {
+    /// Follows each bucket that is wanted and claimed, until the follower is stopped. Returns whether all is stored.
+    async fn follow_buckets(&self) -> bool {
         let mut buckets = FuturesUnordered::new();
         while !self.stop.is_cancelled() {
             for bucket in self.wanted.borrow().keys().filter(|bucket| self.claims.holds(bucket)) {
@@ -287,12 +305,14 @@ impl<'a> Follower<'a> {
                 () = sleep(TICK) => {}
             }
         }
-        if timeout(LAST_FILES, buckets.count()).await.is_err() {
-            self.events.tell(
-                "failing",
-                None,
-                "the last changes are not stored; the next follower fetches their keys again",
-            );
+        // After the loss of a cluster, these changes may exist nowhere else.
+        let time_is_up = async {
+            self.signalled.cancelled().await;
+            sleep(LAST_FILES).await;
+        };
+        tokio::select! {
+            _ = buckets.count() => true,
+            () = time_is_up => false,
         }
     }
 }

@@ -3,35 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
-use bytes::Bytes;
+use anyhow::{Context as _, ensure};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
 use starling_client::{Answer, Request};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, timeout};
 
 use super::FollowHistoryArgs;
+use super::clock::{MarkClock, ReportedTime};
 use super::events::Events;
-use crate::backup::history::file::{Change, KeyState};
+use crate::backup::history::feed::{FeedPage, PageSize, empty_page_in, page_in, page_request};
 use crate::client::{Client, json, problem, read, send};
-use crate::dump::Entry;
 use crate::node_clock::NodeClock;
-use crate::pages::MAX_KEYS;
 use starling_api::buckets::GrantView;
-use starling_api::feed::DeletedKeyView;
-use starling_api::keys::KeyView;
 use starling_types::{Bucket, BucketPattern};
 
 /// How long a node may take at first, and at most. The first time is short enough that a hanging node leaves no gap.
 const FIRST_PATIENCE: Duration = Duration::from_secs(4);
 const MOST_PATIENCE: Duration = Duration::from_secs(60);
-
-/// A longer position is sent as a body, which nodes of 0.4.0 reject.
-const LONGEST_IN_URL: usize = 2_000;
 
 /// The fields of a bucket that are not its properties.
 const VOLATILE: [&str; 4] = ["used_bytes", "group", "next_n", "last_drop"];
@@ -43,42 +33,38 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// Reads a response that has just arrived. Keeps `clock` unless the node's time differs from it.
-    fn of(view: &Value, asked: Instant, clock: Option<NodeClock>) -> anyhow::Result<Self> {
-        let time =
-            view["time"].as_str().and_then(|time| OffsetDateTime::parse(time, &Rfc3339).ok());
-        let time = time.context("the node does not report its time: upgrade it")?;
-        let clock = clock.filter(|clock| clock.agrees_with(time, asked.elapsed()));
+    /// Reads a response that has just arrived.
+    pub fn of(view: &Value, asked: Instant) -> anyhow::Result<Self> {
+        let clock = ReportedTime::of(view, asked)?.clock();
         Ok(Self {
             id: read(&view["cluster_id"])?,
             default_n: read(&view["replication_factor"])?,
-            clock: clock.unwrap_or_else(|| NodeClock::of_response(time, asked.elapsed())),
+            clock,
         })
     }
 }
 
-/// Fetches a node's own view of the cluster. Nodes of 0.4.0 reject `local`, and ask the other nodes too.
+/// Whether a node reaches most members. Otherwise it may not know of the latest buckets.
+fn has_majority(view: &Value) -> bool {
+    let members =
+        view["nodes"].as_array().into_iter().flatten().filter(|node| node["role"] == "member");
+    2 * members.clone().filter(|node| node["state"] == "down").count() < members.count().max(1)
+}
+
+/// Fetches a node's view of the cluster, and returns when it was asked for. The node asks the others only if its clock
+/// is in doubt, or if it runs 0.4.0, which rejects `local`.
 async fn cluster_view(
     mut get: impl AsyncFnMut(&str) -> anyhow::Result<Answer>,
-) -> anyhow::Result<Value> {
-    match get("/v1/cluster?local=true").await? {
-        response if response.status == StatusCode::BAD_REQUEST => json(&get("/v1/cluster").await?),
-        response => json(&response),
+) -> anyhow::Result<(Value, Instant)> {
+    let (asked, response) = (Instant::now(), get("/v1/cluster?local=true").await?);
+    if response.status != StatusCode::BAD_REQUEST {
+        let view = json(&response)?;
+        if ReportedTime::of(&view, asked)?.agrees_with(NodeClock::local()) {
+            return Ok((view, asked));
+        }
     }
-}
-
-/// A page of changes, as the API sends it.
-#[derive(Deserialize)]
-pub struct FeedPage<T = Change> {
-    pub changes: Vec<T>,
-    pub next: String,
-    pub reset: bool,
-    pub caught_up: bool,
-    pub revision: Option<u64>,
-}
-
-pub fn how_to_switch_on(bucket: &Bucket) -> String {
-    format!("switch them on with `starling bucket set {bucket} --changes true`")
+    let asked = Instant::now();
+    Ok((json(&get("/v1/cluster").await?)?, asked))
 }
 
 /// Checks the arguments against the cluster, and names the buckets that are left out.
@@ -86,12 +72,9 @@ pub async fn check_start(
     args: &FollowHistoryArgs,
     events: &Events,
 ) -> anyhow::Result<ClusterFacts> {
-    let (client, asked) = (args.node.client()?, Instant::now());
-    let cluster = ClusterFacts::of(
-        &cluster_view(async |path| send(client.request("GET", path)).await).await?,
-        asked,
-        None,
-    )?;
+    let client = args.node.client()?;
+    let (view, asked) = cluster_view(async |path| send(client.request("GET", path)).await).await?;
+    let cluster = ClusterFacts::of(&view, asked)?;
     let listed: BucketList = client.get("/v1/buckets").await?;
     let mut names = args.bucket.clone();
     if names.is_empty() {
@@ -105,7 +88,9 @@ pub async fn check_start(
     let followed = listed.followable();
     for bucket in names.iter().filter(|bucket| !followed.contains_key(bucket)) {
         let why = match listed.may_read(bucket) {
-            true => format!("its changes are off; {}", how_to_switch_on(bucket)),
+            true => format!(
+                "its changes are off; switch them on with `starling bucket set {bucket} --changes true`"
+            ),
             false => "the token may not read all its keys".into(),
         };
         events.tell("left-out", Some(bucket), &format!("left out, because {why}"));
@@ -156,6 +141,11 @@ fn properties_in(mut view: Value) -> Option<Value> {
     (view["changes"] == true && view["dropping"].is_null()).then_some(view)
 }
 
+pub enum ClusterNews {
+    Buckets(BucketList),
+    OtherCluster(ClusterFacts),
+}
+
 /// Asks one node until that fails, and then the next one.
 pub struct NodeRotation<'a> {
     nodes: &'a [Client],
@@ -186,69 +176,83 @@ impl<'a> NodeRotation<'a> {
         json(&self.send(|node| node.request("GET", path)).await?)
     }
 
-    async fn cluster(&mut self) -> anyhow::Result<Value> {
+    async fn cluster(&mut self) -> anyhow::Result<(Value, Instant)> {
         cluster_view(async |path| self.send(|node| node.request("GET", path)).await).await
     }
 
-    /// Fetches the cluster's facts and its buckets.
-    pub async fn look(&mut self, clock: NodeClock) -> anyhow::Result<(ClusterFacts, BucketList)> {
-        let asked = Instant::now();
-        let cluster = ClusterFacts::of(&self.cluster().await?, asked, Some(clock))?;
-        Ok((cluster, read(&self.get("/v1/buckets").await?)?))
+    /// Fetches the buckets of a cluster, and compares the clock with the node's.
+    pub async fn look(&mut self, cluster: &str, clock: &MarkClock) -> anyhow::Result<ClusterNews> {
+        let (view, asked) = self.cluster().await?;
+        if view["cluster_id"] != cluster {
+            return ClusterFacts::of(&view, asked).map(ClusterNews::OtherCluster);
+        }
+        ensure!(
+            has_majority(&view),
+            "the node reaches too few other nodes; see `starling cluster status`"
+        );
+        clock.compare(ReportedTime::of(&view, asked)?);
+        read(&self.get("/v1/buckets").await?).map(ClusterNews::Buckets)
     }
 
     /// Fetches a bucket's properties after a reset. Fails if the reset has come from another cluster.
     pub async fn properties(&mut self, bucket: &Bucket, cluster: &str) -> anyhow::Result<Value> {
         let view = self.get(&format!("/v1/buckets/{bucket}")).await?;
         ensure!(
-            self.cluster().await?["cluster_id"] == cluster,
+            self.cluster().await?.0["cluster_id"] == cluster,
             "a node in --node belongs to another cluster"
         );
         properties_in(view).context("its changes are off")
     }
 
-    /// Fetches the page after a position. Without a valid one, the page is a reset.
+    /// Fetches the page after a position. Without a valid one, the page is a reset. `None` if a probe has found news.
     pub async fn page(
         &mut self,
         bucket: &Bucket,
-        mut position: Option<String>,
-    ) -> anyhow::Result<FeedPage> {
-        let seconds = self.patience.as_secs() - 1;
-        let path = format!("/v1/changes/{bucket}?values=true&limit={MAX_KEYS}&timeout={seconds}s");
+        mut position: Option<&str>,
+        size: PageSize,
+    ) -> anyhow::Result<Option<FeedPage>> {
         loop {
-            let since = position.as_deref().unwrap_or("beginning");
-            let request = |node: &Client| match since.len() > LONGEST_IN_URL {
-                true => node
-                    .request("POST", &path)
-                    .header("content-type", "text/plain")
-                    .body(since.to_owned()),
-                false => node.request("GET", &format!("{path}&since={since}")),
-            };
-            let response = self.send(request).await?;
-            match response.header("starling-error") {
-                _ if response.status.is_success() => {
-                    return page_in(&response.body).context("the response can't be read");
-                }
-                Some("invalid-position") if position.is_some() => position = None,
-                _ => bail!(problem(&response)),
+            let (since, seconds) = (position.unwrap_or("beginning"), self.patience.as_secs() - 1);
+            let response =
+                self.send(|node| page_request(node, bucket, since, size, seconds)).await?;
+            if response.header("starling-error") == Some("invalid-position")
+                && position.take().is_some()
+            {
+                continue;
             }
+            ensure!(response.status.is_success(), problem(&response));
+            let page = match size {
+                PageSize::Full => page_in(response.body).map(Some),
+                PageSize::Probe => empty_page_in(&response.body),
+            };
+            return page.context("the response can't be read");
         }
     }
 }
 
-fn page_in(body: &[u8]) -> anyhow::Result<FeedPage> {
-    let FeedPage::<&RawValue> { changes, next, reset, caught_up, revision } =
-        serde_json::from_slice(body)?;
-    let changes = changes.into_iter().map(change_of).collect::<anyhow::Result<_>>()?;
-    Ok(FeedPage { changes, next, reset, caught_up, revision })
-}
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
 
-fn change_of(json: &RawValue) -> anyhow::Result<Change> {
-    let DeletedKeyView { key, key64, deleted, .. } = serde_json::from_str(json.get())?;
-    let key = Bytes::copy_from_slice(Entry { key, key64, ..Entry::default() }.name()?.as_bytes());
-    if deleted {
-        return Ok(Change { key, state: Bytes::new() });
+    use super::*;
+
+    #[test]
+    fn an_isolated_node_has_no_majority() {
+        let view = |states: [&str; 3]| json!({"nodes": states.map(|state| json!({"role": "member", "state": state}))});
+        assert!(
+            has_majority(&view(["up", "suspect", "down"]))
+                && !has_majority(&view(["up", "down", "down"]))
+        );
     }
-    let state = KeyState::try_from(serde_json::from_str::<KeyView>(json.get())?)?;
-    Ok(Change { key, state: serde_json::to_vec(&state)?.into() })
+
+    #[test]
+    fn only_buckets_that_the_token_may_read_whole_are_followed() {
+        for (right, prefix, count) in
+            [("read", None, 1), ("write", None, 0), ("read", Some("a"), 0), ("admin", None, 2)]
+        {
+            let buckets = json!({"shop-a": {"changes": true}, "shop-b": {"changes": false}, "other": {"changes": true}});
+            let listed = json!({"buckets": buckets, "grant": {"rights": [right], "buckets": ["shop-*"], "prefix": prefix}});
+            assert_eq!(read::<BucketList>(&listed).unwrap().followable().len(), count, "{listed}");
+        }
+    }
 }

@@ -25,7 +25,6 @@ pub struct Recorder {
     has_news: bool,
     /// The open file's last mark is quiet, so the next quiet mark can replace it.
     ends_quietly: bool,
-    has_new_properties: bool,
     has_new_position: bool,
     /// The files to store, in their order.
     pub sealed: VecDeque<(FileName, Bytes)>,
@@ -49,7 +48,6 @@ impl Recorder {
             from_ms: 0,
             has_news: false,
             ends_quietly: false,
-            has_new_properties: false,
             has_new_position: false,
             sealed: VecDeque::new(),
         };
@@ -92,14 +90,14 @@ impl Recorder {
             && properties["exact"] == self.head.properties["exact"]
         {
             self.seal_marks();
-            (self.head.properties, self.has_new_properties) = (properties.clone(), true);
+            (self.head.properties, self.head.has_changed) = (properties.clone(), true);
         }
     }
 
     /// Adds the changes of a page, and the position after them.
-    pub fn add(&mut self, changes: &[Change], position: String) {
+    pub fn add(&mut self, changes: Vec<Change>, position: String) {
         for change in changes {
-            self.builder.push(change);
+            self.builder.push(&change);
             (self.head.has_changed, self.has_news) = (true, true);
         }
         self.has_new_position |= self.head.position.as_ref() != Some(&position);
@@ -126,13 +124,12 @@ impl Recorder {
         if self.head.marks.is_empty() {
             self.from_ms = continued.unwrap_or(mark).ended_ms;
         }
-        let is_quiet = continued.is_some() && !self.head.has_changed && !self.has_new_properties;
+        let is_quiet = continued.is_some() && !self.head.has_changed;
         if is_quiet && self.ends_quietly {
             self.head.marks.pop();
         }
         self.head.marks.push((self.builder.changes, mark));
-        (self.head.last_mark, self.head.has_changed, self.has_new_properties) =
-            (Some(mark), false, false);
+        (self.head.last_mark, self.head.has_changed) = (Some(mark), false);
         (self.ends_quietly, self.has_news) = (is_quiet, self.has_news || !is_quiet);
     }
 
@@ -157,8 +154,6 @@ impl Recorder {
             .map(|(_, last)| TimeSpan { from_ms: self.from_ms, until_ms: last.ended_ms });
         let kind =
             FileKind::Changes { is_reset: self.is_reset, followed_ms: self.followed_ms(), span };
-        // A follower that continues from this file must know that no mark has its properties yet.
-        self.head.has_changed |= self.has_new_properties;
         let content = self.builder.finish(&self.head);
         let name = FileName::after(self.previous, kind, &self.folder, &content);
         self.sealed.push_back((name, content));

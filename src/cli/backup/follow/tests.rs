@@ -51,7 +51,7 @@ impl<'a> Recording<'a> {
         let change = Change { key: key.to_string().into(), state: value.to_string().into() };
         self.state.insert(change.key.clone(), change.state.clone());
         self.state.retain(|_, value| !value.is_empty());
-        self.recorder.add(&[change], "position".into());
+        self.recorder.add(vec![change], "position".into());
     }
 
     fn mark(&mut self, second: u64) {
@@ -235,4 +235,15 @@ async fn followers_share_the_buckets_and_take_over_from_their_predecessors() {
     restarted.give_up().await.unwrap();
     assert_eq!(other.renew(&buckets("b c")).await.unwrap(), buckets(""));
     assert_eq!(target.followers("c").await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn properties_that_change_during_a_pause_make_it_a_gap() {
+    let target = target();
+    let mut it = Recording::open(&target).await;
+    it.count([1]).await;
+    it.recorder.set_properties(&json!({"ttl": "1h"}));
+    it.mark(100);
+    it.store().await;
+    assert!(it.shown(50_000).await.contains("in a gap"));
 }

@@ -1,7 +1,7 @@
 //! The content of a history's file: a format byte and one Zstandard frame.
 //!
 //! The frame has a key and a state for each change, and then the head. Each of them follows its length in four bytes.
-//! States and the head are JSON. The state of a deleted key is empty.
+//! States and the head are JSON. The state of a deleted key is a string: its context, which tells two deletions apart.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -43,7 +43,7 @@ pub struct FileHead {
     pub position: Option<String>,
     /// The latest mark since the last reset, also if it is in an earlier file.
     pub last_mark: Option<Mark>,
-    /// Whether changes follow that mark.
+    /// Whether keys or properties have changed since that mark.
     pub has_changed: bool,
 }
 
@@ -65,9 +65,14 @@ impl TryFrom<KeyView> for KeyState {
 impl KeyState {
     /// `None` for a deleted key.
     pub fn decode(stored: &[u8]) -> anyhow::Result<Option<Self>> {
-        let state = (!stored.is_empty()).then(|| serde_json::from_slice(stored));
+        let state = has_value(stored).then(|| serde_json::from_slice(stored));
         state.transpose().context("a state in the history can't be read")
     }
+}
+
+/// Whether an encoded state has a value. An empty one stands for a key that the history lacks.
+pub fn has_value(state: &[u8]) -> bool {
+    state.first().is_some_and(|first| *first != b'"')
 }
 
 /// A key and its encoded state.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::rc::Rc;
 
 use anyhow::ensure;
 use clap::Args;
@@ -38,7 +39,7 @@ pub(crate) struct KeyHistoryArgs {
 
 /// A state with the first and the last moment that have it.
 struct LastingState {
-    state: Option<KeyState>,
+    state: Option<Rc<KeyState>>,
     from_ms: u64,
     until_ms: u64,
 }
@@ -73,7 +74,7 @@ pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
         let mut read = 0;
         for (count, ended_ms) in marks.chain([(changes.len(), None)]) {
             if let Some(change) = changes[read..count].iter().rfind(|it| it.key == key.as_bytes()) {
-                state = KeyState::decode(&change.state)?;
+                state = KeyState::decode(&change.state)?.map(Rc::new);
             }
             read = count;
             if let Some(ms) = ended_ms.filter(|ms| !is_too_early(*ms)) {
@@ -84,7 +85,11 @@ pub async fn run(args: KeyHistoryArgs) -> anyhow::Result<Outcome> {
     if let Some(quiet) = timeline.quiet() {
         printer.note(state.as_ref(), quiet.ended_ms)?;
     }
+    drop(state);
     let had_value = printer.finish()?;
+    if let Some(ms) = timeline.latest_ms().filter(|_| !args.json) {
+        tell!("starling: the history has no writes after {} yet", shown_time(ms));
+    }
     if stretches.len() > 1 {
         tell!(
             "starling: the history has gaps, which may hide states; `starling backup list` shows them"
@@ -109,7 +114,7 @@ struct Printer {
 
 impl Printer {
     /// Notes the key's state at the next mark.
-    fn note(&mut self, state: Option<&KeyState>, ms: u64) -> anyhow::Result<()> {
+    fn note(&mut self, state: Option<&Rc<KeyState>>, ms: u64) -> anyhow::Result<()> {
         match &mut self.last {
             Some(last) if last.state.as_ref().map(|it| &it.etag) == state.map(|it| &it.etag) => {
                 last.until_ms = ms
@@ -126,8 +131,10 @@ impl Printer {
         let Some(LastingState { state, from_ms, until_ms }) = self.last.take() else {
             return Ok(());
         };
-        let (entry, is_first) =
-            (state.map(|it| it.entry), !std::mem::replace(&mut self.has_printed, true));
+        let (entry, is_first) = (
+            state.map(|it| Rc::unwrap_or_clone(it).entry),
+            !std::mem::replace(&mut self.has_printed, true),
+        );
         if let Some(list) = &mut self.json {
             let (from, until) = (rfc3339_with_ms(from_ms), rfc3339_with_ms(until_ms));
             return list.push(&StateView { from, until, entry: entry.map(readable).transpose()? });

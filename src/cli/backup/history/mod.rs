@@ -3,10 +3,13 @@
 //! ```text
 //! history/CLUSTER/bucket-NAME/FILE    see `names` and `file`
 //! history/CLUSTER/followers/ID        see `notes`
+//! history/has-backups                 exists if the target should have a backup too
 //! ```
 //!
 //! `timeline` orders a bucket's files by their names, `moment` finds a time in them, and `reading` reads their changes.
 
+mod deleting;
+pub mod feed;
 pub mod file;
 pub mod key;
 pub mod moment;
@@ -16,6 +19,8 @@ pub mod overview;
 pub mod reading;
 pub mod timeline;
 pub mod times;
+
+use std::collections::BTreeSet;
 
 use anyhow::bail;
 use clap::Args;
@@ -27,6 +32,7 @@ use crate::exit::WrongUsage;
 use starling_types::Bucket;
 
 const HISTORY: &str = "history";
+const HAS_BACKUPS: &str = "history/has-backups";
 
 /// Keeps buckets apart from `followers`, and from the names that file systems treat specially.
 const BUCKET_PREFIX: &str = "bucket-";
@@ -60,20 +66,39 @@ impl History<'_> {
 }
 
 impl BackupTarget {
-    /// All histories, sorted by cluster and bucket.
+    /// All histories, sorted by cluster and bucket. Includes those whose files are all missing.
     pub(super) async fn histories(&self) -> anyhow::Result<Vec<History<'_>>> {
         let mut all = Vec::new();
         for cluster in self.folders(HISTORY).await? {
+            let ends = self.history_ends(&cluster).await?.into_iter();
+            let mut buckets: BTreeSet<Bucket> =
+                ends.filter(|(_, end)| end.expects_files()).map(|(bucket, _)| bucket).collect();
             for folder in self.folders(&format!("{HISTORY}/{cluster}")).await? {
-                let bucket = folder.strip_prefix(BUCKET_PREFIX).and_then(|it| Bucket::new(it).ok());
-                all.extend(bucket.map(|bucket| History {
-                    target: self,
-                    cluster: cluster.clone(),
-                    bucket,
-                }));
+                buckets
+                    .extend(folder.strip_prefix(BUCKET_PREFIX).and_then(|it| Bucket::new(it).ok()));
             }
+            all.extend(buckets.into_iter().map(|bucket| History {
+                target: self,
+                cluster: cluster.clone(),
+                bucket,
+            }));
         }
         Ok(all)
+    }
+
+    /// Notes beside the histories that the target has backups, or that the last one was deleted on purpose. `verify` accepts
+    /// a target with only histories, and has to tell it from one that has lost its backups.
+    pub(super) async fn note_backups(&self, has_backups: bool) -> anyhow::Result<()> {
+        match has_backups {
+            _ if self.folders(HISTORY).await?.is_empty() => Ok(()),
+            true => self.put(&HAS_BACKUPS.into(), "true".into()).await,
+            false => self.remove(&HAS_BACKUPS.into()).await,
+        }
+    }
+
+    /// Whether the target has backups, or has lost them.
+    pub(super) async fn expects_backups(&self) -> anyhow::Result<bool> {
+        Ok(!self.backups().await?.is_empty() || self.get(&HAS_BACKUPS.into()).await?.is_some())
     }
 }
 
@@ -110,9 +135,20 @@ impl ClusterChoice {
             );
         };
         if all.iter().any(|history| history.cluster != first.cluster) {
+            let mut ends = Vec::new();
+            for of_cluster in all.chunk_by(|one, other| one.cluster == other.cluster) {
+                let (history, latest_ms) =
+                    (&of_cluster[0], of_cluster[0].timeline().await?.latest_ms());
+                let until = latest_ms.map_or("no moment".into(), times::shown_time);
+                ends.push(format!(
+                    "{} has {} up to {until}",
+                    history.short_cluster(),
+                    history.bucket
+                ));
+            }
             bail!(WrongUsage(format!(
-                "{name} has a {what} from several clusters, so name one with --cluster: {clusters}. \
-                 `starling backup list` shows their times"
+                "{name} has a {what} from several clusters, so name one with --cluster: {}",
+                ends.join("; ")
             )));
         }
         Ok(all)

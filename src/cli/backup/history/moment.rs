@@ -6,8 +6,7 @@ use anyhow::{anyhow, bail, ensure};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::History;
-use super::file::{GAP_MS, Mark};
+use super::file::{GAP_MS, HistoryFile, Mark};
 use super::notes::NOTE_EVERY;
 use super::reading::Point;
 use super::timeline::{Stretch, Timeline};
@@ -26,49 +25,43 @@ pub struct Moment {
     pub mark: Mark,
     pub properties: Value,
     pub default_n: u8,
+    /// No key has changed between this mark and the next one.
+    pub is_quiet: bool,
 }
 
 impl Moment {
     /// Formats the moment that was found for a time.
     pub fn describe(&self, asked_ms: Option<u64>) -> String {
         let own = shown_time(self.mark.ended_ms);
-        match asked_ms.filter(|ms| *ms > self.mark.ended_ms + GAP_MS) {
+        match asked_ms.filter(|ms| self.is_quiet && *ms > self.mark.ended_ms + 1_000) {
             Some(ms) => format!("{own} (unchanged until {})", shown_time(ms)),
             None => own,
         }
     }
 }
 
-impl<'a> History<'a> {
-    /// Like [`Self::timeline`], but waits a few seconds if a follower may be about to store the time `at_ms`.
-    pub async fn timeline_with(
-        &self,
-        at_ms: Option<u64>,
-        clock: NodeClock,
-    ) -> anyhow::Result<Timeline<'a>> {
+impl Timeline<'_> {
+    /// Lists the files again for a few seconds, if a follower may be about to store the time `at_ms`.
+    pub async fn awaiting(mut self, at_ms: Option<u64>, clock: NodeClock) -> anyhow::Result<Self> {
         let now_ms = clock.now_ms();
-        loop {
-            let timeline = self.timeline().await?;
-            let Some((at_ms, latest_ms)) =
-                at_ms.zip(timeline.latest_ms()).filter(|(at, latest)| at > latest)
-            else {
-                return Ok(timeline);
-            };
+        while let Some((at_ms, latest_ms)) =
+            at_ms.zip(self.latest_ms()).filter(|(at, latest)| at > latest)
+        {
             ensure!(
                 at_ms <= now_ms + GAP_MS,
                 "{} is in the future: it is {} now. A time without a date means today",
                 shown_time(at_ms),
                 shown_time(now_ms)
             );
-            if clock.now_ms() > latest_ms + STORED_WITHIN_MS || timeline.is_off() {
-                return Ok(timeline);
+            if clock.now_ms() > latest_ms + STORED_WITHIN_MS || self.is_off() {
+                break;
             }
             sleep(LOOK_AGAIN).await;
+            self = self.history.timeline().await?;
         }
+        Ok(self)
     }
-}
 
-impl Timeline<'_> {
     /// The last mark that has ended by this time, or without a time the latest one.
     pub async fn moment(&self, at_ms: Option<u64>) -> anyhow::Result<Moment> {
         let (stretches, bucket) = (self.stretches(), &self.history.bucket);
@@ -143,11 +136,19 @@ impl Timeline<'_> {
         // The next file may be damaged, so read it only if it can have a later mark.
         let next = marked().find(|(_, span)| span.until_ms > at_ms);
         let next = next.filter(|_| ended.is_none_or(|(_, span)| span.until_ms < at_ms));
+        let mut following = None;
         for (file, _) in next.into_iter().chain(ended) {
-            let head = self.history.read(&self.files[file].name).await?.head;
-            if let Some((changes, mark)) =
-                head.marks.into_iter().rfind(|(_, mark)| mark.ended_ms <= at_ms)
-            {
+            let HistoryFile { head, changes: all } =
+                self.history.read(&self.files[file].name).await?;
+            let (earlier, later) =
+                head.marks.split_at(head.marks.partition_point(|(_, mark)| mark.ended_ms <= at_ms));
+            following =
+                later.first().map(|(changes, _)| Point { file, changes: *changes }).or(following);
+            if let Some(&(changes, mark)) = earlier.last() {
+                let is_quiet = following.is_none_or(|next| {
+                    next == Point { file, changes }
+                        || (changes == all.len() && next == Point::before(file + 1))
+                });
                 let quiet = self
                     .quiet()
                     .filter(|it| it.ended_ms == at_ms && at_ms == stretch.span.until_ms);
@@ -157,6 +158,7 @@ impl Timeline<'_> {
                     mark,
                     properties: head.properties,
                     default_n: head.default_n,
+                    is_quiet,
                 });
             }
         }
@@ -170,7 +172,9 @@ fn why_unknown(stretches: &[Stretch], at_ms: u64) -> Option<String> {
     ended.find_map(|(index, stretch)| {
         let end = shown_time(stretch.span.until_ms);
         match stretches.get(index + 1).map(|next| next.span.from_ms) {
-            None => Some(format!("after the latest moment, {end}")),
+            None => Some(format!(
+                "after the latest moment, {end}, so the follower has stopped or is behind"
+            )),
             Some(next_ms) if next_ms <= at_ms => None,
             Some(next_ms) => {
                 Some(format!("in a gap between the moments {end} and {}", shown_time(next_ms)))

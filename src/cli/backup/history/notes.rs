@@ -47,6 +47,14 @@ pub struct HistoryEnd {
     pub quiet: Option<Mark>,
     /// The bucket was dropped, or its changes were switched off.
     pub is_off: bool,
+    /// Somebody has deleted the history by its name.
+    pub is_deleted: bool,
+}
+
+impl HistoryEnd {
+    pub const fn expects_files(&self) -> bool {
+        self.file.number > 0 && !self.is_deleted
+    }
 }
 
 /// Keeps the later end of each bucket.

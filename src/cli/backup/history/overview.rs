@@ -1,26 +1,20 @@
-//! The histories of a target in `list`, `verify` and `delete`.
+//! The histories of a target in `list` and `verify`.
 
-use std::time::Duration;
-
-use anyhow::{bail, ensure};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use anyhow::bail;
+use futures_util::StreamExt;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
 use super::History;
 use super::names::TimeSpan;
-use super::notes::DEAD_AFTER;
 use super::reading::BadFile;
 use super::timeline::Timeline;
 use super::times::shown_time;
 use crate::backup::list::{rfc3339_with_ms, seconds_since};
 use crate::backup::target::BackupTarget;
-use crate::output::{span, tell};
+use crate::output::span;
 use crate::table::{Align, Table};
 use starling_types::Ttl;
-
-const DELETED_AT_ONCE: usize = 16;
 
 /// The facts about one history.
 pub struct HistorySummary<'a> {
@@ -29,7 +23,6 @@ pub struct HistorySummary<'a> {
     pub files: usize,
     pub bytes: u64,
     is_off: bool,
-    is_broken: bool,
     pub missing: Vec<String>,
     pub damaged: Vec<String>,
 }
@@ -59,13 +52,13 @@ pub async fn summaries(
                 files: timeline.listed.len(),
                 bytes: timeline.listed.iter().map(|file| file.bytes).sum(),
                 is_off: timeline.is_off(),
-                is_broken: timeline.is_broken,
+
                 missing: timeline.missing_paths(),
                 damaged: damaged.into_iter().flatten().collect(),
             });
         }
     }
-    all.retain(|summary| summary.files > 0);
+    all.retain(|summary| summary.files > 0 || !summary.is_sound());
     Ok(all)
 }
 
@@ -86,9 +79,8 @@ async fn damaged_files(timeline: &Timeline<'_>) -> anyhow::Result<Vec<Option<Str
 }
 
 impl HistorySummary<'_> {
-    /// A missing file no longer counts once a follower has begun a new copy: it is a gap then.
     pub const fn is_sound(&self) -> bool {
-        !self.is_broken && self.damaged.is_empty()
+        self.missing.is_empty() && self.damaged.is_empty()
     }
 
     const fn state(&self) -> &'static str {
@@ -170,44 +162,4 @@ pub fn check_ages(all: &[HistorySummary<'_>], most: Ttl) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-impl History<'_> {
-    /// Deletes all its files, and returns their size. Fails if a follower writes it.
-    pub async fn delete(&self) -> anyhow::Result<u64> {
-        for follower in self.target.followers(&self.cluster).await? {
-            self.refuse_if_followed_by(follower).await?;
-        }
-        let listed = self.timeline().await?.listed;
-        let files = stream::iter(listed.iter().rev()).map(|file| Ok(self.path(&file.name)));
-        self.target.remove_half_written(&self.folder());
-        files
-            .try_for_each_concurrent(DELETED_AT_ONCE, async |path| self.target.remove(&path).await)
-            .await?;
-        Ok(listed.iter().map(|file| file.bytes).sum())
-    }
-
-    async fn refuse_if_followed_by(&self, follower: u64) -> anyhow::Result<()> {
-        let (first, bucket) = (self.target.note(&self.cluster, follower).await?, &self.bucket);
-        if !first.claims.contains(bucket) {
-            return Ok(());
-        }
-        tell!(
-            "starling: checking for up to {} whether a follower still writes this history",
-            span(DEAD_AFTER.as_secs())
-        );
-        let until = Instant::now() + DEAD_AFTER;
-        while Instant::now() < until {
-            sleep(Duration::from_secs(1)).await;
-            let note = self.target.note(&self.cluster, follower).await?;
-            if !note.claims.contains(bucket) {
-                break;
-            }
-            ensure!(
-                note == first,
-                "nothing was deleted, because a follower writes the history of {bucket}. Stop it first"
-            );
-        }
-        Ok(())
-    }
 }

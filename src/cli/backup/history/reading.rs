@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use super::History;
-use super::file::{Change, HistoryFile};
+use super::file::{Change, HistoryFile, has_value};
 use super::names::{FileId, FileName};
 use super::timeline::{ListedFile, Timeline};
 use starling_rocks::ScratchMap;
@@ -31,9 +31,7 @@ impl Point {
 
 #[derive(Debug, thiserror::Error)]
 pub enum BadFile {
-    #[error(
-        "{0} is damaged. Moments before that file can still be restored: `starling backup verify` says how to go on"
-    )]
+    #[error("{0} is damaged. Only earlier moments, and those after a new copy, can be restored")]
     Damaged(String),
     #[error("{0} is missing. A follower may just have replaced it, so run the command again")]
     Vanished(String),
@@ -149,7 +147,7 @@ impl Timeline<'_> {
                     true => seen.get(&change.key)?.is_none(),
                     false => seen.put_new(&change.key, &[])?,
                 };
-                live.extend((is_latest && !change.state.is_empty()).then_some(change));
+                live.extend((is_latest && has_value(&change.state)).then_some(change));
             }
             Ok(live)
         })

@@ -73,7 +73,7 @@ impl<'a> Timeline<'a> {
         let mut timeline =
             Self { history, files: Vec::new(), listed, missing: Vec::new(), is_broken: false, end };
         let (mut next, mut run) = (timeline.last_before(u64::MAX), Vec::new());
-        if !timeline.listed.is_empty()
+        if (end.expects_files() || !timeline.listed.is_empty())
             && next.is_none_or(|last| last.name.id.number < end.file.number)
         {
             timeline.note_missing(timeline.last_number());

@@ -51,7 +51,10 @@ impl Restoring<'_> {
         let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
         let (saved, is_selective) = (self.source.properties(source), self.args.is_selective());
         let destination = new_name.as_ref().unwrap_or(source).clone();
-        let whole = cluster.change_to(&destination, saved);
+        let mut whole = cluster.change_to(&destination, saved);
+        if self.args.at.is_some() {
+            whole.defer_changes();
+        }
         let differs =
             is_selective && !keep_properties && whole.changes.keys().any(|name| name != "declared");
         let would_block_properties = differs

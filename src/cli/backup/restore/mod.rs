@@ -3,6 +3,7 @@
 mod consent;
 mod jobs;
 mod keys;
+mod newest;
 mod outcome;
 mod past;
 mod share;
@@ -30,7 +31,7 @@ use super::limits::SavedLimits;
 use super::list::introduce;
 use super::properties::{self, ClusterBuckets};
 use super::target::TargetArgs;
-use super::workspace::{BegunRestore, Workspace};
+use super::workspace::{BegunRestore, BucketProgress, Workspace};
 use crate::bucket_drop::last_drop;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
@@ -58,12 +59,15 @@ pub(crate) struct RestoreArgs {
     backup: Option<String>,
     /// Restore this moment of the history into empty buckets: RFC 3339, a local 13:05 or '2026-12-29 13:05', 90m for that
     /// long ago, or latest
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing", "fresh"])]
     at: Option<TimeArg>,
     #[command(flatten)]
     choice: ClusterChoice,
     #[command(flatten)]
     part: PartArgs,
+    /// Leave out the buckets whose history is newer than the backup
+    #[arg(long, conflicts_with_all = ["at", "bucket"])]
+    without_history: bool,
     /// Restore the bucket under this name
     #[arg(long = "as", value_name = "BUCKET", requires = "bucket")]
     new_name: Option<Bucket>,
@@ -141,6 +145,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
         }
         let mut contents = documents.open(&target, &workspace, &args.part, clock).await?;
+        newest::mind_histories(&args, &target, &mut contents).await?;
         args.only.inspect(|share| share.select(&mut contents));
         let source = RestoreSource::Backup(Arc::new(contents));
         let restoring = Restoring { args: &args, client, source, limits, clock, keeps_dates };
@@ -183,8 +188,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
 impl Restoring<'_> {
     /// Restores one bucket after the other. One that fails does not stop the others.
     async fn restore_all(&self, jobs: &[BucketJob], workspace: &Workspace) -> Restored {
-        let continues = jobs.iter().any(|job| workspace.has_written_to(&job.source));
-        if continues && !self.args.fresh && !self.args.only_missing {
+        let continues = jobs.iter().any(|job| workspace.progress(&job.source).is_some());
+        if continues && self.args.at.is_none() && !self.args.fresh && !self.args.only_missing {
             tell!(
                 "starling: continuing an earlier restore; its keys are read, and written again if they differ"
             );
@@ -234,7 +239,9 @@ impl Restoring<'_> {
                 "it was dropped during the restore, and may hold some keys now. Drop it again, and restore again"
             );
         }
-        outcome
+        outcome?;
+        job.properties.finish(&self.client, &job.destination).await?;
+        workspace.advance(&job.source, &BucketProgress::Finished)
     }
 
     async fn restore_bucket(
@@ -333,9 +340,9 @@ impl Restoring<'_> {
             keeps_dates: self.keeps_dates,
             is_lww: limits.is_lww,
             is_exact: limits.is_exact,
-            replacing: self.replacing(destination).await?,
+            replacing: self.replacing(destination, workspace.progress(source).is_some()).await?,
         };
-        workspace.begin_bucket(source)?;
+        workspace.advance(source, &BucketProgress::Begun)?;
         let mut read = 0;
         let written = writing.write_all(found, 0, |batch| {
             read += batch.entries;
@@ -351,8 +358,9 @@ impl Restoring<'_> {
         written.map_err(|stopped| stopped.error)
     }
 
-    async fn replacing(&self, bucket: &Bucket) -> anyhow::Result<Replacing> {
-        if self.args.only_missing {
+    async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {
+        // A moment is restored into an empty bucket, so a value that differs is a client's later write.
+        if self.args.only_missing || (continues && self.args.at.is_some()) {
             return Ok(Replacing::Nothing);
         }
         // A comparison needs a majority, and would only slow down the restore of an empty bucket.

@@ -53,7 +53,11 @@ pub(super) fn report(
     let sum = |of: fn(&RestoredKeys) -> u64| buckets.values().map(of).sum::<u64>();
     let (keys, present) = (sum(|it| it.keys), sum(|it| it.present));
     let (expired, refused) = (sum(|it| it.expired), sum(|it| it.refused));
-    let origin = format!("{} {name}", if moments.is_some() { "history at" } else { "backup" });
+    let origin = match moments {
+        Some(_) if name == "latest" => "history".into(),
+        Some(_) => format!("history at {name}"),
+        None => format!("backup {name}"),
+    };
     if args.json {
         output::write_json(&json!({
             "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
@@ -90,9 +94,10 @@ pub(super) fn report(
             "starling: this was share {share}. The restore is complete once all shares have ended"
         );
     }
-    // The other shares may have all buckets.
-    let is_idle_share = args.only.is_some() && buckets.is_empty();
-    if keys == 0 && !is_idle_share && (present == 0 || args.only_missing) {
+    // The other shares, the histories or an earlier run may have all buckets.
+    let has_no_part =
+        (args.only.is_some() || args.without_history || args.at.is_some()) && buckets.is_empty();
+    if keys == 0 && !has_no_part && (present == 0 || args.only_missing) {
         let why = match (present, expired, &args.part.prefix) {
             (1.., ..) => "All its keys have a value in the cluster",
             (0, 1.., _) => "All its keys have expired",

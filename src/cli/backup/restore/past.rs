@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::jobs::BucketJob;
 use super::keys::{EntrySender, KeyFilter};
+use super::newest::{LatestBackup, ends_before};
 use super::outcome::{Origin, report};
 use super::source::RestoreSource;
 use super::{RestoreArgs, Restoring};
@@ -17,17 +18,22 @@ use crate::backup::history::History;
 use crate::backup::history::file::{KeyState, Mark};
 use crate::backup::history::moment::Moment;
 use crate::backup::history::names::FileId;
+use crate::backup::history::notes::HistoryEnd;
 use crate::backup::history::reading::Point;
+use crate::backup::history::timeline::Timeline;
 use crate::backup::history::times::{TimeArg, shown_time};
 use crate::backup::list::rfc3339_with_ms;
-use crate::backup::target::BackupTarget;
-use crate::backup::workspace::{BegunRestore, Workspace};
+use crate::backup::workspace::{BegunRestore, BucketProgress, Workspace};
 use crate::exit::{Outcome, in_one_line};
 use crate::import::Cluster;
 use crate::node_clock::NodeClock;
 use crate::output::{span, tell};
+use crate::pages::Pages;
 use starling_rocks::ScratchMap;
-use starling_types::Bucket;
+use starling_types::{Bucket, Level};
+
+/// The exit code if the history of a bucket begins after the time.
+const LEFT_OUT: u8 = 4;
 
 /// A bucket at a moment. Its files are listed again when they are read, because all lists together may be large.
 pub(super) struct PastBucket<'a> {
@@ -44,7 +50,12 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     let (began, target, client) = (Instant::now(), args.target.open()?, args.node.client()?);
     let Cluster { cluster_id, limits, clock, keeps_dates } = Cluster::fetch(&client).await?;
     let at_ms = at.ms(clock.now_ms());
-    let buckets = find(args, &target, at_ms, clock).await?;
+    let histories = args.choice.choose(&target, args.part.bucket.as_ref()).await?;
+    let backup = match at_ms {
+        None => LatestBackup::of(&target, &histories[0].cluster).await?,
+        Some(_) => None,
+    };
+    let (buckets, lacks_some) = find(args, histories, at_ms, clock, backup.as_ref()).await?;
     let places: Vec<_> = buckets.values().map(|it| it.place).collect();
     let identity = json!([places, cluster_id, args.new_name, args.part.prefix]).to_string();
     let times = |mark: Mark| json!({"begun": rfc3339_with_ms(mark.begun_ms), "ended": rfc3339_with_ms(mark.ended_ms)});
@@ -62,9 +73,10 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     };
     let jobs = restoring.prepare().await?;
     let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
-    if let Err(error) = restoring.refuse_used_buckets(&jobs, &workspace).await {
-        return workspace.leave().and(Err(error));
-    }
+    let jobs = match restoring.unfinished(jobs, &workspace).await {
+        Ok(jobs) => jobs,
+        Err(error) => return workspace.leave().and(Err(error)),
+    };
     let destination = args.new_name.clone().or_else(|| args.part.bucket.clone());
     workspace.begin(&BegunRestore { backup: name.clone(), cluster_id, destination })?;
     let restored = restoring.restore_all(&jobs, &workspace).await;
@@ -75,29 +87,97 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         &restored,
         began.elapsed().as_secs_f64(),
     )?;
-    cleaned.map(|()| Outcome::Done)
+    if let Some(LatestBackup { name, .. }) = backup.filter(|_| args.part.bucket.is_none()) {
+        let target = &target.name;
+        tell!(
+            "starling: to restore the other buckets, run: starling backup restore {target} {name} --without-history"
+        );
+    }
+    cleaned.map(|()| if lacks_some { Outcome::Code(LEFT_OUT) } else { Outcome::Done })
 }
 
-/// Finds the moment of each bucket, and checks its files.
+/// The reasons why a restore of all buckets leaves one out.
+enum Omission {
+    /// A backup with this name is newer.
+    Outdated(String),
+    Ended,
+    /// Nobody knows whether the bucket existed.
+    NotBegun,
+}
+
+impl Omission {
+    fn of(
+        timeline: &Timeline<'_>,
+        at_ms: Option<u64>,
+        backup: Option<&LatestBackup>,
+    ) -> Option<Self> {
+        // A history that begins with a merged copy has had earlier moments.
+        let has_its_start = timeline.files.first().is_none_or(|file| file.name.is_reset());
+        let begins_later =
+            timeline.stretches().iter().all(|it| at_ms.is_some_and(|ms| ms < it.span.from_ms));
+        match backup {
+            Some(backup) if ends_before(timeline, backup.begun_ms) => {
+                Some(Self::Outdated(backup.name.clone()))
+            }
+            _ if !timeline.missing.is_empty() => None,
+            _ if timeline.is_off() && (at_ms.is_none() || at_ms > timeline.latest_ms()) => {
+                Some(Self::Ended)
+            }
+            _ => (has_its_start && begins_later).then_some(Self::NotBegun),
+        }
+    }
+
+    fn describe(&self, timeline: &Timeline<'_>) -> String {
+        match (self, timeline.stretches().first()) {
+            (Self::Outdated(name), _) => format!("its history ends before the backup {name}"),
+            (Self::Ended, _) => format!(
+                "it had been dropped, or its changes were off. `--bucket {} --at latest` restores the end of its history",
+                timeline.history.bucket
+            ),
+            (Self::NotBegun, Some(first)) => format!(
+                "the time is before the earliest moment, {}",
+                shown_time(first.span.from_ms)
+            ),
+            (Self::NotBegun, None) => "its history has no complete copy".into(),
+        }
+    }
+}
+
+/// Finds the moment of each bucket, and checks its files. Also returns whether a bucket that may have existed is left out.
 async fn find<'a>(
     args: &RestoreArgs,
-    target: &'a BackupTarget,
+    histories: Vec<History<'a>>,
     at_ms: Option<u64>,
     clock: NodeClock,
-) -> anyhow::Result<BTreeMap<Bucket, PastBucket<'a>>> {
-    let histories = args.choice.choose(target, args.part.bucket.as_ref()).await?;
-    let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
+    backup: Option<&LatestBackup>,
+) -> anyhow::Result<(BTreeMap<Bucket, PastBucket<'a>>, bool)> {
+    let (mut found, mut failures, mut lacks_some) = (BTreeMap::new(), Vec::new(), false);
     let bar = crate::backup::spinner("checking the history");
+    let (target, cluster) = (histories[0].target, histories[0].cluster.clone());
+    let mut ends = target.history_ends(&cluster).await?;
     for history in histories {
-        let (timeline, bucket) =
-            (history.timeline_with(at_ms, clock).await?, history.bucket.clone());
-        if args.part.bucket.is_none()
-            && timeline.is_off()
-            && (at_ms.is_none() || at_ms > timeline.latest_ms())
-        {
-            let advice = format!("`--bucket {bucket} --at latest` restores its last state");
-            bar.suspend(|| tell!("starling: {bucket} is left out, because it had been dropped, or its changes were off. {advice}"));
-            continue;
+        let (bucket, end) =
+            (history.bucket.clone(), ends.get(&history.bucket).copied().unwrap_or_default());
+        let timeline = history.timeline_to(end).await?.awaiting(at_ms, clock).await?;
+        // It has waited for a newer note, which the other buckets need too.
+        if timeline.end != end {
+            ends = target.history_ends(&cluster).await?;
+        }
+        match Omission::of(&timeline, at_ms, backup) {
+            Some(why) if args.part.bucket.is_none() => {
+                bar.suspend(|| {
+                    tell!("starling: {bucket} is left out, because {}", why.describe(&timeline))
+                });
+                lacks_some |= matches!(why, Omission::NotBegun);
+                continue;
+            }
+            Some(why @ Omission::Outdated(_)) => bar.suspend(|| {
+                tell!(
+                    "starling: warning: a backup may have a newer {bucket}, because {}",
+                    why.describe(&timeline)
+                );
+            }),
+            _ => {}
         }
         let moment = match timeline.moment(at_ms).await {
             Ok(moment) => moment,
@@ -117,27 +197,42 @@ async fn find<'a>(
     }
     let advice = if found.is_empty() { "" } else { ". --bucket restores one bucket" };
     ensure!(failures.is_empty(), "nothing was restored: {}{advice}", failures.join("; "));
-    ensure!(!found.is_empty(), "nothing was restored, because all histories had ended by then");
-    Ok(found)
+    ensure!(!found.is_empty(), "nothing was restored, because all buckets are left out");
+    Ok((found, lacks_some))
 }
 
 impl Restoring<'_> {
-    /// Fails if a destination has keys, unless an interrupted run of this restore has written to it.
-    async fn refuse_used_buckets(
+    /// Leaves out the buckets that an interrupted run of this restore has finished. Fails if a bucket has other keys.
+    async fn unfinished(
         &self,
-        jobs: &[BucketJob],
+        jobs: Vec<BucketJob>,
         workspace: &Workspace,
-    ) -> anyhow::Result<()> {
-        for BucketJob { source, destination, .. } in jobs {
-            ensure!(
-                workspace.has_written_to(source)
-                    || !self.holds_keys(destination, self.args.part.prefix.as_deref()).await?,
-                "nothing was restored, because {destination} has keys or can't be listed, and a restore deletes none. Use \
-                 `--bucket {source} --as NAME` with an unused name, or `starling backup undo` to go back in place. An \
-                 interrupted restore continues with the same moment and options"
-            );
+    ) -> anyhow::Result<Vec<BucketJob>> {
+        let (mut left, mut used) = (Vec::new(), Vec::new());
+        for job in jobs {
+            let name = &job.destination;
+            let keys = Pages::new(self.client.clone(), name, Some(Level::Quorum))
+                .with("prefix", self.args.part.prefix.as_deref());
+            let has_keys = keys
+                .has_keys()
+                .await
+                .with_context(|| format!("can't check that {name} is empty"))?;
+            match workspace.progress(&job.source) {
+                None if has_keys => used.push(name.to_string()),
+                Some(BucketProgress::Finished) if has_keys => {
+                    tell!("starling: an earlier run has restored {name}")
+                }
+                _ => left.push(job),
+            }
         }
-        Ok(())
+        ensure!(
+            used.is_empty(),
+            "nothing was restored, because there are keys in {}, and a restore deletes none. To continue an interrupted \
+             restore, name the moment that it has printed. Otherwise use --bucket and --as with an unused name, or \
+             `starling backup undo` to go back in place",
+            used.join(", ")
+        );
+        Ok(left)
     }
 }
 
@@ -150,7 +245,9 @@ impl PastBucket<'_> {
         filter: &mut KeyFilter,
         sender: &EntrySender,
     ) -> anyhow::Result<()> {
-        let (timeline, (id, changes)) = (self.history.timeline().await?, self.place);
+        let (id, changes) = self.place;
+        let timeline =
+            self.history.timeline_to(HistoryEnd { file: id, ..HistoryEnd::default() }).await?;
         let Some(file) = timeline.files.iter().position(|file| file.name.id == id) else {
             bail!(
                 "its moment is no longer in the history; `starling backup list` shows the earliest one"

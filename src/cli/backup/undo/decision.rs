@@ -1,21 +1,27 @@
 //! Decides what an undo does with one key. It does no I/O.
 
+use std::ops::RangeInclusive;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::fields::{ChangedFields, FieldUndo, ThreeValues, is_object};
+use super::fields::{ChangedFields, FieldUndo, MOST_NAMED, ThreeValues, is_object};
 use super::window::WindowKey;
 use crate::backup::history::file::KeyState;
 use crate::dump::Entry;
 use crate::exit::in_one_line;
 use crate::import::Limits;
-use crate::node_clock::{NodeClock, TOLERANCE};
+use crate::node_clock::NodeClock;
 use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
-const CHANGED_LATER: &str = "it was changed after --to";
+pub const CHANGED_LATER: &str = "it was changed after --to";
+
+/// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
+const PUT_BACK_DRIFT: &RangeInclusive<i128> = &(-1_000..=60_000);
+const NO_DRIFT: &RangeInclusive<i128> = &(0..=0);
 
 /// The largest value that fits into a batch, in base64.
 const MOST_VALUE_BYTES: usize = 15 << 20;
@@ -85,8 +91,21 @@ fn entries<'a>(key: &'a WindowKey, now: Option<&'a KeyState>) -> ThreeValues<&'a
         .and_then(|state| Some(&state.entry))
 }
 
+fn is_too_large(entry: &Entry) -> bool {
+    entry.all_versions().iter().flat_map(|it| &it.value).map(String::len).sum::<usize>()
+        > MOST_VALUE_BYTES
+}
+
+/// Stands for a value in the report.
+pub fn too_large() -> Entry {
+    Entry { text: Some("(too large to show)".into()), ..Entry::default() }
+}
+
 fn whole(key: &WindowKey, now: Option<&KeyState>) -> Difference {
-    Difference::Key(Box::new(entries(key, now).and_then(|entry| Some(entry.clone()))))
+    Difference::Key(Box::new(
+        entries(key, now)
+            .and_then(|entry| Some(if is_too_large(entry) { too_large() } else { entry.clone() })),
+    ))
 }
 
 fn of_field((path, values): (String, ThreeValues<&str>)) -> Difference {
@@ -95,7 +114,7 @@ fn of_field((path, values): (String, ThreeValues<&str>)) -> Difference {
 
 /// The value of a key, if it is one JSON object.
 pub fn object_in(entry: &Entry) -> Option<String> {
-    let text = String::from_utf8(entry.body().ok()??).ok()?;
+    let text = String::from_utf8(Some(entry).filter(|it| !is_too_large(it))?.body().ok()??).ok()?;
     let text = text.trim_start_matches('\u{feff}');
     (entry.content_encoding.is_none() && is_object(text)).then(|| text.to_owned())
 }
@@ -105,18 +124,23 @@ fn has_same_labels(one: &Entry, other: &Entry) -> bool {
         == (&other.content_type, &other.content_encoding, &other.meta)
 }
 
-/// Whether two versions are equal, with expiry dates at most `apart_ms` apart.
-fn is_same_version(one: &Entry, other: &Entry, apart_ms: u64) -> bool {
-    let [end, other_end] = [one, other]
-        .map(|it| it.left_ms(OffsetDateTime::UNIX_EPOCH).ok().flatten().unwrap_or(u64::MAX));
-    one.value == other.value && has_same_labels(one, other) && end.abs_diff(other_end) <= apart_ms
+/// Whether a version equals an earlier one, with an expiry date that is later by a number of ms in `drift`.
+fn is_same_version(earlier: &Entry, later: &Entry, drift: &RangeInclusive<i128>) -> bool {
+    let [end, later_end] = [earlier, later].map(|it| {
+        i128::from(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok().flatten().unwrap_or(u64::MAX))
+    });
+    earlier.value == later.value
+        && has_same_labels(earlier, later)
+        && drift.contains(&(later_end - end))
 }
 
-fn are_same(one: &[&Entry], other: &[&Entry], apart_ms: u64) -> bool {
-    let covers = |all: &[&Entry], some: &[&Entry]| {
-        some.iter().all(|a| all.iter().any(|b| is_same_version(a, b, apart_ms)))
-    };
-    covers(one, other) && covers(other, one)
+fn are_same(earlier: &[&Entry], later: &[&Entry], drift: &RangeInclusive<i128>) -> bool {
+    earlier.iter().all(|a| later.iter().any(|b| is_same_version(a, b, drift)))
+        && later.iter().all(|b| earlier.iter().any(|a| is_same_version(a, b, drift)))
+}
+
+fn versions_of(entry: Option<&Entry>) -> Vec<&Entry> {
+    entry.into_iter().flat_map(Entry::all_versions).collect()
 }
 
 /// The rules of one undo.
@@ -131,27 +155,37 @@ pub struct UndoRules<'a> {
 impl UndoRules<'_> {
     pub fn decide(&self, key: &WindowKey, now: Option<&KeyState>) -> KeyPlan {
         let entries = entries(key, now);
+        let expires = |entry| versions_of(entry).iter().any(|version| version.expires.is_some());
+        if self.limits.has_wrong_clock
+            && [entries.from, entries.to, entries.now].into_iter().any(expires)
+        {
+            return KeyPlan::skipping(
+                key,
+                now,
+                "it expires, and a node's clock is wrong; correct that clock, and run the command again",
+            );
+        }
         let [from, to, present] =
             [entries.from, entries.to, entries.now].map(|entry| self.live_versions(entry));
-        if are_same(&from, &to, 0) {
+        let has_earlier_state = are_same(&from, &present, PUT_BACK_DRIFT);
+        // A value of the window that has expired may live on in a later write.
+        let has_expired = are_same(&from, &to, NO_DRIFT) && (has_earlier_state || key.to.is_none());
+        if has_expired || are_same(&versions_of(entries.from), &versions_of(entries.to), NO_DRIFT) {
             return KeyPlan::new(&key.key, KeyAction::Nothing);
         }
         let objects = entries.and_then(object_in);
         let objects = objects.as_ref().and_then(|json| Some(json.as_str()));
         let is_untouched =
             key.later.is_none() && key.to.as_ref().map(|it| &it.etag) == now.map(|it| &it.etag);
-        // A node computes an expiry date from the remaining time, so a value that was put back has a slightly later one.
-        let apart_ms = TOLERANCE.as_millis() as u64;
         // Siblings are separate writes, and an undo may have stopped between them.
         let is_ours = |it: &&Entry| {
-            from.iter().any(|old| is_same_version(it, old, apart_ms) && it.modified == old.modified)
+            from.iter()
+                .any(|old| is_same_version(old, it, PUT_BACK_DRIFT) && it.modified == old.modified)
         };
         let is_half_written =
             (1..from.len()).contains(&present.len()) && present.iter().all(is_ours);
         let mut plan = match (objects.from, objects.to, objects.now, now) {
-            _ if !is_untouched && are_same(&from, &present, apart_ms) => {
-                KeyPlan::new(&key.key, KeyAction::Done)
-            }
+            _ if !is_untouched && has_earlier_state => KeyPlan::new(&key.key, KeyAction::Done),
             _ if self.fields.is_empty() && (is_untouched || is_half_written) => {
                 self.whole_key(key, &from, now, objects)
             }
@@ -178,8 +212,7 @@ impl UndoRules<'_> {
     /// The versions that have not expired by now: values from the oldest to the newest, and then deletions.
     fn live_versions<'e>(&self, entry: Option<&'e Entry>) -> Vec<&'e Entry> {
         let is_live = |version: &&Entry| !matches!(version.left_ms(self.clock.now()), Ok(Some(0)));
-        let mut live: Vec<&Entry> =
-            entry.iter().flat_map(|entry| entry.all_versions()).filter(is_live).collect();
+        let mut live: Vec<&Entry> = versions_of(entry).into_iter().filter(is_live).collect();
         live.sort_by_key(|version| (!version.has_value(), &version.modified));
         match live.iter().rfind(|version| version.has_value()) {
             None => Vec::new(),
@@ -190,12 +223,11 @@ impl UndoRules<'_> {
 
     /// Whether `--field` excludes the change of a key that is not an object at all times. It creates and deletes no key.
     fn is_outside(&self, from: &[&Entry], to: &[&Entry], objects: ThreeValues<&str>) -> bool {
-        if objects.from.is_some() && objects.to.is_some() {
-            let undo = FieldUndo::plan(
-                ThreeValues { now: objects.to, ..objects },
-                self.fields,
-                &ChangedFields::default(),
-            );
+        // In an exact bucket, a key that was created or deleted with the field may be one half of a transfer.
+        let absent = self.limits.is_exact.then_some("{}");
+        if let (Some(before), Some(after)) = (objects.from.or(absent), objects.to.or(absent)) {
+            let values = ThreeValues { from: Some(before), to: Some(after), now: Some(after) };
+            let undo = FieldUndo::plan(values, self.fields, &ChangedFields::default());
             return undo.put_back.is_empty() && undo.skipped.is_empty();
         }
         to.is_empty() || from.iter().all(|version| object_in(version).is_none())
@@ -261,6 +293,9 @@ impl UndoRules<'_> {
         let mut plan = KeyPlan::new(&key.key, KeyAction::Nothing);
         plan.skipped
             .extend(undo.skipped.into_iter().map(|field| (why(&field.0).into(), of_field(field))));
+        if plan.skipped.len() == MOST_NAMED {
+            plan.skipped.push(("further fields may be skipped too".into(), whole(key, Some(now))));
+        }
         if self.fields.is_empty() && has_other_damage(entries(key, Some(now))) {
             let why = "its type, metadata or expiry stays, because it was changed after --to";
             plan.skipped.push((why.into(), whole(key, Some(now))));

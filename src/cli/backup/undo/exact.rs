@@ -1,23 +1,22 @@
 //! The undo in an exact bucket: all or nothing.
 
-use std::time::Duration;
+use std::os::unix::ffi::OsStrExt;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
-use tokio::time::sleep;
 
 use super::report::UndoReport;
 use super::writing::{ATTEMPTS, AtomicEnd};
-use super::{INTERRUPTED, UndoEnd, Undoing};
+use super::{UndoEnd, Undoing, unfinished};
+use crate::backup::workspace::BucketProgress;
 use crate::client::quoted_key;
 use crate::output::tell;
 use starling_api::batch::MOST_OPERATIONS;
+use starling_types::Key;
 
 /// The size of the writes that fit into one batch.
 const ATOMIC_BYTES: usize = 15 << 20;
-
-/// A bucket counts as unused if nobody writes to it for this long.
-const QUIET: Duration = Duration::from_secs(2);
 
 const TOO_LARGE: &str = "this undo is too large for one atomic batch";
 
@@ -27,7 +26,7 @@ impl Undoing<'_> {
             let (report, operations) = self.plan_batch().await?;
             if operations.is_none() {
                 tell!(
-                    "starling: {TOO_LARGE}, so the bucket's clients have to be stopped until it has ended"
+                    "starling: {TOO_LARGE}, so the bucket's clients have to be stopped until it has ended. If it is interrupted, run it again"
                 );
             }
             let obstacle = match self.args.partial {
@@ -40,7 +39,7 @@ impl Undoing<'_> {
             let written = match operations {
                 Some(operations) if operations.is_empty() => AtomicEnd::Written,
                 Some(operations) => {
-                    self.writer.write_atomically(operations).await.context(INTERRUPTED)?
+                    self.writer.write_atomically(operations).await.map_err(unfinished)?
                 }
                 None => return self.write_each().await,
             };
@@ -83,13 +82,15 @@ impl Undoing<'_> {
             ));
         }
         // The window moves 50 from a to b, and b later pays 50 to c. Then b only looks undone.
-        if let Some(key) = report
-            .first_done
-            .as_ref()
-            .filter(|_| report.counts.writes() > 0 && !self.workspace.has_begun())
+        let is_foreign = |key: &&Key| {
+            Some(BucketProgress::UpTo(key.as_bytes().to_vec()))
+                > self.workspace.progress(&self.args.bucket)
+        };
+        if let Some(key) =
+            report.last_done.as_ref().filter(|_| report.counts.writes() > 0).filter(is_foreign)
         {
             return Ok(Some(format!(
-                "key {} got its earlier value after --to, and other keys did not. That may be a correction, or a coincidence \
+                "key {} got its earlier value after --to, and other keys did not. That may be a correction, another undo, or a coincidence \
                  such as a payment of the same amount",
                 quoted_key(key)
             )));
@@ -98,8 +99,8 @@ impl Undoing<'_> {
             return Ok(None);
         }
         let path = format!("/v1/buckets/{}", self.args.bucket);
-        let before: Value = self.writer.client.get_patiently(&path).await?;
-        if before["indexes"]
+        let properties: Value = self.writer.client.get_patiently(&path).await?;
+        if properties["indexes"]
             .as_object()
             .is_some_and(|all| all.values().any(|index| index["unique"] == true))
         {
@@ -107,15 +108,19 @@ impl Undoing<'_> {
                 "{TOO_LARGE}, and a unique index could refuse a key halfway. Drop the index meanwhile"
             )));
         }
-        // Clients of other prefixes may go on.
-        if !self.args.yes || self.args.prefix.is_some() {
-            return Ok(None);
-        }
-        sleep(QUIET).await;
-        let after: Value = self.writer.client.get_patiently(&path).await?;
-        let is_in_use = after["group"]["revision"] != before["group"]["revision"];
+        let is_in_use = self.args.yes && self.is_in_use().await?;
         Ok(is_in_use.then(|| {
             format!("{TOO_LARGE}, and the bucket is still being written to. Stop its clients")
         }))
+    }
+
+    /// Whether a key under the prefix changes within two seconds.
+    async fn is_in_use(&self) -> anyhow::Result<bool> {
+        let prefix = percent_encode(
+            self.args.prefix.as_deref().unwrap_or_default().as_bytes(),
+            NON_ALPHANUMERIC,
+        );
+        let path = format!("/v1/changes/{}?prefix={prefix}&limit=1&wait=2s", self.args.bucket);
+        Ok(!self.writer.client.get_patiently::<Value>(&path).await?["changes"][0].is_null())
     }
 }

@@ -9,6 +9,13 @@ use serde_json::value::RawValue;
 /// Deeper JSON is compared as text.
 const DEEPEST: usize = 64;
 
+/// An object with more fields, or with a longer path, counts as one value. That bounds the memory for one key.
+const MOST_FIELDS: usize = 50_000;
+const LONGEST_PATH: usize = 1_024;
+
+/// How many fields of one key are named.
+pub const MOST_NAMED: usize = 1_000;
+
 /// The JSON of one value at `--from`, at `--to`, and now. `None` where it is absent.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreeValues<T> {
@@ -63,8 +70,10 @@ impl<'a> Visitor<'a> for Object<'a> {
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some((name, json)) = map.next_entry::<String, &RawValue>()? {
-            if self.0.insert(name, (self.0.len(), json.get())).is_some() {
-                return Err(A::Error::custom("a field is there twice"));
+            if self.0.insert(name, (self.0.len(), json.get())).is_some()
+                || self.0.len() > MOST_FIELDS
+            {
+                return Err(A::Error::custom("a field is there twice, or there are too many"));
             }
         }
         Ok(self)
@@ -101,6 +110,10 @@ fn depth(path: &str) -> usize {
     path.matches('/').count()
 }
 
+fn has_fields(path: &str) -> bool {
+    depth(path) < DEEPEST && path.len() <= LONGEST_PATH
+}
+
 /// Whether `inner` is `outer`, or a part of it.
 fn contains(outer: &str, inner: &str) -> bool {
     inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -119,7 +132,7 @@ impl ChangedFields {
         match one
             .and_then(Object::parse)
             .zip(other.and_then(Object::parse))
-            .filter(|_| depth(path) < DEEPEST)
+            .filter(|_| has_fields(path) && self.0.len() < MOST_FIELDS)
         {
             Some((one, other)) => {
                 for name in one.0.keys().chain(other.0.keys()).collect::<BTreeSet<_>>() {
@@ -148,6 +161,8 @@ pub struct FieldUndo<'a> {
     pub has_done_field: bool,
     /// The present object, with the fields that are put back.
     pub result: String,
+    /// How many fields are put back. Both lists end at [`MOST_NAMED`].
+    count: usize,
 }
 
 impl<'a> FieldUndo<'a> {
@@ -175,10 +190,10 @@ impl<'a> FieldUndo<'a> {
         }
         // On the way to a chosen field, an absent object counts as an empty one.
         let object = |json: Option<&'a str>| {
-            Object::parse(json.or((!is_chosen).then_some("{}"))?).filter(|_| depth < DEEPEST)
+            Object::parse(json.or((!is_chosen).then_some("{}"))?).filter(|_| has_fields(path))
         };
         if let (Some(from), Some(to), Some(present)) = (object(from), object(to), object(now)) {
-            let (before, mut seen, mut fields) = (self.put_back.len(), BTreeSet::new(), Vec::new());
+            let (before, mut seen, mut fields) = (self.count, BTreeSet::new(), Vec::new());
             for name in [&present, &from, &to]
                 .into_iter()
                 .flat_map(Object::names_in_order)
@@ -191,7 +206,7 @@ impl<'a> FieldUndo<'a> {
                     json.map(|json| format!("{}:{json}", serde_json::Value::from(name.as_str()))),
                 );
             }
-            return if self.put_back.len() > before {
+            return if self.count > before {
                 Some(format!("{{{}}}", fields.join(",")))
             } else {
                 now.map(Into::into)
@@ -200,9 +215,10 @@ impl<'a> FieldUndo<'a> {
         if is_same(now, from, depth) {
             self.has_done_field = true;
         } else if is_chosen && is_same(now, to, depth) && !later.touch(path) {
-            self.put_back.push((path.into(), values));
+            self.put_back.extend((self.count < MOST_NAMED).then(|| (path.into(), values)));
+            self.count += 1;
             return from.map(Into::into);
-        } else {
+        } else if self.skipped.len() < MOST_NAMED {
             self.skipped.push((path.into(), values));
         }
         now.map(Into::into)
@@ -278,6 +294,18 @@ mod tests {
             undo(&["{'o':{'x':1}}", "{'o':{}}", "{}"], &["/o/x"]),
             ("{}".into(), vec!["/o/x".into()])
         );
+    }
+
+    #[test]
+    fn all_fields_are_put_back_but_not_all_are_named() {
+        let wide = |n| {
+            format!(
+                "{{{}}}",
+                (0..1_500).map(|name| format!("'{name}':{n}")).collect::<Vec<_>>().join(",")
+            )
+        };
+        assert_eq!(undo(&[&wide(1), &wide(2)], &[]).0, wide(1));
+        assert_eq!(undo(&[&wide(1), &wide(2), &wide(3)], &[]).1.len(), MOST_NAMED);
     }
 
     #[test]

@@ -8,6 +8,8 @@ mod decision;
 mod exact;
 mod fields;
 mod report;
+#[cfg(test)]
+mod tests;
 mod window;
 mod writing;
 
@@ -16,7 +18,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
 use rand::rngs::{StdRng, SysRng};
@@ -33,9 +35,9 @@ use super::history::timeline::Timeline;
 use super::history::times::{TimeArg, shown_time};
 use super::list::rfc3339_with_ms;
 use super::target::{BackupTarget, TargetArgs};
-use super::workspace::{BegunRestore, Workspace};
+use super::workspace::{BucketProgress, Workspace};
 use crate::client::{Client, NodeArgs};
-use crate::exit::{Outcome, WrongUsage};
+use crate::exit::{Outcome, WrongUsage, in_one_line};
 use crate::import::{Cluster, counted};
 use crate::output::{self, span, tell};
 use crate::site;
@@ -43,11 +45,6 @@ use starling_types::Bucket;
 
 /// The exit code if keys or fields were skipped.
 const SKIPPED: u8 = 4;
-
-/// Changes this soon after a mark may have been made before the time that the user has named.
-const MARKS_APART_MS: u64 = 2_000;
-
-const INTERRUPTED: &str = "the undo is unfinished; run the same command again";
 
 #[derive(Args, Debug)]
 pub(crate) struct UndoArgs {
@@ -91,19 +88,23 @@ fn pointer(text: &str) -> Result<String, &'static str> {
     )
 }
 
+fn unfinished(error: anyhow::Error) -> anyhow::Error {
+    anyhow!(
+        "{}. The undo is unfinished: remove the cause or name another --node, and run the command again",
+        in_one_line(&error)
+    )
+}
+
 /// The two moments of an undo.
 struct Moments<'a> {
     timeline: Timeline<'a>,
     from: Moment,
     to: Moment,
-    /// The time in `--to`.
-    to_ms: Option<u64>,
 }
 
 /// An undo whose keys are known.
 struct Undoing<'a> {
     args: &'a UndoArgs,
-    cluster: &'a Cluster,
     workspace: &'a Workspace,
     window: Window,
     writer: UndoWriter<'a>,
@@ -126,13 +127,17 @@ pub(super) async fn run(args: UndoArgs) -> anyhow::Result<Outcome> {
     let (target, client) = (args.target.open()?, args.node.client()?);
     let cluster = Cluster::fetch(&client).await?;
     let moments = args.moments(&target, &cluster).await?;
-    args.refuse_other_kind(&client, &moments.from).await?;
+    args.refuse_unfollowed(&client, &moments).await?;
     let places = [&moments.from, &moments.to].map(|it| moments.timeline.place_of(it.point));
     let identity = json!(["undo", places, args.prefix, args.field]).to_string();
     let workspace = Workspace::open(args.work_dir.as_deref(), &identity)?;
     let end = args.carry_out(&client, &cluster, &moments, &workspace).await;
     let is_finished = end.as_ref().is_ok_and(|end| end.is_written);
-    let cleaned = if is_finished || !workspace.has_begun() { workspace.remove() } else { Ok(()) };
+    let cleaned = if is_finished || workspace.progress(&args.bucket).is_none() {
+        workspace.remove()
+    } else {
+        Ok(())
+    };
     let outcome = args.conclude(&moments, end?)?;
     cleaned.map(|()| outcome)
 }
@@ -148,8 +153,11 @@ impl UndoArgs {
         let history = choice.choose(target, Some(&self.bucket)).await?.remove(0);
         let (from_ms, to_ms) = (self.from.ms(now_ms), self.to.and_then(|to| to.ms(now_ms)));
         // The mistake may have ended just now, so `latest` waits for the follower too.
-        let timeline =
-            history.timeline_with(from_ms.max(to_ms.or(Some(now_ms))), cluster.clock).await?;
+        let timeline = history
+            .timeline()
+            .await?
+            .awaiting(from_ms.max(to_ms.or(Some(now_ms))), cluster.clock)
+            .await?;
         timeline.refuse_if_broken()?;
         let from = timeline.moment(from_ms).await.context("--from")?;
         let to = timeline.moment(to_ms).await.context("--to")?;
@@ -168,28 +176,43 @@ impl UndoArgs {
                 "starling: warning: the history ends {age} ago, so later changes stay. Does `starling backup follow` run?"
             );
         }
-        Ok(Moments { timeline, from, to, to_ms })
+        if to_ms > Some(to.mark.ended_ms) && !to.is_quiet {
+            tell!(
+                "starling: the bucket has changed right after that second moment, perhaps before --to. Those changes stay"
+            );
+        }
+        Ok(Moments { timeline, from, to })
     }
 
-    /// Fails if the bucket was dropped since. Keys in it would keep it from getting its properties back.
-    async fn refuse_other_kind(&self, client: &Client, from: &Moment) -> anyhow::Result<()> {
-        let (bucket, time) = (&self.bucket, shown_time(from.mark.ended_ms));
+    /// Fails if the bucket was dropped since, or has its changes off. Keys in a dropped bucket would prevent its restore.
+    async fn refuse_unfollowed(
+        &self,
+        client: &Client,
+        moments: &Moments<'_>,
+    ) -> anyhow::Result<()> {
+        let (bucket, target, from) =
+            (&self.bucket, &moments.timeline.history.target.name, &moments.from);
         let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-        let advice = format!(
-            "`starling backup restore TARGET --bucket {bucket} --at {time}` brings it back"
+        let restore = format!(
+            "starling backup restore {target} --bucket {bucket} --at {}",
+            shown_time(from.mark.ended_ms)
         );
         ensure!(
             ["exact", "documents", "group_by"]
                 .iter()
                 .all(|name| present[name] == from.properties[name]),
-            "{bucket} was dropped, or has become another kind of bucket. {advice}"
+            "{bucket} was dropped, or has become another kind of bucket. `{restore}` brings it back"
         );
-        if present["changes"] != true {
-            tell!(
-                "starling: warning: the changes of {bucket} are off, so this undo can't be undone. If it was dropped, {advice}"
-            );
+        let switch_on = format!("starling bucket set {bucket} --changes true");
+        match present["changes"] == true {
+            true => Ok(()),
+            false if present["last_drop"].is_null() => {
+                bail!("an undo needs the changes of {bucket}: run `{switch_on}`")
+            }
+            false => bail!(
+                "{bucket} was dropped: `{restore}` brings it back. If it has been used since, an undo needs `{switch_on}`"
+            ),
         }
-        Ok(())
     }
 
     async fn carry_out(
@@ -204,17 +227,12 @@ impl UndoArgs {
             self.prefix.as_deref().unwrap_or_default().as_bytes(),
             moments.from.point..moments.to.point,
         );
-        let window = Window::read(&moments.timeline, points, prefix, workspace.scratch()?).await?;
-        let is_near = |(next_ms, to_ms): &(u64, u64)| {
-            *to_ms > moments.to.mark.ended_ms && *next_ms < to_ms + MARKS_APART_MS
-        };
-        if let Some((next_ms, _)) = window.next_change_ms.zip(moments.to_ms).filter(is_near) {
-            let next = shown_time(next_ms);
-            bar.suspend(|| tell!("starling: keys were still changing at --to. If the mistake lasted until then, use --to {next}"));
-        }
+        let mut window =
+            Window::read(&moments.timeline, points, prefix, workspace.scratch()?).await?;
         if self.yes {
             site::wait::before_bulk_writes(client, &self.bucket, true).await?;
         }
+        window.catch_up(client, &self.bucket).await.context("can't read the latest changes")?;
         let (&Cluster { clock, keeps_dates, .. }, limits) =
             (cluster, cluster.limits.of_bucket(client, &self.bucket).await?);
         let rules =
@@ -224,7 +242,7 @@ impl UndoArgs {
             rules,
             last_id: Cell::new(StdRng::try_from_rng(&mut SysRng)?.random()),
         };
-        let undoing = Undoing { args: self, cluster, workspace, window, writer, bar };
+        let undoing = Undoing { args: self, workspace, window, writer, bar };
         match (limits.is_exact, self.yes) {
             (true, _) => undoing.in_exact_bucket().await,
             (false, true) => undoing.write_each().await,
@@ -245,14 +263,18 @@ impl UndoArgs {
             (report.counts, [&moments.from, &moments.to].map(|it| it.mark.ended_ms));
         let command =
             command::confirming(std::env::args_os(), &shown_time(times[0]), &shown_time(times[1]));
-        let (command, [from, to]) =
-            ((!self.yes && counts.writes() > 0).then_some(command), times.map(rfc3339_with_ms));
+        let (command, [from, to]) = (
+            (!self.yes && counts.writes() > 0 && obstacle.is_none()).then_some(command),
+            times.map(rfc3339_with_ms),
+        );
         report.print(json!({"bucket": self.bucket, "from": from, "to": to, "command": command, "obstacle": obstacle}), is_written)?;
         match obstacle {
             Some(why) if self.yes => {
                 bail!("nothing was written: {why}. With --partial, the undo writes what it can")
             }
-            Some(why) => tell!("starling: this undo needs --partial: {why}"),
+            Some(why) => tell!(
+                "starling: this undo would write nothing: {why}. With --partial, it writes what it can"
+            ),
             None => {}
         }
         if counts.writes() + counts.skipped + counts.present == 0 {
@@ -279,11 +301,12 @@ impl Undoing<'_> {
     ) -> anyhow::Result<UndoReport> {
         let mut report = self.new_report()?;
         for keys in self.window.chunks() {
+            let keys = keys?;
             let add = |_, mut plan: decision::KeyPlan| {
                 planned(&mut plan.operations);
                 report.add(plan)
             };
-            self.writer.plan(&keys?, add).await?;
+            self.writer.plan(&keys.iter().collect::<Vec<_>>(), add).await?;
             self.bar
                 .set_message(format!("{} to undo", counted(report.counts.writes(), "key", "keys")));
         }
@@ -291,12 +314,16 @@ impl Undoing<'_> {
     }
 
     async fn write_each(&self) -> anyhow::Result<UndoEnd> {
-        let (cluster_id, destination) =
-            (self.cluster.cluster_id.clone(), Some(self.args.bucket.clone()));
-        self.workspace.begin(&BegunRestore { backup: "undo".into(), cluster_id, destination })?;
         let mut report = self.new_report()?;
         for keys in self.window.chunks() {
-            self.writer.write_each(keys?, |plan| report.add(plan)).await.context(INTERRUPTED)?;
+            let (keys, bucket) = (keys?, &self.args.bucket);
+            let reached =
+                keys.last().map(|last| BucketProgress::UpTo(last.key.as_bytes().to_vec()));
+            reached
+                .max(self.workspace.progress(bucket))
+                .iter()
+                .try_for_each(|it| self.workspace.advance(bucket, it))?;
+            self.writer.write_each(&keys, |plan| report.add(plan)).await.map_err(unfinished)?;
             self.bar
                 .set_message(format!("{} undone", counted(report.counts.writes(), "key", "keys")));
         }

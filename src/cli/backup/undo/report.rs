@@ -53,8 +53,8 @@ struct SkipView<'a> {
 
 pub struct UndoReport {
     pub counts: UndoCounts,
-    /// The first key that has its earlier state already, at least in one field.
-    pub first_done: Option<Key>,
+    /// The last key that has its earlier state already, at least in one field.
+    pub last_done: Option<Key>,
     as_json: bool,
     examples: Vec<String>,
     /// The lines about skipped keys. There may be more than fit in memory.
@@ -65,7 +65,7 @@ impl UndoReport {
     pub fn new(as_json: bool, temporary: File) -> Self {
         Self {
             counts: UndoCounts::default(),
-            first_done: None,
+            last_done: None,
             as_json,
             examples: Vec::new(),
             skips: BufWriter::new(temporary),
@@ -101,7 +101,7 @@ impl UndoReport {
             }
         }
         if plan.has_done_part {
-            self.first_done.get_or_insert(plan.key);
+            self.last_done = self.last_done.take().max(Some(plan.key));
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl UndoReport {
             true => format!("put back {keys}, deleted {deleted}, and skipped {skipped}"),
             false => format!("would put back {keys}, delete {deleted}, and skip {skipped}"),
         };
-        line.extend((present > 0).then(|| format!("; {present} had their earlier state already")));
+        line.extend((present > 0).then(|| format!("; already undone: {present}")));
         line.extend((excluded > 0).then(|| format!("; --field excludes {excluded}")));
         Ok(output::write_line(&line)?)
     }

@@ -2,15 +2,19 @@
 
 use std::ops::Range;
 
+use anyhow::ensure;
 use futures_util::TryStreamExt;
 
 use super::decision::object_in;
 use super::fields::ChangedFields;
-use crate::backup::history::file::{Change, KeyState};
+use crate::backup::history::feed::{PageSize, page_in, page_request};
+use crate::backup::history::file::{Change, KeyState, has_value};
 use crate::backup::history::reading::Point;
 use crate::backup::history::timeline::Timeline;
+use crate::client::{Client, problem};
+use crate::pages::send_again;
 use starling_rocks::ScratchMap;
-use starling_types::Key;
+use starling_types::{Bucket, Key};
 
 /// The first bytes of the map's keys: a key's state at `--from` and at `--to`, and the fields that have changed later.
 const FROM: u8 = b'f';
@@ -33,8 +37,10 @@ pub struct WindowKey {
 
 pub struct Window {
     map: ScratchMap,
-    /// The time of the next mark after the window, if keys have changed up to it.
-    pub next_change_ms: Option<u64>,
+    /// The window has deleted a key.
+    has_deletions: bool,
+    /// The position at the end of the history.
+    position: Option<String>,
 }
 
 fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
@@ -51,10 +57,11 @@ impl Window {
     ) -> anyhow::Result<Self> {
         let is_wanted = |change: &&Change| change.key.starts_with(prefix);
         let start = timeline.run_up_to(points.end).start;
-        let mut files = timeline.backwards(start.max(points.start)..points.end);
+        let (mut files, mut has_deletions) =
+            (timeline.backwards(start.max(points.start)..points.end), start > points.start);
         while let Some((_, changes)) = files.try_next().await? {
             for Change { key, state } in changes.iter().filter(is_wanted) {
-                map.put_new(&tagged(TO, key), state)?;
+                has_deletions |= map.put_new(&tagged(TO, key), state)? && !has_value(state);
             }
         }
         let (mut files, has_reset) =
@@ -70,40 +77,47 @@ impl Window {
                 }
             }
         }
-        let mut window = Self { map, next_change_ms: None };
-        window.read_later(timeline, points.end, prefix).await?;
+        let mut window = Self { map, has_deletions, position: None };
+        let mut files = timeline.read(points.end.file..timeline.files.len());
+        while let Some((index, file)) = files.try_next().await? {
+            let earlier = if index == points.end.file { points.end.changes } else { 0 };
+            file.changes[earlier..]
+                .iter()
+                .filter(is_wanted)
+                .try_for_each(|change| window.note_later(change))?;
+            window.position = file.head.position;
+        }
         Ok(window)
     }
 
-    async fn read_later(
-        &mut self,
-        timeline: &Timeline<'_>,
-        end: Point,
-        prefix: &[u8],
-    ) -> anyhow::Result<()> {
-        let (mut files, mut has_changed) = (timeline.read(end.file..timeline.files.len()), false);
-        while let Some((index, file)) = files.try_next().await? {
-            let mut first_wanted = 0;
-            for (at, change) in file.changes.iter().enumerate() {
-                if (Point { file: index, changes: at }) >= end && change.key.starts_with(prefix) {
-                    self.note_later(change)?;
-                    if !std::mem::replace(&mut has_changed, true) {
-                        first_wanted = at + 1;
-                    }
-                }
+    /// Adds the changes after the end of the history. A read can't show that a deleted key was deleted once more.
+    pub async fn catch_up(&mut self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+        while let Some(position) = self.position.take().filter(|_| self.has_deletions) {
+            let response =
+                send_again(|| Ok(page_request(client, bucket, &position, PageSize::Full, 30)))
+                    .await?;
+            ensure!(response.status.is_success(), problem(&response));
+            let page = page_in(response.body)?;
+            // The copy after a reset has no deletions.
+            if !page.reset {
+                page.changes.iter().try_for_each(|change| self.note_later(change))?;
+                ensure!(
+                    page.caught_up || page.next != position,
+                    "too few replicas respond; see `starling cluster status`"
+                );
+                self.position = (!page.caught_up).then_some(page.next);
             }
-            let next =
-                file.head.marks.iter().find(|(count, _)| has_changed && *count >= first_wanted);
-            self.next_change_ms = self.next_change_ms.or(next.map(|(_, mark)| mark.ended_ms));
         }
         Ok(())
     }
 
     fn note_later(&self, Change { key, state }: &Change) -> anyhow::Result<()> {
-        let Some(to) = self.map.get(&tagged(TO, key))? else { return Ok(()) };
-        let (to, later) = (KeyState::decode(&to)?, KeyState::decode(state)?);
         // A state may come twice.
-        if to.as_ref().map(|it| &it.etag) != later.as_ref().map(|it| &it.etag) {
+        let Some(to) = self.map.get(&tagged(TO, key))?.filter(|to| to != state) else {
+            return Ok(());
+        };
+        let (to, later) = (KeyState::decode(&to)?, KeyState::decode(state)?);
+        if to.as_ref().zip(later.as_ref()).is_none_or(|(to, later)| to.etag != later.etag) {
             let [to, later] = [to, later].map(|state| object_in(&state?.entry));
             let mut fields = self.later(key)?.unwrap_or_default();
             fields.add("", to.as_deref(), later.as_deref());
@@ -128,7 +142,7 @@ impl Window {
             while keys.len() < KEYS_AT_ONCE && bytes < BYTES_AT_ONCE {
                 let Some((key, to)) = entries.next().transpose()? else { break };
                 let from = self.map.get(&tagged(FROM, &key))?.unwrap_or_default();
-                if from != to {
+                if from != to && (has_value(&from) || has_value(&to)) {
                     bytes += from.len() + to.len();
                     let (from, to, later) =
                         (KeyState::decode(&from)?, KeyState::decode(&to)?, self.later(&key)?);

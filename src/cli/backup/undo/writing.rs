@@ -6,10 +6,10 @@ use anyhow::{anyhow, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::decision::{KeyPlan, UndoRules};
+use super::decision::{CHANGED_LATER, KeyPlan, UndoRules, too_large};
 use super::window::WindowKey;
 use crate::backup::history::file::KeyState;
-use crate::client::{Client, problem, quoted_key};
+use crate::client::{Client, KeyName, problem, quoted_key};
 use crate::exit::NotUnique;
 use crate::limits;
 use crate::pages::{read_of, run_batch, run_batch_with, send_again};
@@ -24,6 +24,9 @@ pub const ATTEMPTS: usize = 50;
 
 /// The size of a batch of writes. A larger write is sent alone.
 const BATCH_BYTES: usize = 512 << 10;
+
+/// The size of the writes that are planned at once. Values may have grown since the window.
+const PLANNED_BYTES: usize = 8 << 20;
 
 /// The outcome of an atomic batch.
 pub enum AtomicEnd {
@@ -42,87 +45,125 @@ pub struct UndoWriter<'a> {
 }
 
 impl UndoWriter<'_> {
-    /// Reads the keys, and gives the plan for each to `planned`, with the key's index.
-    pub async fn plan(
+    /// Reads the keys, and gives the plan for each to `planned`.
+    pub async fn plan<'k>(
         &self,
-        keys: &[WindowKey],
-        mut planned: impl FnMut(usize, KeyPlan) -> anyhow::Result<()>,
+        keys: &[&'k WindowKey],
+        mut planned: impl FnMut(&'k WindowKey, KeyPlan) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let read = |key: &WindowKey| read_of(self.rules.bucket, &key.key);
+        let read = |key: &&WindowKey| read_of(self.rules.bucket, &key.key);
+        let mut large = Vec::new();
         let reading =
             run_batch_with(self.client, QUORUM, keys.iter().map(read).collect(), |at, result| {
                 let plan = match result {
                     OperationResult::Failed(failed) => match failed.status {
-                        404 => self.rules.decide(&keys[at], None),
-                        413 => KeyPlan::skipping(
-                            &keys[at],
-                            None,
-                            "its present value is too large for an undo, and is not shown",
-                        ),
+                        404 => self.rules.decide(keys[at], None),
+                        413 => {
+                            large.push(at);
+                            return Ok(());
+                        }
                         _ => return Err(failure(&keys[at].key, &failed)),
                     },
                     found => {
                         let view: KeyView = serde_json::from_value(serde_json::to_value(found)?)?;
-                        self.rules.decide(&keys[at], Some(&KeyState::try_from(view)?))
+                        self.rules.decide(keys[at], Some(&KeyState::try_from(view)?))
                     }
                 };
-                planned(at, plan)
+                planned(keys[at], plan)
             });
-        reading.await
+        reading.await?;
+        for at in large {
+            planned(keys[at], self.plan_large(keys[at]).await?)?;
+        }
+        Ok(())
+    }
+
+    /// Plans a key whose present value does not fit into a batch. The history has that value, unless it was written later.
+    async fn plan_large(&self, key: &WindowKey) -> anyhow::Result<KeyPlan> {
+        let path = format!(
+            "{}?{QUORUM}",
+            KeyName::new(self.rules.bucket.clone(), key.key.clone()).path("kv")
+        );
+        let response = send_again(|| Ok(self.client.request("HEAD", &path))).await?;
+        let etag = response.header("etag").unwrap_or_default().to_owned();
+        Ok(match key.to.as_ref().filter(|to| to.etag == etag) {
+            Some(to) => self.rules.decide(key, Some(to)),
+            None => {
+                KeyPlan::skipping(key, Some(&KeyState { etag, entry: too_large() }), CHANGED_LATER)
+            }
+        })
     }
 
     /// Undoes each key by itself, and gives its last plan to `ended`.
     pub async fn write_each(
         &self,
-        mut keys: Vec<WindowKey>,
+        keys: &[WindowKey],
         mut ended: impl FnMut(KeyPlan) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        for attempt in 1..=ATTEMPTS {
-            let (mut plans, mut is_outdated) = (Vec::new(), vec![false; keys.len()]);
-            let planning = self.plan(&keys, |at, mut plan| {
+        let mut groups: Vec<(usize, Vec<&WindowKey>)> = vec![(1, keys.iter().collect())];
+        while let Some((attempt, keys)) = groups.pop() {
+            let (mut plans, mut postponed, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let planning = self.plan(&keys, |key, mut plan| {
                 if attempt == ATTEMPTS && !plan.operations.is_empty() {
                     plan.give_up("it keeps changing; run the command again, or pause its clients");
                 }
                 if plan.operations.is_empty() {
                     return ended(plan);
                 }
-                plans.push((at, plan));
+                if bytes < PLANNED_BYTES {
+                    bytes += plan
+                        .operations
+                        .iter()
+                        .filter_map(|it| it["value"].as_str())
+                        .map(str::len)
+                        .sum::<usize>();
+                    plans.push((key, plan));
+                } else {
+                    postponed.push(key);
+                }
                 Ok(())
             });
             planning.await?;
-            while !plans.is_empty() {
-                let operations = self.next_batch(&mut plans);
-                let sent: Vec<_> = plans.drain(..operations.len()).collect();
-                for ((at, mut plan), result) in
-                    sent.into_iter().zip(run_batch(self.client, QUORUM, operations).await?)
-                {
-                    match result {
-                        OperationResult::Failed(failed) if failed.status == 412 => {
-                            is_outdated[at] = true
-                        }
-                        OperationResult::Failed(failed)
-                            if failed.status == 413 || failed.code == NotUnique::CODE =>
-                        {
-                            plan.give_up(&failed.detail);
-                            ended(plan)?;
-                        }
-                        OperationResult::Failed(failed) => return Err(failure(&plan.key, &failed)),
-                        _ if plan.operations.is_empty() => ended(plan)?,
-                        _ => plans.push((at, plan)),
-                    }
-                }
-            }
-            keys = keys
-                .into_iter()
-                .zip(is_outdated)
-                .filter_map(|(key, is_outdated)| is_outdated.then_some(key))
-                .collect();
+            groups
+                .extend(postponed.chunks(plans.len().max(1)).map(|keys| (attempt, keys.to_vec())));
+            let outdated = self.write(plans, &mut ended).await?;
+            groups.extend((!outdated.is_empty()).then_some((attempt + 1, outdated)));
         }
         Ok(())
     }
 
+    /// Carries the plans out. Returns the keys that have changed since they were read.
+    async fn write<'k>(
+        &self,
+        mut plans: Vec<(&'k WindowKey, KeyPlan)>,
+        mut ended: impl FnMut(KeyPlan) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Vec<&'k WindowKey>> {
+        let mut outdated = Vec::new();
+        while !plans.is_empty() {
+            let operations = self.next_batch(&mut plans);
+            let sent: Vec<_> = plans.drain(..operations.len()).collect();
+            for ((key, mut plan), result) in
+                sent.into_iter().zip(run_batch(self.client, QUORUM, operations).await?)
+            {
+                match result {
+                    OperationResult::Failed(failed) if failed.status == 412 => outdated.push(key),
+                    OperationResult::Failed(failed)
+                        if failed.status == 413 || failed.code == NotUnique::CODE =>
+                    {
+                        plan.give_up(&failed.detail);
+                        ended(plan)?;
+                    }
+                    OperationResult::Failed(failed) => return Err(failure(&plan.key, &failed)),
+                    _ if plan.operations.is_empty() => ended(plan)?,
+                    _ => plans.push((key, plan)),
+                }
+            }
+        }
+        Ok(outdated)
+    }
+
     /// Takes the next write out of each of the first plans.
-    fn next_batch(&self, plans: &mut [(usize, KeyPlan)]) -> Vec<Value> {
+    fn next_batch(&self, plans: &mut [(&WindowKey, KeyPlan)]) -> Vec<Value> {
         let (mut operations, mut bytes) = (Vec::new(), 0);
         for (_, plan) in plans {
             bytes += plan.operations[0].to_string().len();

@@ -98,9 +98,16 @@ async fn no_moment_after_a_damaged_or_missing_file_is_used() {
     site.backup(0, "verify --max-age 1h").await;
     assert_eq!([site.values("b").await, site.values("c").await], [json!({"k": 2}), json!({})]);
 
-    fs::remove_file(site.files("b").last().expect("a file")).expect("deleted");
-    site.backup(0, &format!("{restore} {}", times[0])).await;
+    fs::remove_file(site.files("b").iter().nth_back(1).expect("a file")).expect("deleted");
+    site.backup(1, "delete --history b --unusable").await;
     site.moment("b").await;
+    site.backup(1, "verify").await;
+    site.backup(0, "delete --history b --unusable").await;
+    site.backup(
+        0,
+        &format!("{restore} {}", site.listed("b").await["earliest"].as_str().expect("a time")),
+    )
+    .await;
     site.backup(0, "verify").await;
     site.backup(0, "restore --bucket b --as d --at latest").await;
     assert_eq!(
@@ -141,20 +148,16 @@ async fn a_target_that_fails_only_delays_the_history() {
     let site = Site::start(1, &["b"]).await;
     let follower = site.follow();
     follower.logs("b: moments from").await;
-    let (files, aside) = (site.files("b"), site.folder.path().join("aside"));
-    let folder = files[0].parent().expect("a folder");
-    fs::rename(folder, &aside)
-        .and_then(|()| fs::write(folder, ""))
-        .expect("a file takes its place");
+    // A disk that is unmounted leaves an empty folder.
+    let (folder, aside) = (format!("{}/history", site.target), site.folder.path().join("aside"));
+    fs::rename(&folder, &aside).expect("moved");
     site.put("b/k", json!(1)).await;
-    follower.logs("can't write").await;
-    site.put("b/k", json!(2)).await;
-    follower.signal(Signal::STOP);
-    fs::remove_file(folder).and_then(|()| fs::rename(aside, folder)).expect("it is back");
-    follower.signal(Signal::CONT);
+    follower.logs("b: the history has vanished").await;
+    fs::rename(aside, folder).expect("nothing was written meanwhile");
     follower.stop().await;
     let states = site.json(0, "history b k").await;
-    assert_eq!([1, 2].map(|at| &states["states"][at]["entry"]["json"]), [1, 2]);
+    assert_eq!(states["states"][1]["entry"]["json"], 1);
+    site.backup(0, "verify").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,6 +176,9 @@ async fn a_dropped_bucket_keeps_its_last_state_until_its_history_is_deleted() {
     follower.logs("it was dropped").await;
     follower.stop().await;
 
+    let undo =
+        format!("undo b --from {}", site.listed("b").await["earliest"].as_str().expect("a time"));
+    assert!(site.backup(1, &undo).await.1.contains("b was dropped"));
     for line in ["create", "create", "delete --keep 1", "verify", "restore --at latest --bucket b"]
     {
         site.backup(0, line).await;

@@ -2,12 +2,15 @@
 
 mod faults;
 mod following;
+mod recovering;
 mod undoing;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use axum::Router;
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,11 +18,12 @@ use serde_json::{Map, Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::net::TcpListener;
 use tokio::process::Child;
 
 use super::{Shell, files_below};
 use crate::cluster::Cluster;
-use crate::http::Request;
+use crate::http::{Request, ask};
 use crate::process::eventually;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -95,8 +99,32 @@ impl Site {
 
     /// Runs `backup COMMAND TARGET …`.
     async fn backup(&self, code: i32, line: &str) -> (String, String) {
+        self.shell.ends(code, &self.with_target(line)).await
+    }
+
+    /// Runs a command like [`Self::backup`] through a proxy, which ends it by refusing the writes of this key.
+    async fn interrupt_at(&self, key: &str, line: &str) {
+        let (node, key) = (self.cluster.http(0), format!("\"key\":\"{key}\""));
+        let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
+            if body.contains(&key) && body.contains("PUT") {
+                return (StatusCode::FORBIDDEN, Vec::new());
+            }
+            let mut request = Request::new(method.as_str(), uri.to_string());
+            if let Some(kind) = headers.get("content-type") {
+                request = request.header("Content-Type", kind.to_str().expect("ASCII")).body(body);
+            }
+            let response = ask(node, &request).await.expect("the node responds");
+            (StatusCode::from_u16(response.status).expect("valid"), response.body)
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let shell = self.shell.clone().with("STARLING_NODE", listener.local_addr().expect("bound"));
+        tokio::spawn(axum::serve(listener, Router::new().fallback(relay)).into_future());
+        assert!(shell.ends(1, &self.with_target(line)).await.1.contains("403"));
+    }
+
+    fn with_target(&self, line: &str) -> String {
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        self.shell.ends(code, &format!("backup {command} {} {rest}", self.target)).await
+        format!("backup {command} {} {rest}", self.target)
     }
 
     async fn json(&self, code: i32, line: &str) -> Value {

@@ -79,7 +79,7 @@ async fn votes_that_were_reset_and_changed_later_are_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_later_write_is_overwritten() {
     let site = Site::start(1, &["b"]).await;
-    for key in ["plain", "gone", "again", "back", "removed"] {
+    for key in ["plain", "gone", "twice", "again", "back", "removed"] {
         site.put(&format!("b/{key}"), json!(1)).await;
     }
     let from = site.moment("b").await;
@@ -87,6 +87,7 @@ async fn no_later_write_is_overwritten() {
         site.put(&format!("b/{key}"), json!(2)).await;
     }
     site.delete("b/gone").await;
+    site.delete("b/twice").await;
     let to = site.moment("b").await;
     site.put("b/back", json!(3)).await;
     site.moment("b").await;
@@ -94,9 +95,10 @@ async fn no_later_write_is_overwritten() {
         site.put(&format!("b/{key}"), json!(value)).await;
     }
     site.delete("b/removed").await;
+    site.delete("b/twice").await;
     assert_eq!(
         counts(&site.json(4, &format!("undo b --from {from} --to {to} --yes")).await),
-        [2, 1, 4, 0]
+        [2, 1, 5, 0]
     );
     assert_eq!(
         site.values("b").await,
@@ -185,4 +187,47 @@ async fn an_undo_that_is_too_large_for_one_batch_says_to_stop_the_clients() {
     assert!(site.backup(0, &undo).await.1.contains("clients have to be stopped"));
     site.backup(0, &format!("{undo} --yes")).await;
     assert_eq!(site.values("bank").await, json!({}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_undo_trusts_only_the_keys_that_it_has_reached() {
+    let site = Site::start(1, &["bank --exact true"]).await;
+    site.edit("bank", 0..1_100, |_| json!({"set": {"/n": 100}})).await;
+    let from = site.moment("bank").await;
+    site.edit("bank", 0..1_100, |_| json!({"set": {"/n": 150}})).await;
+    let undo = format!("undo bank --from {from} --to {} --yes", site.moment("bank").await);
+    let key = |n| site.put("bank/999", json!({"n": n}));
+    site.interrupt_at("600", &undo).await;
+    assert_eq!(site.values("bank").await["0"]["n"], 100);
+    key(100).await;
+    assert!(site.backup(1, &undo).await.1.contains("coincidence"));
+    key(150).await;
+    site.backup(0, &undo).await;
+    assert!(
+        site.values("bank").await.as_object().expect("an object").values().all(|it| it["n"] == 100)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_have_grown_beyond_a_batch_are_undone() {
+    let site = Site::start(1, &["b"]).await;
+    let write_all = async |value: Value| {
+        for key in 0..3 {
+            site.put(&format!("b/{key}"), value.clone()).await;
+        }
+    };
+    write_all(json!({"n": 1})).await;
+    let from = site.moment("b").await;
+    write_all(json!({"n": 2})).await;
+    for byte in [1, 2] {
+        let sibling = Request::put("/v1/kv/b/new?timeout=30s", vec![byte; 7 << 20]).context("none");
+        site.cluster.ask(0, sibling).await.expect(204);
+    }
+    let follower = site.follow();
+    let (to, text) = (site.next_moment("b").await, "x".repeat(3 << 20));
+    drop(follower);
+    write_all(json!({"n": 2, "text": text})).await;
+    site.backup(0, &format!("undo b --from {from} --to {to} --yes")).await;
+    let merged = json!({"n": 1, "text": text});
+    assert!(site.values("b").await == json!({"0": merged, "1": merged, "2": merged}));
 }

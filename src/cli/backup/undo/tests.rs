@@ -1,0 +1,102 @@
+//! The decisions about keys that expire, have siblings, or lack a field.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::decision::{KeyAction, UndoRules};
+use super::window::WindowKey;
+use crate::backup::history::file::KeyState;
+use crate::backup::list::{now_ms, rfc3339};
+use crate::dump::Entry;
+use crate::import::Limits;
+use crate::node_clock::NodeClock;
+use starling_types::{Bucket, Key};
+
+const SKIPPED: (KeyAction, bool) = (KeyAction::Nothing, true);
+
+fn value(text: &str) -> Entry {
+    Entry { key: Some("k".into()), value: Some(STANDARD.encode(text)), ..Entry::default() }
+}
+
+fn expiring(text: &str, in_seconds: i64) -> Entry {
+    Entry {
+        expires: Some(rfc3339(now_ms().saturating_add_signed(in_seconds * 1_000))),
+        ..value(text)
+    }
+}
+
+/// Takes the states at `--from`, at `--to`, and now. Returns the action, and whether anything is skipped.
+fn decide(
+    states: [Option<&Entry>; 3],
+    fields: &[String],
+    adjust: fn(&mut Limits),
+) -> (KeyAction, bool) {
+    let [from, to, now] =
+        states.map(|entry| entry.map(|it| KeyState { etag: format!("{it:?}"), entry: it.clone() }));
+    let (clock, bucket) = (NodeClock::local(), &Bucket::new("b").unwrap());
+    let mut rules = UndoRules {
+        bucket,
+        fields,
+        limits: Limits::new(None, clock.now()),
+        clock,
+        keeps_dates: true,
+    };
+    adjust(&mut rules.limits);
+    let plan = rules
+        .decide(&WindowKey { key: Key::new("k").unwrap(), from, to, later: None }, now.as_ref());
+    (plan.action, !plan.skipped.is_empty())
+}
+
+#[test]
+fn an_expired_value_counts_only_if_a_later_write_has_kept_it() {
+    let (good, bad) = (expiring(r#"{"a":1}"#, -9), expiring(r#"{"a":2}"#, -9));
+    let renewed = value(r#"{"a":2}"#);
+    assert_eq!(decide([Some(&good), Some(&bad), None], &[], |_| ()), (KeyAction::Nothing, false));
+    assert_eq!(
+        decide([Some(&good), Some(&bad), Some(&renewed)], &[], |_| ()),
+        (KeyAction::PutBack, false)
+    );
+    assert_eq!(decide([None, Some(&bad), Some(&renewed)], &[], |_| ()), SKIPPED);
+}
+
+#[test]
+fn a_wrong_clock_deletes_no_key() {
+    let (good, bad) = (expiring("good", -9), value("bad"));
+    let states = [Some(&good), Some(&bad), Some(&bad)];
+    assert_eq!(decide(states, &[], |_| ()), (KeyAction::Delete, false));
+    assert_eq!(decide(states, &[], |it| it.has_wrong_clock = true), SKIPPED);
+}
+
+#[test]
+fn a_value_that_expires_sooner_is_not_done() {
+    let (good, bad) = (expiring("good", 1_000), value("bad"));
+    assert_eq!(
+        decide([Some(&good), Some(&bad), Some(&expiring("good", 1_001))], &[], |_| ()).0,
+        KeyAction::Done
+    );
+    assert_eq!(
+        decide([Some(&good), Some(&bad), Some(&expiring("good", 950))], &[], |_| ()),
+        SKIPPED
+    );
+}
+
+#[test]
+fn a_field_does_not_split_a_transfer_to_a_new_key() {
+    let (new, fields) = (value(r#"{"n":50}"#), ["/n".to_owned()]);
+    assert_eq!(
+        decide([None, Some(&new), Some(&new)], &fields, |_| ()),
+        (KeyAction::Outside, false)
+    );
+    assert_eq!(decide([None, Some(&new), Some(&new)], &fields, |it| it.is_exact = true), SKIPPED);
+}
+
+#[test]
+fn half_written_siblings_are_completed_but_resolved_ones_stay() {
+    let both = Entry { value: None, versions: vec![value("a"), value("b")], ..value("") };
+    assert_eq!(
+        decide([Some(&both), None, Some(&value("a"))], &[], |_| ()),
+        (KeyAction::PutBack, false)
+    );
+    let resolved = Entry { modified: Some(rfc3339(now_ms())), ..value("a") };
+    assert_eq!(decide([Some(&both), None, Some(&resolved)], &[], |_| ()), SKIPPED);
+}
