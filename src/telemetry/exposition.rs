@@ -5,7 +5,7 @@
 //! type.
 
 /// Converts metrics to the older format.
-pub(super) fn to_prometheus_text(openmetrics: &str) -> String {
+pub fn to_prometheus_text(openmetrics: &str) -> String {
     let mut text = String::with_capacity(openmetrics.len() + 1_024);
     let mut lines = openmetrics.lines().peekable();
     while let Some(line) = lines.next() {

@@ -19,6 +19,7 @@ pub mod tracing;
 pub mod usage;
 
 pub use audit::{AuditEntry, AuditLog};
+pub use exposition::to_prometheus_text;
 pub use metrics::Metrics;
 pub use samples::{Sample, SampleKind};
 pub use scope::Scope;

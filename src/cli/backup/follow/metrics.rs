@@ -11,6 +11,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -22,8 +23,6 @@ use tokio::time::{sleep, timeout};
 use super::events::Side;
 use crate::node_clock::NodeClock;
 use starling_types::Bucket;
-
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 const LONGEST_CONNECTION: Duration = Duration::from_secs(10);
 const MOST_CONNECTIONS: usize = 32;
@@ -102,16 +101,15 @@ impl FollowerMetrics {
             "Failed attempts to read from the cluster or to use the target",
             self.failures.clone(),
         );
-        prometheus_client::encoding::text::encode(&mut text, &registry)
-            .expect("a string takes any text");
-        text
+        encode_registry(&mut text, &registry).expect("a string takes any text");
+        starling_telemetry::to_prometheus_text(&text)
     }
 
     fn respond(&self, path: &str) -> http::Result<Response<String>> {
         match path {
-            "/metrics" => {
-                Response::builder().header(CONTENT_TYPE, OPEN_METRICS).body(self.encode())
-            }
+            "/metrics" => Response::builder()
+                .header(CONTENT_TYPE, starling_telemetry::CONTENT_TYPE)
+                .body(self.encode()),
             _ => Response::builder()
                 .status(StatusCode::NOT_FOUND)
                 .body("a follower serves only /metrics\n".into()),
