@@ -2,6 +2,7 @@
 //! interrupted command continues.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -43,9 +44,11 @@ pub(super) struct BegunRestore {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum BucketProgress {
     Begun,
-    /// An undo has written no key after this one.
+    /// An undo has handled all keys up to this one.
     UpTo(Vec<u8>),
-    Finished,
+    Finished {
+        last_drop: u64,
+    },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -143,13 +146,38 @@ impl Workspace {
 
     /// Notes how far the command has come in a bucket.
     pub(super) fn advance(&self, bucket: &Bucket, progress: &BucketProgress) -> anyhow::Result<()> {
-        self.write(&format!("bucket-{bucket}"), &serde_json::to_string(progress)?)
+        self.write(&progress_name(bucket), &serde_json::to_string(progress)?)
     }
 
     /// `None` if no run of this command has written to the bucket.
     pub(super) fn progress(&self, bucket: &Bucket) -> Option<BucketProgress> {
-        let stored = fs::read(self.folder.join(format!("bucket-{bucket}"))).ok()?;
+        let stored = fs::read(self.folder.join(progress_name(bucket))).ok()?;
         Some(serde_json::from_slice(&stored).unwrap_or(BucketProgress::Begun))
+    }
+
+    /// Takes over the progress that interrupted commands have made with the same work on single buckets. So `--bucket` can
+    /// continue a restore of all buckets.
+    pub(super) fn adopt_progress(
+        &self,
+        identities: &BTreeMap<Bucket, String>,
+    ) -> anyhow::Result<()> {
+        const WORK: &str = "buckets";
+        for (_, folder) in self.others().into_iter().filter(|(_, folder)| !is_locked(folder)) {
+            let theirs = fs::read(folder.join(WORK)).unwrap_or_default();
+            let theirs: BTreeMap<Bucket, String> =
+                serde_json::from_slice(&theirs).unwrap_or_default();
+            for bucket in identities
+                .keys()
+                .filter(|it| theirs.get(*it) == identities.get(*it) && self.progress(it).is_none())
+            {
+                // The other command may not have reached this bucket.
+                drop(fs::copy(
+                    folder.join(progress_name(bucket)),
+                    self.folder.join(progress_name(bucket)),
+                ));
+            }
+        }
+        self.write(WORK, &serde_json::to_string(identities)?)
     }
 
     /// Stores the id of the follower that uses this folder. Returns that of the one before it.
@@ -239,7 +267,15 @@ fn folders_in(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn remove_unless_locked(folder: &Path) {
-    if File::open(folder).is_ok_and(|folder| folder.try_lock().is_ok()) {
+    if !is_locked(folder) {
         drop(fs::remove_dir_all(folder));
     }
+}
+
+fn is_locked(folder: &Path) -> bool {
+    !File::open(folder).is_ok_and(|folder| folder.try_lock().is_ok())
+}
+
+fn progress_name(bucket: &Bucket) -> String {
+    format!("bucket-{bucket}")
 }

@@ -197,7 +197,7 @@ impl<'a> FollowedBucket<'a> {
         let page = nodes.page(bucket, position.as_deref(), size).await?;
         self.is_idle.set(page.as_ref().is_some_and(|it| it.changes.is_empty() && it.caught_up));
         let Some(page) = page else { return Ok(false) };
-        let mark = Mark { begun_ms, ended_ms: clock.now_ms() + 1, revision: page.revision };
+        let mark = Mark::new(begun_ms, clock.now_ms() + 1, page.revision);
         if page.reset {
             let properties = nodes.properties(bucket, &follower.cluster.id).await?;
             follower.wanted.borrow_mut().insert(bucket.clone(), properties.clone());

@@ -108,7 +108,7 @@ impl FollowerMetrics {
     fn respond(&self, path: &str) -> http::Result<Response<String>> {
         match path {
             "/metrics" => Response::builder()
-                .header(CONTENT_TYPE, starling_telemetry::CONTENT_TYPE)
+                .header(CONTENT_TYPE, starling_telemetry::metrics::CONTENT_TYPE)
                 .body(self.encode()),
             _ => Response::builder()
                 .status(StatusCode::NOT_FOUND)

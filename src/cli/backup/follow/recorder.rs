@@ -108,7 +108,7 @@ impl Recorder {
     }
 
     /// Notes that the last page has caught up.
-    pub fn mark(&mut self, mark: Mark) {
+    pub fn mark(&mut self, mut mark: Mark) {
         // The response was held up, so its state may be much older than its end.
         if mark.ended_ms > mark.begun_ms + GAP_MS {
             return;
@@ -125,6 +125,7 @@ impl Recorder {
             self.from_ms = continued.unwrap_or(mark).ended_ms;
         }
         let is_quiet = continued.is_some() && !self.head.has_changed;
+        mark.state_id = continued.filter(|_| is_quiet).unwrap_or(mark).state_id;
         if is_quiet && self.ends_quietly {
             self.head.marks.pop();
         }

@@ -55,11 +55,7 @@ impl<'a> Recording<'a> {
     }
 
     fn mark(&mut self, second: u64) {
-        self.recorder.mark(Mark {
-            begun_ms: second * 1_000 - 5,
-            ended_ms: second * 1_000,
-            revision: None,
-        });
+        self.recorder.mark(Mark::new(second * 1_000 - 5, second * 1_000, None));
     }
 
     /// Gives the key `k` each of these times as its value, with a mark and a file for each.
@@ -156,7 +152,7 @@ async fn a_pause_is_a_gap_unless_nothing_has_changed() {
     it.write("k", "unmarked");
     it.store().await;
     let mut it = Recording::open(&target).await;
-    it.recorder.mark(Mark { begun_ms: 121_000, ended_ms: 199_000, revision: None });
+    it.recorder.mark(Mark::new(121_000, 199_000, None));
     it.mark(200);
     it.store().await;
     for (ms, value) in

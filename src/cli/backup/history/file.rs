@@ -29,6 +29,14 @@ pub struct Mark {
     pub ended_ms: u64,
     /// Set in exact buckets.
     pub revision: Option<u64>,
+    /// Equal in all marks between two changes: the `ended_ms` of the first one.
+    pub state_id: u64,
+}
+
+impl Mark {
+    pub const fn new(begun_ms: u64, ended_ms: u64, revision: Option<u64>) -> Self {
+        Self { begun_ms, ended_ms, revision, state_id: ended_ms }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -107,13 +107,13 @@ impl Timeline<'_> {
 
     /// Fails if the latest changes can't be read, because a file is missing.
     pub fn refuse_if_broken(&self) -> anyhow::Result<()> {
-        let until = self.latest_ms().map_or("its start".into(), shown_time);
+        let bucket = &self.history.bucket;
+        let until = self.latest_ms().map_or("before its first moment".into(), |ms| {
+            format!("at the moment that `--bucket {bucket} --at {}` restores", shown_time(ms))
+        });
         ensure!(
             !self.is_broken,
-            self.refusal(format!(
-                "the history of {} breaks off after {until}",
-                self.history.bucket
-            ))
+            self.refusal(format!("the history of {bucket} breaks off {until}"))
         );
         Ok(())
     }
@@ -173,7 +173,7 @@ fn why_unknown(stretches: &[Stretch], at_ms: u64) -> Option<String> {
         let end = shown_time(stretch.span.until_ms);
         match stretches.get(index + 1).map(|next| next.span.from_ms) {
             None => Some(format!(
-                "after the latest moment, {end}, so the follower has stopped or is behind"
+                "after the latest moment, {end}. The follower has stopped or is behind, or the bucket was dropped"
             )),
             Some(next_ms) if next_ms <= at_ms => None,
             Some(next_ms) => {

@@ -8,7 +8,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use super::History;
 use super::file::{Change, HistoryFile, has_value};
-use super::names::{FileId, FileName};
+use super::names::FileName;
 use super::timeline::{ListedFile, Timeline};
 use starling_rocks::ScratchMap;
 
@@ -96,11 +96,6 @@ impl Timeline<'_> {
             let (index, content) = fetched?;
             Ok((index, self.history.decode(&self.files[index].name, &content)?))
         })
-    }
-
-    /// Names a point in a way that holds for later listings too.
-    pub fn place_of(&self, point: Point) -> (FileId, usize) {
-        (self.files[point.file].name.id, point.changes)
     }
 
     /// Fails unless all files that the state at a point needs are sound.

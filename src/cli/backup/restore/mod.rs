@@ -241,7 +241,7 @@ impl Restoring<'_> {
         }
         outcome?;
         job.properties.finish(&self.client, &job.destination).await?;
-        workspace.advance(&job.source, &BucketProgress::Finished)
+        workspace.advance(&job.source, &BucketProgress::Finished { last_drop: drop_before })
     }
 
     async fn restore_bucket(

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::RestoreArgs;
 use crate::backup::contents::BackupContents;
 use crate::backup::coverage;
-use crate::backup::history::notes::DEAD_AFTER;
 use crate::backup::history::timeline::Timeline;
 use crate::backup::target::BackupTarget;
 use crate::output::tell;
@@ -25,12 +24,24 @@ impl LatestBackup {
                 .then_some(Self { name: backup.name, begun_ms: plan.begun_ms })
         }))
     }
+
+    /// Says how to restore the buckets that the histories lack.
+    pub(super) fn tell_next_step(backup: Option<&Self>, target: &BackupTarget) {
+        let target = &target.name;
+        match backup {
+            Some(Self { name, .. }) => tell!(
+                "starling: to restore the other buckets, run this with the same options: starling backup restore {target} {name} --without-history"
+            ),
+            None => tell!(
+                "starling: buckets without a history are not restored, and {target} has no complete backup of their cluster"
+            ),
+        }
+    }
 }
 
-/// Whether a history had stopped before a backup began. The end of a running one lags by some seconds.
+/// Whether a history had stopped before a backup began. The end of a broken one is not known.
 pub(super) fn ends_before(timeline: &Timeline<'_>, begun_ms: u64) -> bool {
-    let lag_ms = if timeline.is_off() { 0 } else { DEAD_AFTER.as_millis() as u64 };
-    timeline.latest_ms().is_none_or(|ms| ms + lag_ms < begun_ms)
+    !timeline.is_broken && timeline.latest_ms().is_none_or(|ms| ms < begun_ms)
 }
 
 /// Finds the buckets of a backup that have a newer history. Leaves them out with `--without-history`, and otherwise warns.

@@ -24,6 +24,7 @@ use crate::backup::history::timeline::Timeline;
 use crate::backup::history::times::{TimeArg, shown_time};
 use crate::backup::list::rfc3339_with_ms;
 use crate::backup::workspace::{BegunRestore, BucketProgress, Workspace};
+use crate::bucket_drop::last_drop;
 use crate::exit::{Outcome, in_one_line};
 use crate::import::Cluster;
 use crate::node_clock::NodeClock;
@@ -32,7 +33,7 @@ use crate::pages::Pages;
 use starling_rocks::ScratchMap;
 use starling_types::{Bucket, Level};
 
-/// The exit code if the history of a bucket begins after the time.
+/// The exit code if buckets were left out.
 const LEFT_OUT: u8 = 4;
 
 /// A bucket at a moment. Its files are listed again when they are read, because all lists together may be large.
@@ -56,8 +57,18 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         Some(_) => None,
     };
     let (buckets, lacks_some) = find(args, histories, at_ms, clock, backup.as_ref()).await?;
-    let places: Vec<_> = buckets.values().map(|it| it.place).collect();
-    let identity = json!([places, cluster_id, args.new_name, args.part.prefix]).to_string();
+    let identify = |it: &PastBucket<'_>| {
+        json!([
+            it.history.folder(),
+            it.moment.mark.state_id,
+            cluster_id,
+            args.new_name,
+            args.part.prefix
+        ])
+        .to_string()
+    };
+    let identities: BTreeMap<Bucket, String> =
+        buckets.iter().map(|(name, it)| (name.clone(), identify(it))).collect();
     let times = |mark: Mark| json!({"begun": rfc3339_with_ms(mark.begun_ms), "ended": rfc3339_with_ms(mark.ended_ms)});
     let moments = buckets.iter().map(|(name, it)| (name.clone(), times(it.moment.mark))).collect();
     let only_ms =
@@ -72,7 +83,8 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         keeps_dates,
     };
     let jobs = restoring.prepare().await?;
-    let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
+    let workspace = Workspace::open(args.part.work_dir.as_deref(), &json!(identities).to_string())?;
+    workspace.adopt_progress(&identities)?;
     let jobs = match restoring.unfinished(jobs, &workspace).await {
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave().and(Err(error)),
@@ -87,11 +99,8 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         &restored,
         began.elapsed().as_secs_f64(),
     )?;
-    if let Some(LatestBackup { name, .. }) = backup.filter(|_| args.part.bucket.is_none()) {
-        let target = &target.name;
-        tell!(
-            "starling: to restore the other buckets, run: starling backup restore {target} {name} --without-history"
-        );
+    if at_ms.is_none() && args.part.bucket.is_none() {
+        LatestBackup::tell_next_step(backup.as_ref(), &target);
     }
     cleaned.map(|()| if lacks_some { Outcome::Code(LEFT_OUT) } else { Outcome::Done })
 }
@@ -129,7 +138,9 @@ impl Omission {
 
     fn describe(&self, timeline: &Timeline<'_>) -> String {
         match (self, timeline.stretches().first()) {
-            (Self::Outdated(name), _) => format!("its history ends before the backup {name}"),
+            (Self::Outdated(name), _) => format!(
+                "its history ends before the backup {name}, which `starling backup restore` takes without --at"
+            ),
             (Self::Ended, _) => format!(
                 "it had been dropped, or its changes were off. `--bucket {} --at latest` restores the end of its history",
                 timeline.history.bucket
@@ -143,7 +154,7 @@ impl Omission {
     }
 }
 
-/// Finds the moment of each bucket, and checks its files. Also returns whether a bucket that may have existed is left out.
+/// Finds the moment of each bucket, and checks its files. Also returns whether a bucket is left out.
 async fn find<'a>(
     args: &RestoreArgs,
     histories: Vec<History<'a>>,
@@ -155,10 +166,12 @@ async fn find<'a>(
     let bar = crate::backup::spinner("checking the history");
     let (target, cluster) = (histories[0].target, histories[0].cluster.clone());
     let mut ends = target.history_ends(&cluster).await?;
+    // The history of a running follower is only seconds behind a new backup.
+    let needed_ms = at_ms.or(backup.map(|it| it.begun_ms.min(clock.now_ms())));
     for history in histories {
         let (bucket, end) =
             (history.bucket.clone(), ends.get(&history.bucket).copied().unwrap_or_default());
-        let timeline = history.timeline_to(end).await?.awaiting(at_ms, clock).await?;
+        let timeline = history.timeline_to(end).await?.awaiting(needed_ms, clock).await?;
         // It has waited for a newer note, which the other buckets need too.
         if timeline.end != end {
             ends = target.history_ends(&cluster).await?;
@@ -168,7 +181,7 @@ async fn find<'a>(
                 bar.suspend(|| {
                     tell!("starling: {bucket} is left out, because {}", why.describe(&timeline))
                 });
-                lacks_some |= matches!(why, Omission::NotBegun);
+                lacks_some = true;
                 continue;
             }
             Some(why @ Omission::Outdated(_)) => bar.suspend(|| {
@@ -191,7 +204,10 @@ async fn find<'a>(
         bar.suspend(|| {
             tell!("starling: {bucket}: using the moment {}, {age} ago", moment.describe(at_ms))
         });
-        let (place, defaults) = (timeline.place_of(moment.point), json!({"n": moment.default_n}));
+        let (place, defaults) = (
+            (timeline.files[moment.point.file].name.id, moment.point.changes),
+            json!({"n": moment.default_n}),
+        );
         let files = (moment.point.file + 1 - timeline.run_start(moment.point.file)) as u64;
         found.insert(bucket, PastBucket { history, moment, place, files, defaults });
     }
@@ -219,7 +235,12 @@ impl Restoring<'_> {
                 .with_context(|| format!("can't check that {name} is empty"))?;
             match workspace.progress(&job.source) {
                 None if has_keys => used.push(name.to_string()),
-                Some(BucketProgress::Finished) if has_keys => {
+                Some(BucketProgress::Finished { last_drop: known })
+                    if has_keys && known < last_drop(&self.client, name).await? =>
+                {
+                    used.push(name.to_string())
+                }
+                Some(BucketProgress::Finished { .. }) if has_keys => {
                     tell!("starling: an earlier run has restored {name}")
                 }
                 _ => left.push(job),
@@ -228,7 +249,7 @@ impl Restoring<'_> {
         ensure!(
             used.is_empty(),
             "nothing was restored, because there are keys in {}, and a restore deletes none. To continue an interrupted \
-             restore, name the moment that it has printed. Otherwise use --bucket and --as with an unused name, or \
+             restore, name its bucket and the moment that it has printed, on the same machine. Otherwise use --bucket and --as with an unused name, or \
              `starling backup undo` to go back in place",
             used.join(", ")
         );

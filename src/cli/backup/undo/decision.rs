@@ -18,6 +18,8 @@ use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
 pub const CHANGED_LATER: &str = "it was changed after --to";
+const EXPIRED_LATER: &str =
+    "it expired or was deleted after --to; a --to after its expiry brings it back";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
 const PUT_BACK_DRIFT: &RangeInclusive<i128> = &(-1_000..=60_000);
@@ -54,21 +56,14 @@ pub struct KeyPlan {
     pub changes: Vec<Difference>,
     /// Each with its reason.
     pub skipped: Vec<(String, Difference)>,
-    /// The key, or one of its fields, has its earlier state already.
+    /// The key or one of its fields has its earlier state already, perhaps through a client.
     pub has_done_part: bool,
 }
 
 impl KeyPlan {
     fn new(key: &Key, action: KeyAction) -> Self {
         let (operations, changes, skipped) = Default::default();
-        Self {
-            key: key.clone(),
-            action,
-            operations,
-            changes,
-            skipped,
-            has_done_part: action == KeyAction::Done,
-        }
+        Self { key: key.clone(), action, operations, changes, skipped, has_done_part: false }
     }
 
     /// Leaves a whole key alone.
@@ -170,33 +165,50 @@ impl UndoRules<'_> {
         let has_earlier_state = are_same(&from, &present, PUT_BACK_DRIFT);
         // A value of the window that has expired may live on in a later write.
         let has_expired = are_same(&from, &to, NO_DRIFT) && (has_earlier_state || key.to.is_none());
-        if has_expired || are_same(&versions_of(entries.from), &versions_of(entries.to), NO_DRIFT) {
+        if are_same(&versions_of(entries.from), &versions_of(entries.to), NO_DRIFT) {
             return KeyPlan::new(&key.key, KeyAction::Nothing);
+        }
+        if has_expired {
+            // A client may have deleted it before it expired.
+            return KeyPlan {
+                has_done_part: key.to.is_some(),
+                ..KeyPlan::new(&key.key, KeyAction::Nothing)
+            };
         }
         let objects = entries.and_then(object_in);
         let objects = objects.as_ref().and_then(|json| Some(json.as_str()));
         let is_untouched =
             key.later.is_none() && key.to.as_ref().map(|it| &it.etag) == now.map(|it| &it.etag);
-        // Siblings are separate writes, and an undo may have stopped between them.
+        // Only an undo or a restore keeps the date of a value. It may have stopped between two siblings.
         let is_ours = |it: &&Entry| {
             from.iter()
                 .any(|old| is_same_version(old, it, PUT_BACK_DRIFT) && it.modified == old.modified)
         };
-        let is_half_written =
-            (1..from.len()).contains(&present.len()) && present.iter().all(is_ours);
+        let was_put_back = !present.is_empty() && present.iter().all(is_ours);
         let mut plan = match (objects.from, objects.to, objects.now, now) {
-            _ if !is_untouched && has_earlier_state => KeyPlan::new(&key.key, KeyAction::Done),
-            _ if self.fields.is_empty() && (is_untouched || is_half_written) => {
+            _ if !is_untouched && has_earlier_state => {
+                KeyPlan { has_done_part: !was_put_back, ..KeyPlan::new(&key.key, KeyAction::Done) }
+            }
+            _ if self.fields.is_empty() && (is_untouched || was_put_back) => {
                 self.whole_key(key, &from, now, objects)
             }
             (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
+            _ if self.fields.is_empty() && now.is_none() && key.to.is_some() && to.is_empty() => {
+                KeyPlan::skipping(key, now, EXPIRED_LATER)
+            }
             _ if self.fields.is_empty() => KeyPlan::skipping(key, now, CHANGED_LATER),
             _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
             _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),
         };
+        self.address(&mut plan, now);
+        plan
+    }
+
+    /// Adds the key to each write, and the condition to the first one.
+    fn address(&self, plan: &mut KeyPlan, now: Option<&KeyState>) {
         for operation in &mut plan.operations {
             operation["bucket"] = self.bucket.as_str().into();
-            match KeyName::of(key.key.as_bytes()) {
+            match KeyName::of(plan.key.as_bytes()) {
                 KeyName::Text(text) => operation["key"] = text.into(),
                 KeyName::Base64(text) => operation["key64"] = text.into(),
             }
@@ -206,7 +218,6 @@ impl UndoRules<'_> {
             (Some(first), None) => first["if_none_match"] = "*".into(),
             (None, _) => {}
         }
-        plan
     }
 
     /// The versions that have not expired by now: values from the oldest to the newest, and then deletions.
@@ -297,7 +308,7 @@ impl UndoRules<'_> {
             plan.skipped.push(("further fields may be skipped too".into(), whole(key, Some(now))));
         }
         if self.fields.is_empty() && has_other_damage(entries(key, Some(now))) {
-            let why = "its type, metadata or expiry stays, because it was changed after --to";
+            let why = "its type, metadata or expiry stays, because the key was written after --to";
             plan.skipped.push((why.into(), whole(key, Some(now))));
         }
         plan.has_done_part = undo.has_done_field;

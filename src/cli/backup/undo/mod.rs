@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 
 use self::decision::UndoRules;
 use self::report::UndoReport;
-use self::window::Window;
+use self::window::{Window, WindowKey};
 use self::writing::UndoWriter;
 use super::history::ClusterChoice;
 use super::history::moment::Moment;
@@ -128,8 +128,10 @@ pub(super) async fn run(args: UndoArgs) -> anyhow::Result<Outcome> {
     let cluster = Cluster::fetch(&client).await?;
     let moments = args.moments(&target, &cluster).await?;
     args.refuse_unfollowed(&client, &moments).await?;
-    let places = [&moments.from, &moments.to].map(|it| moments.timeline.place_of(it.point));
-    let identity = json!(["undo", places, args.prefix, args.field]).to_string();
+    let states = [&moments.from, &moments.to].map(|it| it.mark.state_id);
+    let identity =
+        json!(["undo", moments.timeline.history.folder(), states, args.prefix, args.field])
+            .to_string();
     let workspace = Workspace::open(args.work_dir.as_deref(), &identity)?;
     let end = args.carry_out(&client, &cluster, &moments, &workspace).await;
     let is_finished = end.as_ref().is_ok_and(|end| end.is_written);
@@ -178,7 +180,8 @@ impl UndoArgs {
         }
         if to_ms > Some(to.mark.ended_ms) && !to.is_quiet {
             tell!(
-                "starling: the bucket has changed right after that second moment, perhaps before --to. Those changes stay"
+                "starling: the bucket has changed right after {}, perhaps before --to. Those changes stay",
+                to.describe(None)
             );
         }
         Ok(Moments { timeline, from, to })
@@ -223,16 +226,17 @@ impl UndoArgs {
         workspace: &Workspace,
     ) -> anyhow::Result<UndoEnd> {
         let bar = super::spinner("reading the history");
-        let (prefix, points) = (
-            self.prefix.as_deref().unwrap_or_default().as_bytes(),
-            moments.from.point..moments.to.point,
-        );
-        let mut window =
-            Window::read(&moments.timeline, points, prefix, workspace.scratch()?).await?;
+        let prefix = self.prefix.as_deref().unwrap_or_default().as_bytes();
+        let window = Window::read(
+            &moments.timeline,
+            &moments.from..&moments.to,
+            prefix,
+            workspace.scratch()?,
+        )
+        .await?;
         if self.yes {
             site::wait::before_bulk_writes(client, &self.bucket, true).await?;
         }
-        window.catch_up(client, &self.bucket).await.context("can't read the latest changes")?;
         let (&Cluster { clock, keeps_dates, .. }, limits) =
             (cluster, cluster.limits.of_bucket(client, &self.bucket).await?);
         let rules =
@@ -294,14 +298,23 @@ impl Undoing<'_> {
         Ok(UndoReport::new(self.args.json, self.workspace.temporary_file()?))
     }
 
+    /// The next keys, with all later writes up to now.
+    async fn next_chunk(
+        &self,
+        chunks: &mut impl Iterator<Item = anyhow::Result<Vec<WindowKey>>>,
+    ) -> anyhow::Result<Option<Vec<WindowKey>>> {
+        self.window.catch_up(self.writer.client, &self.args.bucket).await.map_err(unfinished)?;
+        chunks.next().transpose()
+    }
+
     /// Plans all keys, and writes none. `planned` gets the writes of each key.
     async fn plan_all(
         &self,
         mut planned: impl FnMut(&mut Vec<Value>),
     ) -> anyhow::Result<UndoReport> {
         let mut report = self.new_report()?;
-        for keys in self.window.chunks() {
-            let keys = keys?;
+        let mut chunks = self.window.chunks();
+        while let Some(keys) = self.next_chunk(&mut chunks).await? {
             let add = |_, mut plan: decision::KeyPlan| {
                 planned(&mut plan.operations);
                 report.add(plan)
@@ -315,15 +328,16 @@ impl Undoing<'_> {
 
     async fn write_each(&self) -> anyhow::Result<UndoEnd> {
         let mut report = self.new_report()?;
-        for keys in self.window.chunks() {
-            let (keys, bucket) = (keys?, &self.args.bucket);
-            let reached =
-                keys.last().map(|last| BucketProgress::UpTo(last.key.as_bytes().to_vec()));
-            reached
-                .max(self.workspace.progress(bucket))
-                .iter()
-                .try_for_each(|it| self.workspace.advance(bucket, it))?;
+        let mut chunks = self.window.chunks();
+        while let Some(keys) = self.next_chunk(&mut chunks).await? {
             self.writer.write_each(&keys, |plan| report.add(plan)).await.map_err(unfinished)?;
+            let (bucket, reached) = (
+                &self.args.bucket,
+                keys.last().map(|last| BucketProgress::UpTo(last.key.as_bytes().to_vec())),
+            );
+            if let Some(progress) = reached.max(self.workspace.progress(bucket)) {
+                self.workspace.advance(bucket, &progress)?;
+            }
             self.bar
                 .set_message(format!("{} undone", counted(report.counts.writes(), "key", "keys")));
         }

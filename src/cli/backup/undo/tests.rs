@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::decision::{KeyAction, UndoRules};
+use super::decision::{KeyAction, KeyPlan, UndoRules};
 use super::window::WindowKey;
 use crate::backup::history::file::KeyState;
 use crate::backup::list::{now_ms, rfc3339};
@@ -25,12 +25,18 @@ fn expiring(text: &str, in_seconds: i64) -> Entry {
     }
 }
 
-/// Takes the states at `--from`, at `--to`, and now. Returns the action, and whether anything is skipped.
+/// Returns the action, and whether anything is skipped.
 fn decide(
     states: [Option<&Entry>; 3],
     fields: &[String],
     adjust: fn(&mut Limits),
 ) -> (KeyAction, bool) {
+    let plan = plan(states, fields, adjust);
+    (plan.action, !plan.skipped.is_empty())
+}
+
+/// Takes the states at `--from`, at `--to`, and now.
+fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits)) -> KeyPlan {
     let [from, to, now] =
         states.map(|entry| entry.map(|it| KeyState { etag: format!("{it:?}"), entry: it.clone() }));
     let (clock, bucket) = (NodeClock::local(), &Bucket::new("b").unwrap());
@@ -42,9 +48,12 @@ fn decide(
         keeps_dates: true,
     };
     adjust(&mut rules.limits);
-    let plan = rules
-        .decide(&WindowKey { key: Key::new("k").unwrap(), from, to, later: None }, now.as_ref());
-    (plan.action, !plan.skipped.is_empty())
+    rules.decide(&WindowKey { key: Key::new("k").unwrap(), from, to, later: None }, now.as_ref())
+}
+
+#[test]
+fn a_key_that_is_gone_after_its_expiry_date_may_have_been_spent() {
+    assert!(plan([None, Some(&expiring("50", -9)), None], &[], |_| ()).has_done_part);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Collects the keys that have changed between two moments, in a map on the disk.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use anyhow::ensure;
@@ -9,9 +10,10 @@ use super::decision::object_in;
 use super::fields::ChangedFields;
 use crate::backup::history::feed::{PageSize, page_in, page_request};
 use crate::backup::history::file::{Change, KeyState, has_value};
-use crate::backup::history::reading::Point;
+use crate::backup::history::moment::Moment;
 use crate::backup::history::timeline::Timeline;
 use crate::client::{Client, problem};
+use crate::output::tell;
 use crate::pages::send_again;
 use starling_rocks::ScratchMap;
 use starling_types::{Bucket, Key};
@@ -24,6 +26,9 @@ const LATER: u8 = b'l';
 /// The number and the size of the keys that are handled together.
 const KEYS_AT_ONCE: usize = 500;
 const BYTES_AT_ONCE: usize = 4 << 20;
+
+const DELETIONS_UNKNOWN: &str = "starling: warning: the bucket's changes were reset after --to. A deleted key comes back even if \
+    somebody has deleted it once more since";
 
 /// A key that has changed in the window.
 #[derive(Debug)]
@@ -39,8 +44,10 @@ pub struct Window {
     map: ScratchMap,
     /// The window has deleted a key.
     has_deletions: bool,
-    /// The position at the end of the history.
-    position: Option<String>,
+    /// All deletions of a key have the same context, as in exact and document buckets.
+    are_deletions_alike: bool,
+    /// The position up to which later changes were read.
+    position: Cell<Option<String>>,
 }
 
 fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
@@ -51,10 +58,13 @@ impl Window {
     /// Reads the keys with `prefix`. It checks all files from the last copy on.
     pub async fn read(
         timeline: &Timeline<'_>,
-        points: Range<Point>,
+        moments: Range<&Moment>,
         prefix: &[u8],
         map: ScratchMap,
     ) -> anyhow::Result<Self> {
+        let points = moments.start.point..moments.end.point;
+        let are_deletions_alike =
+            ["exact", "documents"].iter().any(|name| moments.end.properties[name] == true);
         let is_wanted = |change: &&Change| change.key.starts_with(prefix);
         let start = timeline.run_up_to(points.end).start;
         let (mut files, mut has_deletions) =
@@ -77,7 +87,7 @@ impl Window {
                 }
             }
         }
-        let mut window = Self { map, has_deletions, position: None };
+        let window = Self { map, has_deletions, are_deletions_alike, position: Cell::new(None) };
         let mut files = timeline.read(points.end.file..timeline.files.len());
         while let Some((index, file)) = files.try_next().await? {
             let earlier = if index == points.end.file { points.end.changes } else { 0 };
@@ -85,35 +95,44 @@ impl Window {
                 .iter()
                 .filter(is_wanted)
                 .try_for_each(|change| window.note_later(change))?;
-            window.position = file.head.position;
+            window.position.set(file.head.position);
+        }
+        if has_deletions && timeline.run_start(timeline.files.len() - 1) > points.end.file {
+            tell!("{DELETIONS_UNKNOWN}");
         }
         Ok(window)
     }
 
     /// Adds the changes after the end of the history. A read can't show that a deleted key was deleted once more.
-    pub async fn catch_up(&mut self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         while let Some(position) = self.position.take().filter(|_| self.has_deletions) {
             let response =
                 send_again(|| Ok(page_request(client, bucket, &position, PageSize::Full, 30)))
                     .await?;
             ensure!(response.status.is_success(), problem(&response));
             let page = page_in(response.body)?;
-            // The copy after a reset has no deletions.
-            if !page.reset {
-                page.changes.iter().try_for_each(|change| self.note_later(change))?;
-                ensure!(
-                    page.caught_up || page.next != position,
-                    "too few replicas respond; see `starling cluster status`"
-                );
-                self.position = (!page.caught_up).then_some(page.next);
+            if page.reset {
+                tell!("{DELETIONS_UNKNOWN}");
+                break;
+            }
+            page.changes.iter().try_for_each(|change| self.note_later(change))?;
+            ensure!(
+                page.caught_up || page.next != position,
+                "too few replicas respond; see `starling cluster status`"
+            );
+            self.position.set(Some(page.next));
+            if page.caught_up {
+                break;
             }
         }
         Ok(())
     }
 
     fn note_later(&self, Change { key, state }: &Change) -> anyhow::Result<()> {
-        // A state may come twice.
-        let Some(to) = self.map.get(&tagged(TO, key))?.filter(|to| to != state) else {
+        // A state may come twice. If a deletion can't be told from its repeat, it counts as new.
+        let may_be_new = self.are_deletions_alike && !has_value(state);
+        let Some(to) = self.map.get(&tagged(TO, key))?.filter(|to| may_be_new || to != state)
+        else {
             return Ok(());
         };
         let (to, later) = (KeyState::decode(&to)?, KeyState::decode(state)?);

@@ -18,11 +18,12 @@ async fn a_recovery_takes_each_bucket_from_its_newest_source() {
         old.put(&format!("{bucket}/k"), json!("saved")).await;
     }
     old.backup(0, "create").await;
+    assert!(old.backup(1, "restore --at latest").await.1.contains("followed is left out"));
     old.put("followed/k", json!("later")).await;
     let time = old.moment("followed").await;
 
     let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
-    let (_, told) = new.backup(0, "restore --at latest").await;
+    let (_, told) = new.backup(4, "restore --at latest").await;
     new.shell
         .ends(0, &told[told.rfind("backup restore").expect("it has the next command")..])
         .await;
@@ -75,6 +76,9 @@ async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     );
     new.put("b/7", json!({"n": 2})).await;
     new.delete("a/deleted").await;
+    // The follower stores the same state once more.
+    old.moment("b").await;
+    new.backup(0, &format!("{restore} --bucket b")).await;
     new.backup(0, restore).await;
     let mut expected = old.values("b").await;
     expected["7"]["n"] = 2.into();

@@ -190,13 +190,13 @@ async fn an_undo_that_is_too_large_for_one_batch_says_to_stop_the_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_undo_trusts_only_the_keys_that_it_has_reached() {
+async fn an_interrupted_undo_trusts_only_the_keys_that_it_has_written() {
     let site = Site::start(1, &["bank --exact true"]).await;
     site.edit("bank", 0..1_100, |_| json!({"set": {"/n": 100}})).await;
     let from = site.moment("bank").await;
     site.edit("bank", 0..1_100, |_| json!({"set": {"/n": 150}})).await;
     let undo = format!("undo bank --from {from} --to {} --yes", site.moment("bank").await);
-    let key = |n| site.put("bank/999", json!({"n": n}));
+    let key = |n| site.put("bank/601", json!({"n": n}));
     site.interrupt_at("600", &undo).await;
     assert_eq!(site.values("bank").await["0"]["n"], 100);
     key(100).await;
@@ -230,4 +230,18 @@ async fn keys_that_have_grown_beyond_a_batch_are_undone() {
     site.backup(0, &format!("undo b --from {from} --to {to} --yes")).await;
     let merged = json!({"n": 1, "text": text});
     assert!(site.values("b").await == json!({"0": merged, "1": merged, "2": merged}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_deletion_counts_as_a_later_write_in_exact_and_document_buckets() {
+    for bucket in ["b --exact true", "b --documents true"] {
+        let site = Site::start(1, &[bucket]).await;
+        site.edit("b", 0..2, |_| json!({"set": {"/n": 1}})).await;
+        let from = site.moment("b").await;
+        site.shell.ends(0, "bucket clear b --yes").await;
+        let to = site.moment("b").await;
+        site.delete("b/1").await;
+        site.backup(4, &format!("undo b --from {from} --to {to} --yes --partial")).await;
+        assert_eq!(site.values("b").await, json!({"0": {"n": 1}}), "{bucket}");
+    }
 }
