@@ -251,3 +251,27 @@ async fn a_restore_and_an_import_wait_for_increments_of_another_site() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moment_is_not_restored_over_a_key_that_is_on_its_way_from_another_site() {
+    let ([mut here, there], [fra, nyc]) = two_sites().await;
+    let folder = there.folder();
+    let target = format!("{0}/target --work-dir {0}", folder.display());
+    fra.ok("bucket set b --sites nyc").await;
+    nyc.ok("bucket set b --sites fra").await;
+    fra.ok("site wait nyc").await;
+    let follower = fra.spawn(&format!("backup follow {target}"), &folder.join("follow.log"));
+    until_printed(&follower, "b: moments from").await;
+    drop(follower);
+    here.sigterm_all().await;
+    nyc.ok("put b k newer").await;
+    there.pause(0);
+    here.launch(0);
+    here.wait_ready().await;
+    let mut restore =
+        fra.spawn(&format!("backup restore {target} --at latest"), &folder.join("restore.log"));
+    eventually("it waits for nyc", PATIENCE, || async { restore.log().contains("nyc") }).await;
+    there.resume(0);
+    assert_eq!(restore.wait(PATIENCE).await.code(), Some(1));
+    assert!(restore.log().contains("there are keys in b"), "{}", restore.log());
+}

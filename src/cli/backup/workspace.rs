@@ -44,8 +44,11 @@ pub(super) struct BegunRestore {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum BucketProgress {
     Begun,
-    /// An undo has handled all keys up to this one.
-    UpTo(Vec<u8>),
+    /// An undo has handled all keys up to `done`, and may have written those up to `begun`.
+    UpTo {
+        done: Vec<u8>,
+        begun: Vec<u8>,
+    },
     Finished {
         last_drop: u64,
     },
@@ -155,7 +158,7 @@ impl Workspace {
         Some(serde_json::from_slice(&stored).unwrap_or(BucketProgress::Begun))
     }
 
-    /// Takes over the progress that interrupted commands have made with the same work on single buckets. So `--bucket` can
+    /// Shares the progress that interrupted commands have made with the same work on single buckets. So `--bucket` can
     /// continue a restore of all buckets.
     pub(super) fn adopt_progress(
         &self,
@@ -170,8 +173,8 @@ impl Workspace {
                 .keys()
                 .filter(|it| theirs.get(*it) == identities.get(*it) && self.progress(it).is_none())
             {
-                // The other command may not have reached this bucket.
-                drop(fs::copy(
+                // With a link, both commands see when the bucket is finished. The other one may not have reached it.
+                drop(fs::hard_link(
                     folder.join(progress_name(bucket)),
                     self.folder.join(progress_name(bucket)),
                 ));

@@ -39,9 +39,9 @@ impl LatestBackup {
     }
 }
 
-/// Whether a history had stopped before a backup began. The end of a broken one is not known.
+/// Whether the latest moment that can be restored is older than a backup.
 pub(super) fn ends_before(timeline: &Timeline<'_>, begun_ms: u64) -> bool {
-    !timeline.is_broken && timeline.latest_ms().is_none_or(|ms| ms < begun_ms)
+    timeline.latest_ms().is_none_or(|ms| ms < begun_ms)
 }
 
 /// Finds the buckets of a backup that have a newer history. Leaves them out with `--without-history`, and otherwise warns.
@@ -60,7 +60,9 @@ pub(super) async fn mind_histories(
         (true, _) => {}
         (false, true) => {
             contents.buckets.retain(|bucket, _| !newer.contains(bucket));
-            tell!("starling: leaving out the buckets with a newer history: {names}");
+            tell!(
+                "starling: leaving out the buckets with a newer history, which `--bucket NAME --at latest` restores: {names}"
+            );
         }
         (false, false) => tell!(
             "starling: warning: these buckets have a history that is NEWER than this backup: {names}. --at TIME restores \

@@ -30,6 +30,7 @@ use crate::import::Cluster;
 use crate::node_clock::NodeClock;
 use crate::output::{span, tell};
 use crate::pages::Pages;
+use crate::site;
 use starling_rocks::ScratchMap;
 use starling_types::{Bucket, Level};
 
@@ -138,9 +139,11 @@ impl Omission {
 
     fn describe(&self, timeline: &Timeline<'_>) -> String {
         match (self, timeline.stretches().first()) {
-            (Self::Outdated(name), _) => format!(
-                "its history ends before the backup {name}, which `starling backup restore` takes without --at"
+            (Self::Outdated(name), _) if timeline.is_broken => format!(
+                "its history breaks off before the backup {name}. Later moments need these missing files: {}",
+                timeline.missing_paths().join(", ")
             ),
+            (Self::Outdated(name), _) => format!("its history ends before the backup {name}"),
             (Self::Ended, _) => format!(
                 "it had been dropped, or its changes were off. `--bucket {} --at latest` restores the end of its history",
                 timeline.history.bucket
@@ -213,6 +216,9 @@ async fn find<'a>(
     }
     let advice = if found.is_empty() { "" } else { ". --bucket restores one bucket" };
     ensure!(failures.is_empty(), "nothing was restored: {}{advice}", failures.join("; "));
+    if found.is_empty() && backup.is_some() {
+        LatestBackup::tell_next_step(backup, target);
+    }
     ensure!(!found.is_empty(), "nothing was restored, because all buckets are left out");
     Ok((found, lacks_some))
 }
@@ -227,6 +233,8 @@ impl Restoring<'_> {
         let (mut left, mut used) = (Vec::new(), Vec::new());
         for job in jobs {
             let name = &job.destination;
+            // Another site may have keys that are still on their way.
+            site::wait::before_bulk_writes(&self.client, name, true).await?;
             let keys = Pages::new(self.client.clone(), name, Some(Level::Quorum))
                 .with("prefix", self.args.part.prefix.as_deref());
             let has_keys = keys

@@ -18,8 +18,7 @@ use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
 pub const CHANGED_LATER: &str = "it was changed after --to";
-const EXPIRED_LATER: &str =
-    "it expired or was deleted after --to; a --to after its expiry brings it back";
+const EXPIRED_LATER: &str = "it expired or was deleted after --to; to get it back, use a later --to, and limit that undo with --prefix";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
 const PUT_BACK_DRIFT: &RangeInclusive<i128> = &(-1_000..=60_000);

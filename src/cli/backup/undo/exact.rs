@@ -82,15 +82,9 @@ impl Undoing<'_> {
             ));
         }
         // The window moves 50 from a to b, and b later pays 50 to c. Then b only looks undone.
-        let is_foreign = |key: &&Key| {
-            Some(BucketProgress::UpTo(key.as_bytes().to_vec()))
-                > self.workspace.progress(&self.args.bucket)
-        };
-        if let Some(key) =
-            report.last_done.as_ref().filter(|_| report.counts.writes() > 0).filter(is_foreign)
-        {
+        if let Some(key) = self.undone_by_others(report) {
             return Ok(Some(format!(
-                "key {} got its earlier value after --to, and other keys did not. That may be a correction, another undo, or a coincidence \
+                "key {} has got its earlier value or expired since --to, unlike others. That may be a correction, another undo, or a coincidence \
                  such as a payment of the same amount",
                 quoted_key(key)
             )));
@@ -112,6 +106,17 @@ impl Undoing<'_> {
         Ok(is_in_use.then(|| {
             format!("{TOO_LARGE}, and the bucket is still being written to. Stop its clients")
         }))
+    }
+
+    /// A key that has its earlier state while others don't, unless an interrupted run of this undo has written it.
+    fn undone_by_others<'r>(&self, report: &'r UndoReport) -> Option<&'r Key> {
+        let first_due = report.first_due.as_ref()?.as_bytes();
+        let written_up_to = match self.workspace.progress(&self.args.bucket) {
+            Some(BucketProgress::UpTo { begun, .. }) if first_due > &begun[..] => begun,
+            Some(BucketProgress::UpTo { done, .. }) => done,
+            _ => Vec::new(),
+        };
+        report.last_done.as_ref().filter(|key| key.as_bytes() > &written_up_to[..])
     }
 
     /// Whether a key under the prefix changes within two seconds.

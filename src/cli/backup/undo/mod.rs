@@ -327,17 +327,16 @@ impl Undoing<'_> {
     }
 
     async fn write_each(&self) -> anyhow::Result<UndoEnd> {
-        let mut report = self.new_report()?;
+        let (mut report, mut done) = (self.new_report()?, Vec::new());
         let mut chunks = self.window.chunks();
         while let Some(keys) = self.next_chunk(&mut chunks).await? {
-            self.writer.write_each(&keys, |plan| report.add(plan)).await.map_err(unfinished)?;
-            let (bucket, reached) = (
-                &self.args.bucket,
-                keys.last().map(|last| BucketProgress::UpTo(last.key.as_bytes().to_vec())),
-            );
-            if let Some(progress) = reached.max(self.workspace.progress(bucket)) {
-                self.workspace.advance(bucket, &progress)?;
+            let begun = keys.last().map(|last| last.key.as_bytes().to_vec()).unwrap_or_default();
+            let reached =
+                BucketProgress::UpTo { done: std::mem::replace(&mut done, begun.clone()), begun };
+            if self.workspace.progress(&self.args.bucket).is_none_or(|before| before < reached) {
+                self.workspace.advance(&self.args.bucket, &reached)?;
             }
+            self.writer.write_each(&keys, |plan| report.add(plan)).await.map_err(unfinished)?;
             self.bar
                 .set_message(format!("{} undone", counted(report.counts.writes(), "key", "keys")));
         }

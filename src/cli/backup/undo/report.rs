@@ -55,6 +55,8 @@ pub struct UndoReport {
     pub counts: UndoCounts,
     /// The last key that has its earlier state already, at least in one field.
     pub last_done: Option<Key>,
+    /// The first key that needs a write.
+    pub first_due: Option<Key>,
     as_json: bool,
     examples: Vec<String>,
     /// The lines about skipped keys. There may be more than fit in memory.
@@ -66,6 +68,7 @@ impl UndoReport {
         Self {
             counts: UndoCounts::default(),
             last_done: None,
+            first_due: None,
             as_json,
             examples: Vec::new(),
             skips: BufWriter::new(temporary),
@@ -99,6 +102,10 @@ impl UndoReport {
                     "skipped {name}: {reason}\n  at --from  {from}\n  at --to    {to}\n  now        {now}"
                 )?;
             }
+        }
+        if !plan.changes.is_empty() && self.first_due.as_ref().is_none_or(|first| plan.key < *first)
+        {
+            self.first_due = Some(plan.key.clone());
         }
         if plan.has_done_part {
             self.last_done = self.last_done.take().max(Some(plan.key));

@@ -106,7 +106,7 @@ impl Site {
     async fn interrupt_at(&self, key: &str, line: &str) {
         let (node, key) = (self.cluster.http(0), format!("\"key\":\"{key}\""));
         let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
-            if body.contains(&key) && body.contains("PUT") {
+            if body.contains(&key) && !body.contains("GET") {
                 return (StatusCode::FORBIDDEN, Vec::new());
             }
             let mut request = Request::new(method.as_str(), uri.to_string());

@@ -79,8 +79,26 @@ async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     // The follower stores the same state once more.
     old.moment("b").await;
     new.backup(0, &format!("{restore} --bucket b")).await;
+    for site in [&old, &new] {
+        site.delete("b/8").await;
+    }
     new.backup(0, restore).await;
     let mut expected = old.values("b").await;
     expected["7"]["n"] = 2.into();
     assert_eq!([new.values("a").await, new.values("b").await], [json!({"kept": 1}), expected]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_replaces_a_history_that_breaks_off_before_it() {
+    let old = Site::start(1, &["b"]).await;
+    old.moment("b").await;
+    old.put("b/k", json!(1)).await;
+    old.backup(0, "create").await;
+    old.moment("b").await;
+    fs::remove_file(&old.files("b")[0]).expect("deleted");
+    let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
+    let (_, told) = new.backup(1, "restore --at latest").await;
+    assert!(told.contains("missing files") && told.contains("--without-history"), "{told}");
+    new.backup(0, "restore --without-history").await;
+    assert_eq!(new.values("b").await, json!({"k": 1}));
 }

@@ -185,6 +185,7 @@ async fn an_undo_that_is_too_large_for_one_batch_says_to_stop_the_clients() {
     site.edit("bank", 0..1_001, |_| json!({"set": {"/n": 1}})).await;
     let undo = format!("undo bank --from {from} --to {}", site.moment("bank").await);
     assert!(site.backup(0, &undo).await.1.contains("clients have to be stopped"));
+    site.interrupt_at("600", &format!("{undo} --yes")).await;
     site.backup(0, &format!("{undo} --yes")).await;
     assert_eq!(site.values("bank").await, json!({}));
 }
