@@ -43,15 +43,10 @@ pub(super) struct BegunRestore {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum BucketProgress {
-    Begun,
+    /// It holds until the bucket is dropped again.
+    Restore { is_finished: bool, last_drop: u64 },
     /// An undo has handled all keys up to `done`, and may have written those up to `begun`.
-    UpTo {
-        done: Vec<u8>,
-        begun: Vec<u8>,
-    },
-    Finished {
-        last_drop: u64,
-    },
+    UpTo { done: Vec<u8>, begun: Vec<u8> },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +150,7 @@ impl Workspace {
     /// `None` if no run of this command has written to the bucket.
     pub(super) fn progress(&self, bucket: &Bucket) -> Option<BucketProgress> {
         let stored = fs::read(self.folder.join(progress_name(bucket))).ok()?;
-        Some(serde_json::from_slice(&stored).unwrap_or(BucketProgress::Begun))
+        serde_json::from_slice(&stored).ok()
     }
 
     /// Shares the progress that interrupted commands have made with the same work on single buckets. So `--bucket` can

@@ -241,7 +241,10 @@ impl Restoring<'_> {
         }
         outcome?;
         job.properties.finish(&self.client, &job.destination).await?;
-        workspace.advance(&job.source, &BucketProgress::Finished { last_drop: drop_before })
+        workspace.advance(
+            &job.source,
+            &BucketProgress::Restore { is_finished: true, last_drop: drop_before },
+        )
     }
 
     async fn restore_bucket(
@@ -342,7 +345,8 @@ impl Restoring<'_> {
             is_exact: limits.is_exact,
             replacing: self.replacing(destination, workspace.progress(source).is_some()).await?,
         };
-        workspace.advance(source, &BucketProgress::Begun)?;
+        let last_drop = last_drop(client, destination).await?;
+        workspace.advance(source, &BucketProgress::Restore { is_finished: false, last_drop })?;
         let mut read = 0;
         let written = writing.write_all(found, 0, |batch| {
             read += batch.entries;

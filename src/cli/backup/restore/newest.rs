@@ -30,7 +30,8 @@ impl LatestBackup {
         let target = &target.name;
         match backup {
             Some(Self { name, .. }) => tell!(
-                "starling: to restore the other buckets, run this with the same options: starling backup restore {target} {name} --without-history"
+                "starling: to restore the other buckets, run this with the same options: \
+                 starling backup restore {target} {name} --without-history"
             ),
             None => tell!(
                 "starling: buckets without a history are not restored, and {target} has no complete backup of their cluster"

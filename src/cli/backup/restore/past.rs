@@ -241,24 +241,25 @@ impl Restoring<'_> {
                 .has_keys()
                 .await
                 .with_context(|| format!("can't check that {name} is empty"))?;
-            match workspace.progress(&job.source) {
-                None if has_keys => used.push(name.to_string()),
-                Some(BucketProgress::Finished { last_drop: known })
-                    if has_keys && known < last_drop(&self.client, name).await? =>
-                {
-                    used.push(name.to_string())
+            let is_finished = match workspace.progress(&job.source) {
+                Some(BucketProgress::Restore { is_finished, last_drop: known }) => {
+                    (last_drop(&self.client, name).await? <= known).then_some(is_finished)
                 }
-                Some(BucketProgress::Finished { .. }) if has_keys => {
+                _ => None,
+            };
+            match is_finished {
+                Some(true) if self.args.part.bucket.is_none() => {
                     tell!("starling: an earlier run has restored {name}")
                 }
+                Some(true) | None if has_keys => used.push(name.to_string()),
                 _ => left.push(job),
             }
         }
         ensure!(
             used.is_empty(),
             "nothing was restored, because there are keys in {}, and a restore deletes none. To continue an interrupted \
-             restore, name its bucket and the moment that it has printed, on the same machine. Otherwise use --bucket and --as with an unused name, or \
-             `starling backup undo` to go back in place",
+             restore, name its bucket and the moment that it has printed, on the same machine. Otherwise use --bucket and \
+             --as with an unused name, or `starling backup undo` to go back in place",
             used.join(", ")
         );
         Ok(left)

@@ -26,7 +26,8 @@ impl Undoing<'_> {
             let (report, operations) = self.plan_batch().await?;
             if operations.is_none() {
                 tell!(
-                    "starling: {TOO_LARGE}, so the bucket's clients have to be stopped until it has ended. If it is interrupted, run it again"
+                    "starling: {TOO_LARGE}, so the bucket's clients have to be stopped until it has ended. If it is \
+                     interrupted, run it again"
                 );
             }
             let obstacle = match self.args.partial {
@@ -84,8 +85,8 @@ impl Undoing<'_> {
         // The window moves 50 from a to b, and b later pays 50 to c. Then b only looks undone.
         if let Some(key) = self.undone_by_others(report) {
             return Ok(Some(format!(
-                "key {} has got its earlier value or expired since --to, unlike others. That may be a correction, another undo, or a coincidence \
-                 such as a payment of the same amount",
+                "key {} has got its earlier value or expired since --to, unlike others. That may be a correction, \
+                 another undo, or a coincidence such as a payment of the same amount",
                 quoted_key(key)
             )));
         }

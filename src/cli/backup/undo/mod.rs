@@ -283,7 +283,8 @@ impl UndoArgs {
         }
         if counts.writes() + counts.skipped + counts.present == 0 {
             tell!(
-                "starling: warning: there is NOTHING TO UNDO. Check the times, --prefix and --field; `starling backup history` shows when a key has changed"
+                "starling: warning: there is NOTHING TO UNDO. Check the times, --prefix and --field; \
+                 `starling backup history` shows when a key has changed"
             );
         }
         if let Some(command) = command.filter(|_| !self.json) {

@@ -59,9 +59,7 @@ async fn verify_notices_the_loss_of_all_backups_or_of_a_whole_history() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     let old = Site::start(1, &["a", "b --documents true"]).await;
-    for key in ["a/deleted", "a/kept"] {
-        old.put(key, json!(1)).await;
-    }
+    old.put("a/deleted", json!(1)).await;
     old.edit("b", 0..200, |_| json!({"set": {"/n": 1}})).await;
     old.moment("a").await;
     old.moment("b").await;
@@ -85,7 +83,7 @@ async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     new.backup(0, restore).await;
     let mut expected = old.values("b").await;
     expected["7"]["n"] = 2.into();
-    assert_eq!([new.values("a").await, new.values("b").await], [json!({"kept": 1}), expected]);
+    assert_eq!([new.values("a").await, new.values("b").await], [json!({}), expected]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,4 +99,15 @@ async fn a_backup_replaces_a_history_that_breaks_off_before_it() {
     assert!(told.contains("missing files") && told.contains("--without-history"), "{told}");
     new.backup(0, "restore --without-history").await;
     assert_eq!(new.values("b").await, json!({"k": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_continue_in_a_bucket_that_was_dropped_and_used_again() {
+    let (site, restore) = (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    site.put("b/old", json!(1)).await;
+    site.moment("b").await;
+    site.interrupt_at("old", restore).await;
+    site.shell.ends(0, "bucket drop c --yes").await;
+    site.put("c/new", json!(2)).await;
+    assert!(site.backup(1, restore).await.1.contains("there are keys in c"));
 }
