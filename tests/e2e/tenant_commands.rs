@@ -113,7 +113,7 @@ async fn a_quota_stops_an_import_but_not_a_restore_of_properties() {
     for line in [
         "put full k v",
         "import full keys.ndjson",
-        "backup restore backups --keep-properties --yes",
+        "backup restore backups --keep-properties --yes --fresh",
     ] {
         let told = shell.ends(&shell.admin, 1, line).await;
         assert!(told.contains("raises the quota") && !told.contains("token"), "{told}");
