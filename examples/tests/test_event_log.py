@@ -23,7 +23,6 @@ def view_of(*data: object) -> View:
 
 
 def test_one_of_two_concurrent_appends_wins(db: starling.Client, load: Load) -> None:
-    Log(db, "race")  # Creates the bucket, so that only the appends compete.
     pairs: dict[int, Barrier] = {}
     winners: dict[int, int] = {}
 

@@ -157,6 +157,20 @@ async fn an_atomic_batch_changes_all_keys_or_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_start_together_all_get_their_exact_bucket() {
+    let cluster = Cluster::start(3).await;
+    for bucket in 0..8 {
+        let start = async |client: usize| {
+            let patch =
+                json_request("PATCH", &format!("/v1/buckets/{bucket}"), &json!({"exact": true}));
+            cluster.ask(client % 3, patch).await.expect(200);
+            cluster.ask(client % 3, Request::put(format!("/v1/kv/{bucket}/{client}"), "v")).await;
+        };
+        futures_util::future::join_all((0..8).map(start)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_an_empty_bucket_becomes_exact_or_ordinary() {
     let cluster = with_stock(3).await;
     let patch = |target: &str, change: Value| json_request("PATCH", target, &change);

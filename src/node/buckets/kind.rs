@@ -147,6 +147,12 @@ impl BucketKinds {
             }
             match self.change_from(&layout, bucket, &wanted, accepts_loss, until).await {
                 Err(TopologyError::EpochChanged) if Instant::now() < until => {}
+                // Another client has made the same change meanwhile, and has written its first key.
+                Err(TopologyError::NotEmpty(_))
+                    if Arrangement::of(&self.layout.serving()?.state, bucket) == wanted =>
+                {
+                    return Ok(());
+                }
                 outcome => return outcome,
             }
             self.make_way().await;
