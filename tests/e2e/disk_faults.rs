@@ -26,20 +26,10 @@ pub fn value(key: usize, round: u64) -> Vec<u8> {
     incompressible(&format!("{key} {round}"), 3_200)
 }
 
-fn largest_data_file(dir: &Path) -> PathBuf {
-    let files = fs::read_dir(dir).expect("a data directory").filter_map(Result::ok);
-    let files = files.filter(|file| file.path().extension().is_some_and(|found| found == "sst"));
-    let size = |file: &fs::DirEntry| file.metadata().map_or(0, |found| found.len());
-    files.max_by_key(size).expect("a data file").path()
-}
-
-/// Overwrites bytes in the middle of the largest data file. Fails if a compaction has just deleted that file.
-fn damage_largest_file(dir: &Path) -> std::io::Result<PathBuf> {
-    let path = largest_data_file(dir);
-    let mut file = fs::File::options().write(true).open(&path)?;
+fn damage_middle(path: &Path) -> std::io::Result<()> {
+    let mut file = fs::File::options().write(true).open(path)?;
     file.seek(SeekFrom::Start(file.metadata()?.len() / 2))?;
-    file.write_all(&[0x5a; 16])?;
-    Ok(path)
+    file.write_all(&[0x5a; 16])
 }
 
 /// Sends a request for each key through node i, eight at a time, and returns the responses in order.
@@ -70,16 +60,18 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     (0..3).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     write(&cluster, 0..KEYS, 0, "all").await;
-    // Only a compaction finds the damage. A running compaction may already have read the damaged block, and then
-    // deletes the file without noticing. So keep damaging files, and keep writing to trigger compactions.
-    let mut damaged: Option<PathBuf> = None;
+    // A running node may have the block in memory already. Its next compaction would then replace the file unnoticed.
+    let damaged = stop_and_find_file(&mut cluster, 2, Space::Records).await;
+    damage_middle(&damaged).expect("written");
+    cluster.launch(2);
+    // Only a compaction finds the damage, so keep writing.
     let deadline = Instant::now() + Duration::from_secs(180);
-    while !cluster.nodes[2].log().contains("salvaging its readable parts") {
-        assert!(Instant::now() < deadline, "the damage of {damaged:?} is not found");
-        if !damaged.as_ref().is_some_and(|file| file.exists()) {
-            damaged = damage_largest_file(&cluster.nodes[2].data_dir()).ok();
-        }
+    loop {
         write(&cluster, (0..KEYS).step_by(2), 1, "quorum").await;
+        if cluster.nodes[2].log().contains("salvaging its readable parts") {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the damage of {damaged:?} is not found");
     }
     cluster.wait_ready().await;
     // Wait until the peers have replaced the data lost with the block, before reading from node 3 alone.
