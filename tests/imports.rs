@@ -22,7 +22,7 @@ const LAYERS: [(&str, &str); 18] = [
     ("server", "types tls protocol storage rocks peer api config telemetry node http"),
     ("load", "types tls"),
     ("verify", "checkers"),
-    ("cli", "types tls rocks api config telemetry server load verify client"),
+    ("cli", "types tls api config telemetry server load verify client"),
 ];
 
 /// Dependencies that `protocol` must not have.

@@ -61,7 +61,9 @@ impl JsonList {
 
     pub(super) fn push(&mut self, item: &impl Serialize) -> anyhow::Result<()> {
         let separator = std::mem::replace(&mut self.separator, ",");
-        Ok(write(format!("{separator}\n    {}", serde_json::to_string(item)?).as_bytes())?)
+        let mut line = format!("{separator}\n    ").into_bytes();
+        serde_json::to_writer(&mut line, item)?;
+        Ok(write(&line)?)
     }
 
     pub(super) fn end(self) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use super::client::{Client, LONGEST, MAYBE_DONE, doubted, json, problem, read, s
 use super::exit::Unanswered;
 use super::limits::{self, RATE_LIMITED};
 use starling_api::batch::{BatchResults, KeyName, OperationResult};
-use starling_api::keys::KeysView;
+use starling_api::keys::{KeyView, KeysView};
 use starling_types::{Bucket, IndexName, Key, Level};
 
 /// The maximum number of keys that a page can have.
@@ -98,7 +99,9 @@ impl Pages {
             response = fetch(&path).await?;
             self.is_unrepaired = false;
         }
-        let page: KeysView = read(&json(&response)?)?;
+        anyhow::ensure!(response.status.is_success(), problem(&response));
+        let page: KeysView =
+            serde_json::from_slice(&response.body).context("the response can't be read")?;
         self.cursor.clone_from(&page.next);
         self.is_done = page.next.is_none();
         Ok(Some(page))
@@ -214,4 +217,26 @@ pub(super) fn read_of(bucket: &Bucket, key: &Key) -> Value {
     let mut read = json!(KeyName::of(key.as_bytes()));
     (read["method"], read["bucket"]) = ("GET".into(), bucket.as_str().into());
     read
+}
+
+/// Reads a key that is too large for a batch. `None` if it has no value.
+pub(super) async fn read_large(
+    client: &Client,
+    bucket: &Bucket,
+    key: &Key,
+    level: Level,
+) -> anyhow::Result<Option<KeyView>> {
+    let mut pages = Pages::new(client.clone(), bucket, Some(level))
+        .with("prefix", Some(OsStr::from_bytes(key.as_bytes())))
+        .with("values", Some("true".as_ref()));
+    while let Some(page) = pages.next(1).await? {
+        if let Some(first) = page.keys.into_iter().next() {
+            let is_it = match KeyName::of(key.as_bytes()) {
+                KeyName::Text(text) => first.key == Some(text.into()),
+                KeyName::Base64(text) => first.key64 == Some(text),
+            };
+            return Ok(is_it.then_some(first));
+        }
+    }
+    Ok(None)
 }

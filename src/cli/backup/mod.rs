@@ -78,7 +78,11 @@ pub(super) enum BackupCommand {
     Delete(delete::DeleteBackupArgs),
 }
 
+/// The memory that a command should stay within. Freed copies of large values would exceed it.
+const EXPECTED_MEMORY_BYTES: u64 = 256 << 20;
+
 pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
+    starling_server::return_freed_memory(EXPECTED_MEMORY_BYTES);
     match command {
         BackupCommand::Create(args) => create::run(args).await,
         BackupCommand::Follow(args) => follow::run(args).await,

@@ -17,7 +17,7 @@ use super::catalog::file_path;
 use super::target::{BackupTarget, create_private};
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedFile};
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 use starling_server::backup::hashes;
 use starling_types::{Bucket, NodeId};
 

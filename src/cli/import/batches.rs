@@ -18,7 +18,7 @@ const ENTRIES: u64 = 100;
 const FILLED_BYTES: usize = 512 << 10;
 
 /// The maximum size of a request. A larger entry is sent alone.
-const MAX_BYTES: usize = 4 << 20;
+pub(crate) const MAX_BYTES: usize = 4 << 20;
 
 /// Entries that are written together.
 #[derive(Debug, Default)]
@@ -125,6 +125,8 @@ impl Batches {
                 }
             }
             next = match self.is_filling {
+                // Don't wait for the next entry: its sender may be waiting for this batch to free memory.
+                _ if batch.is_large() => None,
                 true => self.found.recv().await,
                 false => self.found.try_recv().ok(),
             };

@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::{StreamExt, stream};
 use tokio::sync::{mpsc, watch};
 
-use super::batches::Batches;
+use super::batches::{Batch, Batches};
 use super::place::Place;
 use super::present::Replacing;
 use super::reading::FoundEntry;
@@ -13,7 +13,7 @@ use super::write::Write;
 use super::writer::{Conflicts, Writer};
 use crate::client::Client;
 use crate::node_clock::NodeClock;
-use starling_types::{Bucket, Level};
+use starling_types::{Bucket, Key, Level};
 
 /// Where and how entries are written.
 pub(crate) struct Destination {
@@ -41,6 +41,10 @@ pub(crate) struct WrittenBatch {
     pub expired: u64,
     /// How many entries were skipped in favour of the bucket's existing values.
     pub left_alone: u64,
+    /// The keys among those that stay deleted.
+    pub deleted: Vec<Key>,
+    /// The sum of the entries' `sent_bytes`.
+    pub sent_bytes: usize,
     /// How many entries met another value after a try whose outcome is unknown.
     pub in_doubt: u64,
     /// The position of the last entry in the file.
@@ -81,7 +85,7 @@ impl Destination {
         let (this, writer) = (&self, &writer);
         let writes = batches.map(|batch| async move {
             let mut batch = batch.map_err(before_batch)?;
-            let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
+            let Batch { entries, expired, last, sent_bytes, .. } = batch;
             if this.is_lww {
                 batch.writes.values_mut().for_each(Write::keep_newest_value);
             }
@@ -96,7 +100,15 @@ impl Destination {
             };
             let stopped = |error| Stopped { error, is_within_batch: true };
             let (left_out, Conflicts { left_alone, in_doubt }) = writing.await.map_err(stopped)?;
-            Ok(WrittenBatch { entries, expired, left_alone: left_out + left_alone, in_doubt, last })
+            Ok(WrittenBatch {
+                entries,
+                expired,
+                left_alone: left_out.count + left_alone,
+                deleted: left_out.deleted,
+                sent_bytes,
+                in_doubt,
+                last,
+            })
         });
         let mut writes = pin!(writes.buffered(usize::from(self.jobs)));
         while let Some(batch) = writes.next().await {

@@ -26,10 +26,11 @@ use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
+pub(super) use self::batches::MAX_BYTES as BATCH_BYTES;
 pub(super) use self::check::Limits;
 pub(super) use self::cluster::Cluster;
-pub(super) use self::destination::Destination;
 use self::destination::Stopped;
+pub(super) use self::destination::{Destination, WrittenBatch};
 use self::place::Place;
 pub(crate) use self::present::Replacing;
 use self::progress::{Progress, Target};

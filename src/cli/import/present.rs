@@ -10,8 +10,9 @@ use super::newer::parse;
 use super::write::{Write, WriteCondition};
 use crate::client::Client;
 use crate::output;
-use crate::pages::{read_of, run_batch, run_batch_with};
+use crate::pages::{read_large, read_of, run_batch_with};
 use starling_api::batch::OperationResult;
+use starling_api::keys::KeyView;
 use starling_api::siblings::Sibling;
 use starling_types::{Bucket, Key, Level};
 
@@ -25,7 +26,9 @@ pub(crate) enum Replacing {
     Differing,
     /// Only half-written keys.
     Nothing,
-    /// Like `Nothing`, but deleted keys stay deleted. Lists the keys that differ.
+    /// Like `Nothing`, but deleted keys stay deleted.
+    NotEvenDeletions,
+    /// Like `NotEvenDeletions`, but lists the keys that differ.
     NothingButListing,
 }
 
@@ -40,53 +43,90 @@ struct PresentKey {
     versions: Vec<Sibling>,
 }
 
+enum KeyInBucket {
+    Present(PresentKey),
+    Deleted,
+    Unwritten,
+}
+
+/// The keys that were removed from a batch.
+#[derive(Default)]
+pub(super) struct RemovedKeys {
+    pub count: u64,
+    /// The keys among them that stay deleted.
+    pub deleted: Vec<Key>,
+}
+
 impl Replacing {
-    /// Removes unneeded writes from a batch, and adds conditions to the rest. Returns how many keys were removed.
+    /// Removes unneeded writes from a batch, and adds conditions to the rest.
     pub(super) async fn select(
         self,
         (client, bucket, level): (&Client, &Bucket, Option<Level>),
         batch: &mut Batch,
-    ) -> anyhow::Result<u64> {
-        let count = batch.writes.len();
-        let keys = batch.writes.keys().cloned();
-        match self {
-            Self::Older => {
-                leave_out_newer(read(client, bucket, Level::Quorum, keys.collect()).await?, batch)?
+    ) -> anyhow::Result<RemovedKeys> {
+        let (mut keys, mut removed) = (Vec::new(), RemovedKeys::default());
+        for (key, writes) in &mut batch.writes {
+            match self {
+                Self::Everything => break,
+                // A single write can't be half done, so its condition is enough.
+                Self::Nothing if writes.len() == 1 => {
+                    writes[0].condition = Some(WriteCondition::NoValue)
+                }
+                _ => keys.push(key.clone()),
             }
-            Self::Differing => {
-                let level = level.filter(|level| *level != Level::Any).unwrap_or(Level::Quorum);
-                let keys: Vec<Key> = keys.collect();
-                let reads = keys.iter().map(|key| read_of(bucket, key)).collect();
-                let leave_out_if_equal = |at: usize, result| {
-                    let present = PresentKey::of(result).ok().flatten();
-                    if present.is_some_and(|it| it.equals(&batch.writes[&keys[at]])) {
-                        batch.writes.remove(&keys[at]);
-                    }
-                    Ok(())
-                };
-                run_batch_with(client, &format!("consistency={level}"), reads, leave_out_if_equal)
-                    .await?;
-            }
-            Self::Nothing => {
-                let with_siblings = keys.filter(|key| batch.writes[key].len() > 1).collect();
-                let found = read(client, bucket, Level::Quorum, with_siblings).await?;
-                keep_present(found, batch);
-            }
-            Self::NothingButListing => {
-                let keys: Vec<Key> = keys.collect();
-                let results = get_all(client, bucket, Level::Quorum, &keys).await?;
-                add_missing(keys.into_iter().zip(results), batch)?;
-            }
-            Self::Everything => {}
         }
-        Ok((count - batch.writes.len()) as u64)
+        let level = level
+            .filter(|level| self == Self::Differing && *level != Level::Any)
+            .unwrap_or(Level::Quorum);
+        let decide = |key: &Key, found| {
+            let Some(writes) = batch.writes.get_mut(key) else { return Ok(()) };
+            let is_deleted = matches!(found, Ok(KeyInBucket::Deleted));
+            if !self.prepare(writes, found)? {
+                batch.writes.remove(key);
+                removed.count += 1;
+                removed.deleted.extend(is_deleted.then(|| key.clone()));
+            }
+            Ok(())
+        };
+        read_each(client, bucket, level, &keys, decide).await?;
+        Ok(removed)
+    }
+
+    /// Gives the writes of a key their condition. Returns false if the key is left alone.
+    fn prepare(
+        self,
+        writes: &mut VecDeque<Write>,
+        found: anyhow::Result<KeyInBucket>,
+    ) -> anyhow::Result<bool> {
+        if self == Self::Differing {
+            return Ok(
+                !matches!(found, Ok(KeyInBucket::Present(present)) if present.equals(writes)),
+            );
+        }
+        let (first, lists) = (&writes[0], self == Self::NothingButListing);
+        let condition = match found.map_err(|error| anyhow!("{}: {error}", first.place))? {
+            KeyInBucket::Deleted if lists => return list_key("deleted", first).map(|()| false),
+            KeyInBucket::Deleted if self == Self::NotEvenDeletions => return Ok(false),
+            KeyInBucket::Deleted | KeyInBucket::Unwritten => WriteCondition::NoValue,
+            KeyInBucket::Present(present)
+                if present.is_half_written(writes)
+                    || (self == Self::Older && present.modified()? <= first.modified) =>
+            {
+                WriteCondition::Unchanged(present.etag)
+            }
+            KeyInBucket::Present(present) if lists && !present.begins(writes) => {
+                return list_key(DIFFERS, first).map(|()| false);
+            }
+            KeyInBucket::Present(_) => return Ok(false),
+        };
+        writes[0].condition = Some(condition);
+        Ok(true)
     }
 }
 
-impl PresentKey {
-    /// `None` if the key has no value.
-    fn of(result: OperationResult<'_>) -> anyhow::Result<Option<Self>> {
-        Ok(Some(match result {
+impl KeyInBucket {
+    fn of_result(result: OperationResult<'_>) -> anyhow::Result<Self> {
+        Ok(Self::Present(match result {
             OperationResult::Found(found) => {
                 let version = Sibling {
                     version: found.version,
@@ -103,15 +143,43 @@ impl PresentKey {
                     expires: found.expires,
                     value: Some(found.value),
                 };
-                Self { etag: found.etag, versions: vec![version] }
+                PresentKey { etag: found.etag, versions: vec![version] }
             }
-            OperationResult::Siblings(found) => Self { etag: found.etag, versions: found.versions },
-            OperationResult::Failed(failed) if failed.status == 404 => return Ok(None),
+            OperationResult::Siblings(found) => {
+                PresentKey { etag: found.etag, versions: found.versions }
+            }
+            OperationResult::Failed(failed) if failed.detail.starts_with(WAS_DELETED) => {
+                return Ok(Self::Deleted);
+            }
+            OperationResult::Failed(failed) if failed.status == 404 => return Ok(Self::Unwritten),
             OperationResult::Failed(failed) => bail!("{} ({})", failed.detail, failed.code),
             OperationResult::Done(_) => bail!("the response has no value"),
         }))
     }
 
+    fn of_view(view: KeyView) -> Self {
+        let KeyView {
+            content_type, content_encoding, meta, modified, written, expires, value, ..
+        } = view;
+        let only = Sibling {
+            version: String::new(),
+            deleted: false,
+            content_type,
+            content_encoding,
+            meta,
+            modified,
+            written,
+            expires,
+            value,
+        };
+        Self::Present(PresentKey {
+            etag: view.etag,
+            versions: view.versions.unwrap_or_else(|| vec![only]),
+        })
+    }
+}
+
+impl PresentKey {
     /// The date of the latest write. A restored or imported value counts with its original date.
     fn modified(&self) -> anyhow::Result<Option<OffsetDateTime>> {
         let dates =
@@ -145,52 +213,26 @@ impl PresentKey {
     }
 }
 
-type ReadKeys = Vec<(Key, anyhow::Result<Option<PresentKey>>)>;
-
-async fn read(
-    client: &Client,
-    bucket: &Bucket,
-    level: Level,
-    keys: Vec<Key>,
-) -> anyhow::Result<ReadKeys> {
-    let results = get_all(client, bucket, level, &keys).await?;
-    Ok(keys.into_iter().zip(results.into_iter().map(PresentKey::of)).collect())
-}
-
-async fn get_all(
+/// Reads the keys, and gives each one to `found`. Their values together may not fit in memory.
+async fn read_each(
     client: &Client,
     bucket: &Bucket,
     level: Level,
     keys: &[Key],
-) -> anyhow::Result<Vec<OperationResult<'static>>> {
-    let read = |key| read_of(bucket, key);
-    run_batch(client, &format!("consistency={level}"), keys.iter().map(read).collect()).await
-}
-
-/// Keeps the writes of keys that were never written, or are half written. Lists the other keys unless they are equal.
-fn add_missing(
-    results: impl Iterator<Item = (Key, OperationResult<'static>)>,
-    batch: &mut Batch,
+    mut found: impl FnMut(&Key, anyhow::Result<KeyInBucket>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    for (key, result) in results {
-        let Some(writes) = batch.writes.get_mut(&key) else { continue };
-        let is_deleted =
-            matches!(&result, OperationResult::Failed(it) if it.detail.starts_with(WAS_DELETED));
-        let condition = match PresentKey::of(result)
-            .map_err(|error| anyhow!("{}: {error}", writes[0].place))?
-        {
-            None if is_deleted => list_key("deleted", &writes[0]).map(|()| None)?,
-            None => Some(WriteCondition::NoValue),
-            Some(present) if present.is_half_written(writes) => {
-                Some(WriteCondition::Unchanged(present.etag))
-            }
-            Some(present) if present.begins(writes) => None,
-            Some(_) => list_key(DIFFERS, &writes[0]).map(|()| None)?,
-        };
-        match condition {
-            Some(_) => writes[0].condition = condition,
-            None => drop(batch.writes.remove(&key)),
+    let (reads, mut large) = (keys.iter().map(|key| read_of(bucket, key)).collect(), Vec::new());
+    let ended = |at: usize, result| match result {
+        OperationResult::Failed(failed) if failed.status == 413 => {
+            large.push(&keys[at]);
+            Ok(())
         }
+        result => found(&keys[at], KeyInBucket::of_result(result)),
+    };
+    run_batch_with(client, &format!("consistency={level}"), reads, ended).await?;
+    for key in large {
+        let view = read_large(client, bucket, key, level).await;
+        found(key, view.map(|view| view.map_or(KeyInBucket::Deleted, KeyInBucket::of_view)))?;
     }
     Ok(())
 }
@@ -198,37 +240,4 @@ fn add_missing(
 /// Writes a line about a key that `--only-missing` leaves alone.
 pub(super) fn list_key(reason: &str, write: &Write) -> anyhow::Result<()> {
     Ok(output::write_line(&format!("{reason} {}", write.quoted_key()))?)
-}
-
-/// Removes a key's writes from the batch if the bucket has a newer value. Each other key is written only if it has not
-/// changed since it was read.
-fn leave_out_newer(found: ReadKeys, batch: &mut Batch) -> anyhow::Result<()> {
-    for (key, present) in found {
-        let Some(writes) = batch.writes.get_mut(&key) else { continue };
-        match present.map_err(|error| anyhow!("{}: {error}", writes[0].place))? {
-            None => writes[0].condition = Some(WriteCondition::NoValue),
-            Some(present)
-                if present.modified()? <= writes[0].modified || present.is_half_written(writes) =>
-            {
-                writes[0].condition = Some(WriteCondition::Unchanged(present.etag));
-            }
-            Some(_) => drop(batch.writes.remove(&key)),
-        }
-    }
-    Ok(())
-}
-
-/// Adds conditions, so that a key is written only if it has no value, or is half written. `found` has the keys that may
-/// be half written. A key that could not be read counts as whole.
-fn keep_present(found: ReadKeys, batch: &mut Batch) {
-    for writes in batch.writes.values_mut() {
-        writes[0].condition = Some(WriteCondition::NoValue);
-    }
-    for (key, present) in found {
-        if let (Some(writes), Ok(Some(present))) = (batch.writes.get_mut(&key), present)
-            && present.is_half_written(writes)
-        {
-            writes[0].condition = Some(WriteCondition::Unchanged(present.etag));
-        }
-    }
 }

@@ -32,7 +32,7 @@ pub(crate) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
     /// The entry's approximate size in a request.
-    pub(super) sent_bytes: usize,
+    pub sent_bytes: usize,
     /// Spaces around its cells were removed.
     pub(super) is_trimmed: bool,
 }

@@ -11,6 +11,7 @@ use super::awaited;
 use super::builds::{read_properties, until_built};
 use super::scope::Scope;
 use crate::key::check_bucket;
+use crate::network::connection::BodyLimit;
 use crate::properties::{changes_nothing, indexes_in_state, to_patch};
 use crate::sending::Outgoing;
 use crate::sending::deadline::Deadline;
@@ -95,6 +96,14 @@ impl Request {
     pub fn once(self) -> Self {
         self.with(|request| {
             request.goes_once = true;
+            Ok(())
+        })
+    }
+
+    /// Leaves the body of a response empty if its `Content-Length` is greater. That bounds the memory of many requests.
+    pub fn skip_body_above(self, bytes: u64) -> Self {
+        self.with(|request| {
+            request.body_limit = Some(BodyLimit(bytes));
             Ok(())
         })
     }

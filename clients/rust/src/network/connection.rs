@@ -37,6 +37,10 @@ impl Broken {
     }
 }
 
+/// An extension of a request: a longer body of its response is not read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodyLimit(pub(crate) u64);
+
 impl Connection {
     pub(crate) async fn new(stream: Box<dyn Stream>) -> Result<Self, Silence> {
         let opened = http1::handshake(TokioIo::new(stream)).await;
@@ -55,6 +59,7 @@ impl Connection {
         request: Request<Full<Bytes>>,
     ) -> Result<Answer, Broken> {
         let Self { requests, driver } = self;
+        let limit = request.extensions().get::<BodyLimit>().copied();
         let exchange = async {
             requests.ready().await.map_err(|error| Broken::by(&error, false))?;
             let response = requests.try_send_request(request).await.map_err(|mut error| {
@@ -62,16 +67,26 @@ impl Connection {
                 Broken::by(&error.into_error(), was_sent)
             })?;
             let (head, body) = response.into_parts();
-            let body = body.collect().await.map_err(|error| Broken::by(&error, true))?.to_bytes();
-            Ok(Answer { status: head.status, headers: head.headers, body })
+            if limit
+                .is_some_and(|BodyLimit(most)| hyper::body::Body::size_hint(&body).lower() > most)
+            {
+                return Ok((head, None));
+            }
+            Ok((
+                head,
+                Some(body.collect().await.map_err(|error| Broken::by(&error, true))?.to_bytes()),
+            ))
         };
         let mut exchange = pin!(exchange);
-        poll_fn(|context| {
+        let (head, body) = poll_fn(|context| {
             if driver.as_mut().is_some_and(|driver| Pin::new(driver).poll(context).is_ready()) {
                 *driver = None;
             }
             exchange.as_mut().poll(context)
         })
-        .await
+        .await?;
+        // The unread body would precede the next response.
+        driver.take_if(|_| body.is_none());
+        Ok(Answer { status: head.status, headers: head.headers, body: body.unwrap_or_default() })
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::network::address::Address;
+use crate::network::connection::BodyLimit;
 
 /// The timeout sent to the node, as a percentage of the client's timeout for the attempt. It is shorter, so that the
 /// node's error arrives before the client gives up.
@@ -44,6 +45,7 @@ pub(crate) struct Outgoing {
     pub(crate) sender_name: Option<String>,
     /// Until when a node may wait for a change before it responds.
     pub(crate) waits_until: Option<Instant>,
+    pub(crate) body_limit: Option<BodyLimit>,
 }
 
 impl Outgoing {
@@ -63,6 +65,7 @@ impl Outgoing {
             needs_sender: false,
             sender_name: None,
             waits_until: None,
+            body_limit: None,
         }
     }
 
@@ -111,6 +114,9 @@ impl Outgoing {
         let mut request = http::Request::new(Full::new(self.body.clone()));
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = Uri::from(target);
+        if let Some(limit) = self.body_limit {
+            request.extensions_mut().insert(limit);
+        }
         let headers = request.headers_mut();
         headers.insert(HOST, to.host_header.clone());
         headers.extend(general.clone());

@@ -13,7 +13,7 @@ use super::nodes::NodeRotation;
 use super::recorder::Recorder;
 use super::{Follower, TICK};
 use crate::backup::history::History;
-use crate::backup::history::feed::PageSize;
+use crate::backup::history::feed::{PageSize, USUAL_BYTES};
 use crate::backup::history::file::Mark;
 use crate::backup::history::names::{FileId, FileName};
 use crate::backup::history::notes::HistoryEnd;
@@ -71,8 +71,7 @@ struct FollowedBucket<'a> {
     needs_reset: Cell<bool>,
     /// The end of the latest span that this follower has stored.
     stored_until_ms: Cell<Option<u64>>,
-    /// The last page was empty, so the next request is only a probe.
-    is_idle: Cell<bool>,
+    next_size: Cell<PageSize>,
     has_read_all: Cell<bool>,
 }
 
@@ -83,6 +82,8 @@ impl<'a> FollowedBucket<'a> {
         let term = follower.claims.term();
         history.target.remove_half_written(&history.folder());
         let timeline = history.timeline_to(follower.claims.end_of(bucket)).await?;
+        let is_large = timeline.files.last().is_some_and(|tip| tip.bytes > USUAL_BYTES);
+        let _large = follower.large.acquire_many(is_large.into()).await?;
         let head = match timeline.tip() {
             Some(tip) => history.read(&tip).await.map(|file| Some(file.head)),
             None => timeline.refuse_if_broken().map(|()| None),
@@ -111,7 +112,7 @@ impl<'a> FollowedBucket<'a> {
             stored: Cell::new(timeline.tip().map(|tip| tip.id)),
             checked_term: Cell::new(term),
             needs_reset,
-            is_idle: Cell::new(true),
+            next_size: Cell::new(PageSize::Probe),
             stored_until_ms: Cell::new(
                 timeline.files.iter().rev().find_map(|it| Some(it.name.span()?.until_ms)),
             ),
@@ -181,13 +182,18 @@ impl<'a> FollowedBucket<'a> {
         while self.recorder.borrow().bytes() > MOST_BUFFERED_BYTES / 2 {
             sleep(TICK).await;
         }
-        let (places, size) = match (self.is_idle.get(), is_retry) {
-            (true, _) => (&follower.probes, PageSize::Probe),
-            (false, true) => (&follower.retries, PageSize::Full),
-            (false, false) => (&follower.pages, PageSize::Full),
+        let size = self.next_size.get();
+        let places = match size {
+            PageSize::Probe => &follower.probes,
+            PageSize::Large => &follower.large,
+            PageSize::Usual if is_retry => &follower.retries,
+            PageSize::Usual if self.recorder.borrow().head().last_mark.is_none() => {
+                &follower.copies
+            }
+            PageSize::Usual => &follower.pages,
         };
         let _permit = places.acquire().await?;
-        while size == PageSize::Full && self.is_memory_short() {
+        while size != PageSize::Probe && self.is_memory_short() {
             sleep(TICK).await;
         }
         let position =
@@ -195,7 +201,7 @@ impl<'a> FollowedBucket<'a> {
         let clock = follower.clock.get();
         let begun_ms = clock.now_ms();
         let page = nodes.page(bucket, position.as_deref(), size).await?;
-        self.is_idle.set(page.as_ref().is_some_and(|it| it.changes.is_empty() && it.caught_up));
+        self.next_size.set(size.after(page.as_ref()));
         let Some(page) = page else { return Ok(false) };
         let mark = Mark::new(begun_ms, clock.now_ms() + 1, page.revision);
         if page.reset {

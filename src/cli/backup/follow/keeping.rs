@@ -9,7 +9,7 @@ use crate::backup::history::file::{FileBuilder, FileHead};
 use crate::backup::history::names::{FileId, FileKind, FileName};
 use crate::backup::history::reading::Point;
 use crate::backup::history::timeline::{ListedFile, Timeline};
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 
 /// One round of upkeep.
 pub struct Keeping<'a> {

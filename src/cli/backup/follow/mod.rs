@@ -53,9 +53,10 @@ const LAST_NOTE: Duration = Duration::from_secs(5);
 /// A slower renewal of the claims counts as a failure. Requests to S3 are repeated for minutes before they fail.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(20);
 
-/// How many pages are fetched at once. Buckets whose last request has failed have places of their own, so that their
-/// timeouts delay no others.
+/// How many pages are fetched at once. Copies and buckets whose last request has failed have places of their own, so
+/// that they delay no other bucket's marks.
 const PAGES_AT_ONCE: usize = 6;
+const COPIES_AT_ONCE: usize = 4;
 const RETRIES_AT_ONCE: usize = 2;
 
 /// How many idle buckets are probed at once. That needs little memory.
@@ -107,7 +108,10 @@ struct Follower<'a> {
     /// The size of the changes that are not stored yet.
     buffered_bytes: Cell<usize>,
     pages: Semaphore,
+    copies: Semaphore,
     retries: Semaphore,
+    /// Has one permit, for a page or a file with a large key.
+    large: Semaphore,
     probes: Semaphore,
     uploads: Semaphore,
     lists: Semaphore,
@@ -191,6 +195,8 @@ impl<'a> Follower<'a> {
             running: RefCell::default(),
             buffered_bytes: Cell::new(0),
             pages: Semaphore::new(PAGES_AT_ONCE),
+            copies: Semaphore::new(COPIES_AT_ONCE),
+            large: Semaphore::new(1),
             retries: Semaphore::new(RETRIES_AT_ONCE),
             probes: Semaphore::new(PROBES_AT_ONCE),
             uploads: Semaphore::new(UPLOADS_AT_ONCE),

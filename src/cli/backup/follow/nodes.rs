@@ -204,7 +204,7 @@ impl<'a> NodeRotation<'a> {
         properties_in(view).context("its changes are off")
     }
 
-    /// Fetches the page after a position. Without a valid one, the page is a reset. `None` if a probe has found news.
+    /// Fetches the page after a position. Without a valid one, the page is a reset. `None` if it needs a larger size.
     pub async fn page(
         &mut self,
         bucket: &Bucket,
@@ -222,7 +222,8 @@ impl<'a> NodeRotation<'a> {
             }
             ensure!(response.status.is_success(), problem(&response));
             let page = match size {
-                PageSize::Full => page_in(response.body).map(Some),
+                PageSize::Usual if response.body.is_empty() => Ok(None),
+                PageSize::Usual | PageSize::Large => page_in(response.body).map(Some),
                 PageSize::Probe => empty_page_in(&response.body),
             };
             return page.context("the response can't be read");

@@ -20,7 +20,7 @@ use crate::backup::history::file::{Change, Mark};
 use crate::backup::target::BackupTarget;
 use crate::backup::tests::target_on;
 use crate::backup::workspace::Workspace;
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 use starling_types::Bucket;
 
 type State = BTreeMap<Bytes, Bytes>;

@@ -16,6 +16,9 @@ use starling_types::Bucket;
 /// A longer position is sent as a body, which nodes of 0.4.0 reject.
 const LONGEST_IN_URL: usize = 2_000;
 
+/// Only a page with a large key exceeds this size.
+pub const USUAL_BYTES: u64 = 5 << 20;
+
 /// A page of changes, as the API sends it.
 #[derive(Deserialize)]
 pub struct FeedPage<T = Change> {
@@ -28,9 +31,26 @@ pub struct FeedPage<T = Change> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageSize {
-    Full,
+    /// A page of any size. One key can have many megabytes.
+    Large,
+    /// The same request, but a response above [`USUAL_BYTES`] is left empty.
+    Usual,
     /// One key without its value. It only shows whether anything has changed.
     Probe,
+}
+
+impl PageSize {
+    /// The size of the next request. `page` is `None` if this size was too small.
+    pub fn after(self, page: Option<&FeedPage>) -> Self {
+        let bytes =
+            |page: &FeedPage| page.changes.iter().map(|it| it.state.len() as u64).sum::<u64>();
+        match page {
+            None if self == Self::Usual => Self::Large,
+            Some(page) if page.caught_up && page.changes.is_empty() => Self::Probe,
+            Some(page) if !page.caught_up && bytes(page) > USUAL_BYTES => Self::Large,
+            _ => Self::Usual,
+        }
+    }
 }
 
 /// The request for the page after a position. The node has `seconds` for it, and does not wait for changes.
@@ -41,14 +61,15 @@ pub fn page_request(
     size: PageSize,
     seconds: u64,
 ) -> Request {
-    let (values, limit) = if size == PageSize::Full { (true, MAX_KEYS) } else { (false, 1) };
+    let (values, limit) = if size == PageSize::Probe { (false, 1) } else { (true, MAX_KEYS) };
     let path = format!("/v1/changes/{bucket}?values={values}&limit={limit}&timeout={seconds}s");
-    match since.len() > LONGEST_IN_URL {
+    let request = match since.len() > LONGEST_IN_URL {
         true => {
             node.request("POST", &path).header("content-type", "text/plain").body(since.to_owned())
         }
         false => node.request("GET", &format!("{path}&since={since}")),
-    }
+    };
+    if size == PageSize::Usual { request.skip_body_above(USUAL_BYTES) } else { request }
 }
 
 /// Reads the response to a probe. `None` unless a full page would be the same.

@@ -105,6 +105,12 @@ impl Timeline<'_> {
         )
     }
 
+    /// Like [`Self::moment`], but also checks the files that its state needs.
+    pub async fn sound_moment(&self, at_ms: Option<u64>) -> anyhow::Result<Moment> {
+        let moment = self.moment(at_ms).await?;
+        self.check_up_to(moment.point).await.map(|()| moment)
+    }
+
     /// Fails if the latest changes can't be read, because a file is missing.
     pub fn refuse_if_broken(&self) -> anyhow::Result<()> {
         let bucket = &self.history.bucket;

@@ -52,7 +52,6 @@ pub async fn summaries(
                 files: timeline.listed.len(),
                 bytes: timeline.listed.iter().map(|file| file.bytes).sum(),
                 is_off: timeline.is_off(),
-
                 missing: timeline.missing_paths(),
                 damaged: damaged.into_iter().flatten().collect(),
             });

@@ -10,7 +10,7 @@ use super::History;
 use super::file::{Change, HistoryFile, has_value};
 use super::names::FileName;
 use super::timeline::{ListedFile, Timeline};
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 
 /// The number and the size of the files that are fetched at once. A larger file is fetched alone.
 const FILES_AT_ONCE: u64 = 32;
@@ -139,7 +139,7 @@ impl Timeline<'_> {
             let is_copy = self.files[index].name.replaces().is_some();
             for change in changes.into_iter().filter(|change| change.key.starts_with(prefix)) {
                 let is_latest = match is_copy {
-                    true => seen.get(&change.key)?.is_none(),
+                    true => !seen.contains(&change.key)?,
                     false => seen.put_new(&change.key, &[])?,
                 };
                 live.extend((is_latest && has_value(&change.state)).then_some(change));

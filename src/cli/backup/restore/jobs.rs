@@ -63,7 +63,7 @@ impl Restoring<'_> {
             && !self.holds_keys(&destination, None).await?;
         if differs && !would_block_properties {
             let changes = properties::describe(&whole.changes);
-            tell!("starling: {destination} does not get these properties of the backup: {changes}");
+            tell!("starling: {destination} does not get these saved properties: {changes}");
         }
         // With `--as`, the user may have configured the destination beforehand. Keep its properties if the backed-up
         // bucket had only the defaults.

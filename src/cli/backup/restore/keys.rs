@@ -3,7 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
 
 use crate::backup::contents::BackupContents;
 use crate::backup::list::{rfc3339, rfc3339_with_ms};
@@ -15,7 +16,22 @@ use starling_api::batch::KeyName;
 use starling_server::backup::merged::Version;
 use starling_types::{Bucket, Key};
 
-pub(super) type EntrySender = mpsc::Sender<anyhow::Result<FoundEntry>>;
+/// Hands entries to the writer. It bounds their size in memory, and the channel bounds their number.
+pub(super) struct EntrySender {
+    pub entries: mpsc::Sender<anyhow::Result<FoundEntry>>,
+    pub sent_bytes: usize,
+    /// The limit of `sent_bytes`. The writer raises it after each batch.
+    pub allowed_bytes: watch::Receiver<usize>,
+}
+
+impl EntrySender {
+    /// Sends an entry, and waits until the next one may be read. Returns false if the writer has stopped.
+    pub(super) async fn send(&mut self, found: FoundEntry) -> bool {
+        self.sent_bytes += found.sent_bytes;
+        self.entries.send(Ok(found)).await.is_ok()
+            && self.allowed_bytes.wait_for(|allowed| self.sent_bytes <= *allowed).await.is_ok()
+    }
+}
 
 /// Numbers the keys of one bucket, and leaves out those that the cluster would reject.
 pub(super) struct KeyFilter {
@@ -45,15 +61,15 @@ impl KeyFilter {
 pub(super) fn send_keys(
     contents: &BackupContents,
     filter: &mut KeyFilter,
-    sender: &EntrySender,
+    mut sender: EntrySender,
 ) -> anyhow::Result<()> {
-    let bucket = filter.bucket.clone();
+    let (bucket, runtime) = (filter.bucket.clone(), Handle::current());
     for partition in &contents.buckets[&bucket] {
         for found in contents.keys(&bucket, *partition) {
             let (key, versions) = found?;
             if filter
                 .admit(entry_of(&key, &versions))
-                .is_some_and(|found| sender.blocking_send(Ok(found)).is_err())
+                .is_some_and(|found| !runtime.block_on(sender.send(found)))
             {
                 return Ok(());
             }

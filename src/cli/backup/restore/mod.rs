@@ -15,11 +15,11 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use self::jobs::BucketJob;
-use self::keys::KeyFilter;
+use self::keys::{EntrySender, KeyFilter};
 use self::outcome::{Origin, Restored, RestoredKeys, report};
 use self::share::Share;
 use self::source::RestoreSource;
@@ -33,9 +33,9 @@ use super::properties::{self, ClusterBuckets};
 use super::target::TargetArgs;
 use super::workspace::{BegunRestore, BucketProgress, Workspace};
 use crate::bucket_drop::last_drop;
-use crate::client::{Client, NodeArgs};
+use crate::client::{Client, NodeArgs, quoted_key};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
-use crate::import::{Cluster, Destination, Limits, Replacing, counted};
+use crate::import::{BATCH_BYTES, Cluster, Destination, Limits, Replacing, counted};
 use crate::level;
 use crate::node_clock::NodeClock;
 use crate::output::tell;
@@ -45,6 +45,9 @@ use starling_types::{Bucket, Level};
 
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
+
+/// How many keys of a bucket are named if they stay deleted.
+const NAMED_DELETIONS: u64 = 20;
 
 /// The advice after a unique index has refused a key.
 const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and has stopped at that key. Change the other key, \
@@ -61,6 +64,12 @@ pub(crate) struct RestoreArgs {
     /// long ago, or latest
     #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing", "fresh"])]
     at: Option<TimeArg>,
+    /// With --at: leave out the buckets whose history has a gap at that time, or lacks a sound file
+    #[arg(long, requires = "at", conflicts_with_all = ["backup", "bucket"])]
+    partial: bool,
+    /// With --at: when an interrupted restore continues, also write the keys that are deleted now
+    #[arg(long, requires = "at", conflicts_with = "backup")]
+    with_deleted: bool,
     #[command(flatten)]
     choice: ClusterChoice,
     #[command(flatten)]
@@ -243,7 +252,7 @@ impl Restoring<'_> {
         job.properties.finish(&self.client, &job.destination).await?;
         workspace.advance(
             &job.source,
-            &BucketProgress::Restore { is_finished: true, last_drop: drop_before },
+            &BucketProgress::Restore { is_finished: counts.deleted == 0, last_drop: drop_before },
         )
     }
 
@@ -332,7 +341,10 @@ impl Restoring<'_> {
         let limits = self.limits.of_bucket(client, destination).await?;
         let filter =
             KeyFilter { bucket: source.clone(), limits, bar: bar.clone(), admitted: 0, refused: 0 };
-        let (sender, found) = mpsc::channel(AHEAD);
+        let (entries, found) = mpsc::channel(AHEAD);
+        let (allowing, allowed_bytes) =
+            watch::channel(2 * usize::from(self.args.jobs) * BATCH_BYTES);
+        let sender = EntrySender { entries, sent_bytes: 0, allowed_bytes };
         let writing = Destination {
             client: client.clone(),
             bucket: destination.clone(),
@@ -347,13 +359,17 @@ impl Restoring<'_> {
         };
         let last_drop = last_drop(client, destination).await?;
         workspace.advance(source, &BucketProgress::Restore { is_finished: false, last_drop })?;
-        let mut read = 0;
-        let written = writing.write_all(found, 0, |batch| {
+        let (mut read, so_far) = (0, &mut *counts);
+        // The sender stops waiting when `allowing` is dropped with this closure.
+        let written = writing.write_all(found, 0, move |batch| {
+            allowing.send_modify(|bytes| *bytes += batch.sent_bytes);
+            for (_, key) in (so_far.deleted..NAMED_DELETIONS).zip(&batch.deleted) {
+                bar.suspend(|| {
+                    tell!("starling: key {} of {destination} stays deleted", quoted_key(key))
+                });
+            }
             read += batch.entries;
-            counts.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;
-            counts.in_doubt += batch.in_doubt;
-            (counts.expired, counts.present) =
-                (counts.expired + batch.expired, counts.present + batch.left_alone);
+            so_far.add(&batch);
             bar.set_message(format!("{destination}: {}", counted(read, "key", "keys")));
         });
         let (refused, written) =
@@ -365,7 +381,8 @@ impl Restoring<'_> {
     async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {
         // A moment is restored into an empty bucket, so a value that differs is a client's later write.
         if self.args.only_missing || (continues && self.args.at.is_some()) {
-            return Ok(Replacing::Nothing);
+            let revives = self.args.only_missing || self.args.with_deleted;
+            return Ok(if revives { Replacing::Nothing } else { Replacing::NotEvenDeletions });
         }
         // A comparison needs a majority, and would only slow down the restore of an empty bucket.
         let compares = !self.args.fresh

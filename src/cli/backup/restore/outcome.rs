@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::RestoreArgs;
-use crate::import::{check_doubt, counted};
+use crate::import::{WrittenBatch, check_doubt, counted};
 use crate::output::{self, tell};
 use starling_types::Bucket;
 
@@ -20,11 +20,25 @@ pub(super) struct RestoredKeys {
     pub present: u64,
     /// They have expired since the backup.
     pub expired: u64,
+    /// A restore that continues has found them deleted, so they were left alone.
+    #[serde(skip)]
+    pub deleted: u64,
     /// The cluster's limits or the bucket don't allow them.
     pub refused: u64,
     /// They have another value, but a try whose outcome is unknown may have written them too.
     #[serde(skip)]
     pub in_doubt: u64,
+}
+
+impl RestoredKeys {
+    pub(super) const fn add(&mut self, batch: &WrittenBatch) {
+        let deleted = batch.deleted.len() as u64;
+        self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;
+        self.present += batch.left_alone - deleted;
+        self.expired += batch.expired;
+        self.deleted += deleted;
+        self.in_doubt += batch.in_doubt;
+    }
 }
 
 /// The outcome of a restore.
@@ -33,6 +47,12 @@ pub(super) struct Restored {
     pub buckets: BTreeMap<Bucket, RestoredKeys>,
     /// The buckets that are not restored, or only in part, and why.
     pub failed: BTreeMap<Bucket, String>,
+}
+
+impl Restored {
+    pub(super) fn sum(&self, of: fn(&RestoredKeys) -> u64) -> u64 {
+        self.buckets.values().map(of).sum()
+    }
 }
 
 /// The backup or the time that was restored.
@@ -50,9 +70,9 @@ pub(super) fn report(
     seconds: f64,
 ) -> anyhow::Result<()> {
     let Restored { buckets, failed } = restored;
-    let sum = |of: fn(&RestoredKeys) -> u64| buckets.values().map(of).sum::<u64>();
-    let (keys, present) = (sum(|it| it.keys), sum(|it| it.present));
-    let (expired, refused) = (sum(|it| it.expired), sum(|it| it.refused));
+    let (keys, present) = (restored.sum(|it| it.keys), restored.sum(|it| it.present));
+    let (expired, refused) = (restored.sum(|it| it.expired), restored.sum(|it| it.refused));
+    let deleted = restored.sum(|it| it.deleted);
     let origin = match moments {
         Some(_) if name == "latest" => "history".into(),
         Some(_) => format!("history at {name}"),
@@ -61,7 +81,7 @@ pub(super) fn report(
     if args.json {
         output::write_json(&json!({
             "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
-            "failed": failed, "seconds": seconds, "moments": moments
+            "failed": failed, "seconds": seconds, "moments": moments, "deleted": deleted
         }))?;
     } else {
         for (bucket, restored) in buckets {
@@ -73,9 +93,18 @@ pub(super) fn report(
         }
         let mut line =
             format!("restored {} from {origin} in {seconds:.1} s", counted(keys, "key", "keys"));
-        line.extend((present > 0).then(|| format!("; {present} were there already")));
+        line.extend(
+            (present > 0).then(|| format!("; {} there already", counted(present, "was", "were"))),
+        );
         line.extend((expired > 0).then(|| format!("; {expired} expired since")));
         output::write_line(&line)?;
+    }
+    if deleted > 0 {
+        tell!(
+            "starling: {} NOT RESTORED, because a client may have deleted them since this restore began. To restore them \
+             too, run it again with --with-deleted. Do so if you have cleared the bucket",
+            counted(deleted, "key is", "keys are")
+        );
     }
     let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
     let shares = match args.only {
@@ -88,23 +117,31 @@ pub(super) fn report(
         names.join(", ")
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
-    check_doubt(sum(|it| it.in_doubt))?;
+    check_doubt(restored.sum(|it| it.in_doubt))?;
     if let Some(share) = args.only {
         tell!(
             "starling: this was share {share}. The restore is complete once all shares have ended"
         );
     }
+    if keys + deleted == 0 {
+        warn_of_no_keys(args, &origin, restored);
+    }
+    Ok(())
+}
+
+fn warn_of_no_keys(args: &RestoreArgs, origin: &str, restored: &Restored) {
+    let (present, expired) = (restored.sum(|it| it.present), restored.sum(|it| it.expired));
     // The other shares, the histories or an earlier run may have all buckets.
-    let has_no_part =
-        (args.only.is_some() || args.without_history || args.at.is_some()) && buckets.is_empty();
-    if keys == 0 && !has_no_part && (present == 0 || args.only_missing) {
+    let has_no_part = (args.only.is_some() || args.without_history || args.at.is_some())
+        && restored.buckets.is_empty();
+    if !has_no_part && (present == 0 || args.only_missing) {
         let why = match (present, expired, &args.part.prefix) {
             (1.., ..) => "All its keys have a value in the cluster",
             (0, 1.., _) => "All its keys have expired",
             (0, 0, Some(_)) => "It has no key with this prefix",
             (0, 0, None) => "It has no keys",
         };
-        let advice = match moments {
+        let advice = match args.at {
             Some(_) => "`starling backup history` shows when they had a value",
             None => {
                 "it may have been made after their loss: `starling backup list` shows the other backups, and \
@@ -116,5 +153,4 @@ pub(super) fn report(
             "starling: warning: NO KEY WAS RESTORED from {share}{origin}. {why}. If keys are missing, {advice}"
         );
     }
-    Ok(())
 }

@@ -31,10 +31,10 @@ use crate::node_clock::NodeClock;
 use crate::output::{span, tell};
 use crate::pages::Pages;
 use crate::site;
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 use starling_types::{Bucket, Level};
 
-/// The exit code if buckets were left out.
+/// The exit code if buckets or keys were left out.
 const LEFT_OUT: u8 = 4;
 
 /// A bucket at a moment. Its files are listed again when they are read, because all lists together may be large.
@@ -93,7 +93,12 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     let destination = args.new_name.clone().or_else(|| args.part.bucket.clone());
     workspace.begin(&BegunRestore { backup: name.clone(), cluster_id, destination })?;
     let restored = restoring.restore_all(&jobs, &workspace).await;
-    let cleaned = if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() };
+    let lacks_keys = restored.sum(|it| it.deleted) > 0;
+    let cleaned = if restored.failed.is_empty() && !lacks_keys {
+        workspace.remove()
+    } else {
+        workspace.leave()
+    };
     report(
         args,
         &Origin { name, moments: Some(moments) },
@@ -103,7 +108,7 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     if at_ms.is_none() && args.part.bucket.is_none() {
         LatestBackup::tell_next_step(backup.as_ref(), &target);
     }
-    cleaned.map(|()| if lacks_some { Outcome::Code(LEFT_OUT) } else { Outcome::Done })
+    cleaned.map(|()| if lacks_some || lacks_keys { Outcome::Code(LEFT_OUT) } else { Outcome::Done })
 }
 
 /// The reasons why a restore of all buckets leaves one out.
@@ -195,14 +200,18 @@ async fn find<'a>(
             }),
             _ => {}
         }
-        let moment = match timeline.moment(at_ms).await {
+        let moment = match timeline.sound_moment(at_ms).await {
             Ok(moment) => moment,
+            Err(error) if args.partial => {
+                bar.suspend(|| tell!("starling: {bucket} is left out: {}", in_one_line(&error)));
+                lacks_some = true;
+                continue;
+            }
             Err(error) => {
                 failures.push(in_one_line(&error));
                 continue;
             }
         };
-        timeline.check_up_to(moment.point).await?;
         let age = span(clock.now_ms().saturating_sub(moment.mark.ended_ms) / 1_000);
         bar.suspend(|| {
             tell!("starling: {bucket}: using the moment {}, {age} ago", moment.describe(at_ms))
@@ -214,7 +223,7 @@ async fn find<'a>(
         let files = (moment.point.file + 1 - timeline.run_start(moment.point.file)) as u64;
         found.insert(bucket, PastBucket { history, moment, place, files, defaults });
     }
-    let advice = if found.is_empty() { "" } else { ". --bucket restores one bucket" };
+    let advice = if found.is_empty() { "" } else { ". --partial restores the other buckets" };
     ensure!(failures.is_empty(), "nothing was restored: {}{advice}", failures.join("; "));
     if found.is_empty() && backup.is_some() {
         LatestBackup::tell_next_step(backup, target);
@@ -273,7 +282,7 @@ impl PastBucket<'_> {
         args: &RestoreArgs,
         seen: ScratchMap,
         filter: &mut KeyFilter,
-        sender: &EntrySender,
+        mut sender: EntrySender,
     ) -> anyhow::Result<()> {
         let (id, changes) = self.place;
         let timeline =
@@ -289,7 +298,7 @@ impl PastBucket<'_> {
             for change in changes {
                 if let Some(found) =
                     KeyState::decode(&change.state)?.and_then(|state| filter.admit(state.entry))
-                    && sender.send(Ok(found)).await.is_err()
+                    && !sender.send(found).await
                 {
                     return Ok(());
                 }

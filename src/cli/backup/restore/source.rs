@@ -60,19 +60,20 @@ impl RestoreSource<'_> {
         mut filter: KeyFilter,
         sender: EntrySender,
     ) -> anyhow::Result<u64> {
+        let errors = sender.entries.clone();
         let (sent, filter) = match self {
             Self::Backup(contents) => {
-                let (contents, sender) = (Arc::clone(contents), sender.clone());
-                spawn_blocking(move || (send_keys(&contents, &mut filter, &sender), filter)).await?
+                let contents = Arc::clone(contents);
+                spawn_blocking(move || (send_keys(&contents, &mut filter, sender), filter)).await?
             }
             Self::History(all) => (
-                all[&filter.bucket].send(args, workspace.scratch()?, &mut filter, &sender).await,
+                all[&filter.bucket].send(args, workspace.scratch()?, &mut filter, sender).await,
                 filter,
             ),
         };
         if let Err(error) = sent {
             // The receiver has an error of its own if it is gone.
-            drop(sender.send(Err(error)).await);
+            drop(errors.send(Err(error)).await);
         }
         Ok(filter.refused)
     }

@@ -17,8 +17,10 @@ use crate::node_clock::NodeClock;
 use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
-pub const CHANGED_LATER: &str = "it was changed after --to";
-const EXPIRED_LATER: &str = "it expired or was deleted after --to; to get it back, use a later --to, and limit that undo with --prefix";
+const CHANGED_LATER: &str = "it was changed after --to";
+const EXPIRED_LATER: &str =
+    "it expired after --to, unless a client deleted it just then; --with-deleted puts it back";
+const RESET_LATER: &str = "a client may have deleted it again, because the bucket's changes were reset after --to; --with-deleted puts it back";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
 const PUT_BACK_DRIFT: &RangeInclusive<i128> = &(-1_000..=60_000);
@@ -66,7 +68,7 @@ impl KeyPlan {
     }
 
     /// Leaves a whole key alone.
-    pub fn skipping(key: &WindowKey, now: Option<&KeyState>, why: &str) -> Self {
+    fn skipping(key: &WindowKey, now: Option<&KeyState>, why: &str) -> Self {
         Self {
             skipped: vec![(why.into(), whole(key, now))],
             ..Self::new(&key.key, KeyAction::Nothing)
@@ -91,7 +93,7 @@ fn is_too_large(entry: &Entry) -> bool {
 }
 
 /// Stands for a value in the report.
-pub fn too_large() -> Entry {
+fn too_large() -> Entry {
     Entry { text: Some("(too large to show)".into()), ..Entry::default() }
 }
 
@@ -141,6 +143,8 @@ fn versions_of(entry: Option<&Entry>) -> Vec<&Entry> {
 pub struct UndoRules<'a> {
     pub bucket: &'a Bucket,
     pub fields: &'a [String],
+    /// Puts back a key that is gone, even if a client may have deleted it after `--to`.
+    pub with_deleted: bool,
     pub limits: Limits,
     pub clock: NodeClock,
     pub keeps_dates: bool,
@@ -188,19 +192,41 @@ impl UndoRules<'_> {
             _ if !is_untouched && has_earlier_state => {
                 KeyPlan { has_done_part: !was_put_back, ..KeyPlan::new(&key.key, KeyAction::Done) }
             }
+            _ if self.fields.is_empty()
+                && now.is_none()
+                && to.is_empty()
+                && key.later.is_none() =>
+            {
+                self.revive(key, &from)
+            }
             _ if self.fields.is_empty() && (is_untouched || was_put_back) => {
                 self.whole_key(key, &from, now, objects)
             }
-            (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
-            _ if self.fields.is_empty() && now.is_none() && key.to.is_some() && to.is_empty() => {
-                KeyPlan::skipping(key, now, EXPIRED_LATER)
+            (Some(_), Some(_), Some(_), Some(_)) if key.has_vanished => {
+                KeyPlan::skipping(key, now, CHANGED_LATER)
             }
+            (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
             _ if self.fields.is_empty() => KeyPlan::skipping(key, now, CHANGED_LATER),
             _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
             _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),
         };
         self.address(&mut plan, now);
         plan
+    }
+
+    /// Plans a key that has no value, and no known write after `--to`.
+    fn revive(&self, key: &WindowKey, from: &[&Entry]) -> KeyPlan {
+        let doubt = if key.to.is_some() {
+            Some(EXPIRED_LATER)
+        } else {
+            key.has_later_reset.then_some(RESET_LATER)
+        };
+        match doubt.filter(|_| !self.with_deleted) {
+            Some(why) => KeyPlan::skipping(key, None, why),
+            None => {
+                self.whole_key(key, from, None, ThreeValues { from: None, to: None, now: None })
+            }
+        }
     }
 
     /// Adds the key to each write, and the condition to the first one.

@@ -67,6 +67,10 @@ pub(crate) struct UndoArgs {
     /// In an exact bucket, write what can be undone, even if that is only a part of an atomic batch
     #[arg(long)]
     partial: bool,
+    /// Also put back a key if the history can't rule out that a client has deleted it after --to: at its expiry, or
+    /// during a reset
+    #[arg(long, conflicts_with = "field")]
+    with_deleted: bool,
     /// Write the changes. Needs --from and --to with their dates
     #[arg(long)]
     yes: bool,
@@ -239,8 +243,14 @@ impl UndoArgs {
         }
         let (&Cluster { clock, keeps_dates, .. }, limits) =
             (cluster, cluster.limits.of_bucket(client, &self.bucket).await?);
-        let rules =
-            UndoRules { bucket: &self.bucket, fields: &self.field, limits, clock, keeps_dates };
+        let rules = UndoRules {
+            bucket: &self.bucket,
+            fields: &self.field,
+            with_deleted: self.with_deleted,
+            limits,
+            clock,
+            keeps_dates,
+        };
         let writer = UndoWriter {
             client,
             rules,

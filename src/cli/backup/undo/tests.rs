@@ -46,9 +46,20 @@ fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits))
         limits: Limits::new(None, clock.now()),
         clock,
         keeps_dates: true,
+        with_deleted: false,
     };
     adjust(&mut rules.limits);
-    rules.decide(&WindowKey { key: Key::new("k").unwrap(), from, to, later: None }, now.as_ref())
+    rules.decide(
+        &WindowKey {
+            key: Key::new("k").unwrap(),
+            from,
+            to,
+            later: None,
+            has_vanished: false,
+            has_later_reset: false,
+        },
+        now.as_ref(),
+    )
 }
 
 #[test]

@@ -5,17 +5,17 @@ use std::ops::Range;
 
 use anyhow::ensure;
 use futures_util::TryStreamExt;
+use time::OffsetDateTime;
 
 use super::decision::object_in;
 use super::fields::ChangedFields;
 use crate::backup::history::feed::{PageSize, page_in, page_request};
-use crate::backup::history::file::{Change, KeyState, has_value};
+use crate::backup::history::file::{Change, HistoryFile, KeyState, has_value};
 use crate::backup::history::moment::Moment;
 use crate::backup::history::timeline::Timeline;
 use crate::client::{Client, problem};
-use crate::output::tell;
 use crate::pages::send_again;
-use starling_rocks::ScratchMap;
+use starling_server::backup::ScratchMap;
 use starling_types::{Bucket, Key};
 
 /// The first bytes of the map's keys: a key's state at `--from` and at `--to`, and the fields that have changed later.
@@ -23,12 +23,12 @@ const FROM: u8 = b'f';
 const TO: u8 = b't';
 const LATER: u8 = b'l';
 
+/// Begins the map's key for a later deletion that may be an expiry.
+const EXPIRY: u8 = b'e';
+
 /// The number and the size of the keys that are handled together.
 const KEYS_AT_ONCE: usize = 500;
 const BYTES_AT_ONCE: usize = 4 << 20;
-
-const DELETIONS_UNKNOWN: &str = "starling: warning: the bucket's changes were reset after --to. A deleted key comes back even if \
-    somebody has deleted it once more since";
 
 /// A key that has changed in the window.
 #[derive(Debug)]
@@ -36,14 +36,19 @@ pub struct WindowKey {
     pub key: Key,
     pub from: Option<KeyState>,
     pub to: Option<KeyState>,
-    /// `None` if the history has no later write of it.
+    /// `None` if the history has no later write of it, apart from a deletion that may be its expiry.
     pub later: Option<ChangedFields>,
+    /// The history has such a deletion.
+    pub has_vanished: bool,
+    /// A reset after `--to` may hide later deletions.
+    pub has_later_reset: bool,
 }
 
 pub struct Window {
     map: ScratchMap,
-    /// The window has deleted a key.
-    has_deletions: bool,
+    /// The window has deleted a key, or has left it with an expiry date.
+    may_revive: bool,
+    has_later_reset: Cell<bool>,
     /// All deletions of a key have the same context, as in exact and document buckets.
     are_deletions_alike: bool,
     /// The position up to which later changes were read.
@@ -52,6 +57,14 @@ pub struct Window {
 
 fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
     [&[tag], key].concat()
+}
+
+/// The time at which the last value of an encoded state expires. `None` if that never happens.
+fn expiry_ms(state: &[u8]) -> Option<u64> {
+    memchr::memmem::find(state, b"\"expires\"")?;
+    let entry = KeyState::decode(state).ok()??.entry;
+    let mut values = entry.all_versions().iter().filter(|version| version.has_value());
+    values.try_fold(0, |last, it| Some(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok()??.max(last)))
 }
 
 impl Window {
@@ -67,11 +80,13 @@ impl Window {
             ["exact", "documents"].iter().any(|name| moments.end.properties[name] == true);
         let is_wanted = |change: &&Change| change.key.starts_with(prefix);
         let start = timeline.run_up_to(points.end).start;
-        let (mut files, mut has_deletions) =
+        let (mut files, mut may_revive) =
             (timeline.backwards(start.max(points.start)..points.end), start > points.start);
         while let Some((_, changes)) = files.try_next().await? {
             for Change { key, state } in changes.iter().filter(is_wanted) {
-                has_deletions |= map.put_new(&tagged(TO, key), state)? && !has_value(state);
+                may_revive |= map.put_new(&tagged(TO, key), state)?
+                    && !may_revive
+                    && (!has_value(state) || expiry_ms(state).is_some());
             }
         }
         let (mut files, has_reset) =
@@ -82,40 +97,49 @@ impl Window {
                 if has_reset {
                     map.put_new(&tagged(TO, key), &[])?;
                 }
-                if map.get(&tagged(TO, key))?.is_some() {
+                if map.contains(&tagged(TO, key))? {
                     map.put_new(&tagged(FROM, key), state)?;
                 }
             }
         }
-        let window = Self { map, has_deletions, are_deletions_alike, position: Cell::new(None) };
+        let has_later_reset =
+            Cell::new(timeline.run_start(timeline.files.len() - 1) > points.end.file);
+        let window = Self {
+            map,
+            may_revive,
+            has_later_reset,
+            are_deletions_alike,
+            position: Cell::new(None),
+        };
         let mut files = timeline.read(points.end.file..timeline.files.len());
-        while let Some((index, file)) = files.try_next().await? {
+        while let Some((index, HistoryFile { head, changes })) = files.try_next().await? {
             let earlier = if index == points.end.file { points.end.changes } else { 0 };
-            file.changes[earlier..]
-                .iter()
-                .filter(is_wanted)
-                .try_for_each(|change| window.note_later(change))?;
-            window.position.set(file.head.position);
-        }
-        if has_deletions && timeline.run_start(timeline.files.len() - 1) > points.end.file {
-            tell!("{DELETIONS_UNKNOWN}");
+            let next_ms =
+                timeline.files[index + 1..].iter().find_map(|it| Some(it.name.span()?.until_ms));
+            for (at, change) in
+                changes.iter().enumerate().skip(earlier).filter(|(_, it)| is_wanted(it))
+            {
+                let mark = head.marks.iter().find(|(count, _)| at < *count);
+                window.note_later(change, mark.map(|(_, mark)| mark.ended_ms).or(next_ms))?;
+            }
+            window.position.set(head.position);
         }
         Ok(window)
     }
 
     /// Adds the changes after the end of the history. A read can't show that a deleted key was deleted once more.
     pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
-        while let Some(position) = self.position.take().filter(|_| self.has_deletions) {
+        while let Some(position) = self.position.take().filter(|_| self.may_revive) {
             let response =
-                send_again(|| Ok(page_request(client, bucket, &position, PageSize::Full, 30)))
+                send_again(|| Ok(page_request(client, bucket, &position, PageSize::Large, 30)))
                     .await?;
             ensure!(response.status.is_success(), problem(&response));
             let page = page_in(response.body)?;
             if page.reset {
-                tell!("{DELETIONS_UNKNOWN}");
+                self.has_later_reset.set(true);
                 break;
             }
-            page.changes.iter().try_for_each(|change| self.note_later(change))?;
+            page.changes.iter().try_for_each(|change| self.note_later(change, None))?;
             ensure!(
                 page.caught_up || page.next != position,
                 "too few replicas respond; see `starling cluster status`"
@@ -128,18 +152,29 @@ impl Window {
         Ok(())
     }
 
-    fn note_later(&self, Change { key, state }: &Change) -> anyhow::Result<()> {
+    /// Notes a change after `--to`. It has happened by `seen_ms`.
+    fn note_later(
+        &self,
+        Change { key, state }: &Change,
+        seen_ms: Option<u64>,
+    ) -> anyhow::Result<()> {
         // A state may come twice. If a deletion can't be told from its repeat, it counts as new.
         let may_be_new = self.are_deletions_alike && !has_value(state);
-        let Some(to) = self.map.get(&tagged(TO, key))?.filter(|to| may_be_new || to != state)
-        else {
-            return Ok(());
+        let is_new = |known: &Vec<u8>| may_be_new || known != state;
+        let Some(to) = self.map.get(&tagged(TO, key))?.filter(is_new) else { return Ok(()) };
+        if !has_value(state)
+            && expiry_ms(&to).is_some_and(|ms| seen_ms.is_none_or(|seen_ms| ms <= seen_ms))
+            && !self.map.get(&tagged(EXPIRY, key))?.as_ref().is_some_and(is_new)
+        {
+            return Ok(self.map.put(&tagged(EXPIRY, key), state)?);
+        }
+        let essence = |state| {
+            anyhow::Ok(KeyState::decode(state)?.map(|it| (it.etag, object_in(&it.entry))).unzip())
         };
-        let (to, later) = (KeyState::decode(&to)?, KeyState::decode(state)?);
-        if to.as_ref().zip(later.as_ref()).is_none_or(|(to, later)| to.etag != later.etag) {
-            let [to, later] = [to, later].map(|state| object_in(&state?.entry));
+        let ((to_etag, to), (etag, later)) = (essence(&to)?, essence(state)?);
+        if etag.is_none() || etag != to_etag {
             let mut fields = self.later(key)?.unwrap_or_default();
-            fields.add("", to.as_deref(), later.as_deref());
+            fields.add("", to.flatten().as_deref(), later.flatten().as_deref());
             self.map.put(&tagged(LATER, key), &serde_json::to_vec(&fields)?)?;
         }
         Ok(())
@@ -163,9 +198,17 @@ impl Window {
                 let from = self.map.get(&tagged(FROM, &key))?.unwrap_or_default();
                 if from != to && (has_value(&from) || has_value(&to)) {
                     bytes += from.len() + to.len();
-                    let (from, to, later) =
-                        (KeyState::decode(&from)?, KeyState::decode(&to)?, self.later(&key)?);
-                    keys.push(WindowKey { key: Key::new(key)?, from, to, later });
+                    let [from, to] = [from, to].map(|state| KeyState::decode(&state));
+                    let (later, has_later_reset) = (self.later(&key)?, self.has_later_reset.get());
+                    let has_vanished = self.map.contains(&tagged(EXPIRY, &key))?;
+                    keys.push(WindowKey {
+                        key: Key::new(key)?,
+                        from: from?,
+                        to: to?,
+                        later,
+                        has_vanished,
+                        has_later_reset,
+                    });
                 }
             }
             Ok(Some(keys).filter(|keys| !keys.is_empty()))

@@ -6,16 +6,16 @@ use anyhow::{anyhow, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::decision::{CHANGED_LATER, KeyPlan, UndoRules, too_large};
+use super::decision::{KeyPlan, UndoRules};
 use super::window::WindowKey;
 use crate::backup::history::file::KeyState;
 use crate::client::{Client, KeyName, problem, quoted_key};
 use crate::exit::NotUnique;
 use crate::limits;
-use crate::pages::{read_of, run_batch, run_batch_with, send_again};
+use crate::pages::{read_large, read_of, run_batch, run_batch_with, send_again};
 use starling_api::batch::{FailedOperation, OperationResult};
 use starling_api::keys::KeyView;
-use starling_types::Key;
+use starling_types::{Key, Level};
 
 const QUORUM: &str = "consistency=quorum&sloppy=false";
 
@@ -85,13 +85,11 @@ impl UndoWriter<'_> {
             KeyName::new(self.rules.bucket.clone(), key.key.clone()).path("kv")
         );
         let response = send_again(|| Ok(self.client.request("HEAD", &path))).await?;
-        let etag = response.header("etag").unwrap_or_default().to_owned();
-        Ok(match key.to.as_ref().filter(|to| to.etag == etag) {
-            Some(to) => self.rules.decide(key, Some(to)),
-            None => {
-                KeyPlan::skipping(key, Some(&KeyState { etag, entry: too_large() }), CHANGED_LATER)
-            }
-        })
+        if let Some(to) = key.to.as_ref().filter(|to| response.header("etag") == Some(&to.etag)) {
+            return Ok(self.rules.decide(key, Some(to)));
+        }
+        let now = read_large(self.client, self.rules.bucket, &key.key, Level::Quorum).await?;
+        Ok(self.rules.decide(key, now.map(KeyState::try_from).transpose()?.as_ref()))
     }
 
     /// Undoes each key by itself, and gives its last plan to `ended`.

@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::Site;
+use crate::http::Request;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_takes_each_bucket_from_its_newest_source() {
@@ -110,4 +111,63 @@ async fn a_restore_does_not_continue_in_a_bucket_that_was_dropped_and_used_again
     site.shell.ends(0, "bucket drop c --yes").await;
     site.put("c/new", json!(2)).await;
     assert!(site.backup(1, restore).await.1.contains("there are keys in c"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_continues_revives_deleted_keys_only_on_request() {
+    for bucket in ["b", "b --exact true", "b --documents true"] {
+        let (site, restore) =
+            (Site::start(1, &[bucket]).await, "restore --at latest --bucket b --as c");
+        for key in ["b/deleted", "b/missing"] {
+            site.put(key, json!({"n": 1})).await;
+        }
+        site.moment("b").await;
+        site.interrupt_at("missing", restore).await;
+        site.put("c/deleted", json!({"n": 1})).await;
+        site.delete("c/deleted").await;
+        assert!(site.backup(4, restore).await.1.contains(r#""deleted" of c stays deleted"#));
+        assert_eq!(site.values("c").await, json!({"missing": {"n": 1}}));
+        site.backup(0, &format!("{restore} --with-deleted")).await;
+        assert_eq!(site.values("c").await, site.values("b").await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partial_restore_leaves_out_a_damaged_history() {
+    let old = Site::start(1, &["damaged", "sound"]).await;
+    for bucket in ["damaged", "sound"] {
+        old.put(&format!("{bucket}/k"), json!(1)).await;
+        old.moment(bucket).await;
+    }
+    fs::write(&old.files("damaged")[0], "rot").expect("written");
+    let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
+    assert!(new.backup(1, "restore --at latest").await.1.contains("--partial"));
+    assert_eq!(new.values("sound").await, json!({}));
+    assert!(new.backup(4, "restore --at latest --partial").await.1.contains("damaged is left out"));
+    assert_eq!(new.values("sound").await, json!({"k": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_written_siblings_are_completed_although_they_exceed_a_batch() {
+    let (site, restore) =
+        (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c --jobs 1");
+    let write_siblings = async |bucket: &str, count: u8| {
+        for byte in 0..count {
+            let sibling =
+                Request::put(format!("/v1/kv/{bucket}/large?timeout=30s"), vec![byte; 7 << 20]);
+            site.cluster.ask(0, sibling.context("none")).await.expect(204);
+        }
+    };
+    write_siblings("b", 3).await;
+    let follower = site.follow();
+    follower.logs("moments from").await;
+    // The latest change is restored first.
+    site.put("b/small", json!(1)).await;
+    site.next_moment("b").await;
+    follower.stop().await;
+    site.interrupt_at("small", restore).await;
+    write_siblings("c", 2).await;
+    assert_eq!(site.json(0, restore).await["keys"], 2);
+    let listed = site.cluster.ask(0, Request::get("/v1/keys/c?timeout=30s")).await;
+    assert_eq!(listed.expect(200).json()["keys"][0]["siblings"], 3);
 }

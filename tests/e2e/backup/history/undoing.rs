@@ -1,10 +1,14 @@
 //! `starling backup undo`.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::Site;
+use super::{PATIENCE, Site};
 use crate::backup::{contents, write_all_kinds};
 use crate::http::Request;
+use crate::process::eventually;
 
 fn counts(result: &Value) -> [&Value; 4] {
     ["put_back", "deleted", "skipped", "present"].map(|name| &result["keys"][name])
@@ -245,4 +249,54 @@ async fn a_repeated_deletion_counts_as_a_later_write_in_exact_and_document_bucke
         site.backup(4, &format!("undo b --from {from} --to {to} --yes --partial")).await;
         assert_eq!(site.values("b").await, json!({"0": {"n": 1}}), "{bucket}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_may_hide_a_repeated_deletion() {
+    let site = Site::start(1, &["b"]).await;
+    site.put("b/k", json!(1)).await;
+    let from = site.moment("b").await;
+    site.delete("b/k").await;
+    let undo = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    site.shell.ends(0, "bucket set b --changes false").await;
+    site.shell.ends(0, "bucket set b --changes true").await;
+    // At first only the nodes know of the reset, and then the history has it.
+    for _ in 0..2 {
+        assert!(site.backup(4, &undo).await.0.contains("--with-deleted"));
+        site.moment("b").await;
+    }
+    assert_eq!(site.values("b").await, json!({}));
+    site.backup(0, &format!("{undo} --with-deleted")).await;
+    assert_eq!(site.values("b").await, json!({"k": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_ttl_is_undone_after_it_has_ended() {
+    let undo_in = async |bucket| {
+        let site = Site::start(1, &[bucket]).await;
+        let keys = ["b/expired", "b/deleted-before", "b/deleted-after"];
+        for key in keys {
+            site.put(key, json!({"n": 1})).await;
+        }
+        let from = site.moment("b").await;
+        for key in keys {
+            site.shell.ends(0, &format!("touch {} 30s", key.replace('/', " "))).await;
+        }
+        let undo = format!("undo b --from {from} --to {} --yes --partial", site.moment("b").await);
+        site.delete("b/deleted-before").await;
+        site.moment("b").await;
+        let has_expiry = || async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            site.moment("b").await;
+            site.json(0, "history b deleted-after").await["states"][2].is_object()
+        };
+        eventually("the history has the expiry", PATIENCE, has_expiry).await;
+        site.put("b/deleted-after", json!({"n": 2})).await;
+        site.delete("b/deleted-after").await;
+        assert_eq!(site.backup(4, &undo).await.0.matches("--with-deleted").count(), 1, "{bucket}");
+        assert_eq!(site.values("b").await, json!({}));
+        site.backup(4, &format!("{undo} --with-deleted")).await;
+        assert_eq!(site.values("b").await, json!({"expired": {"n": 1}}), "{bucket}");
+    };
+    join_all(["b", "b --exact true", "b --documents true"].map(&undo_in)).await;
 }
