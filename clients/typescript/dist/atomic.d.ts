@@ -12,15 +12,15 @@ export declare class Atomic<T extends V, V = T> {
     private readonly scope;
     private readonly planned;
     /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
-    put(key: Key, value: T, options?: Pick<PutOptions, "replaces" | "ttl"> & Attributes): this;
+    put(key: Key, value: T, options?: Pick<PutOptions, "replaces" | "ifExists" | "ttl"> & Attributes): this;
     /** Stores a value. The batch fails if the key has one. */
     create(key: Key, value: T, options?: Pick<PutOptions, "ttl"> & Attributes): this;
     /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
-    delete(key: Key, options?: Pick<DeleteOptions, "replaces">): this;
+    delete(key: Key, options?: Pick<DeleteOptions, "replaces" | "ifExists">): this;
     /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
-    edit(key: Key, edit: Edit, options?: Pick<EditOptions, "replaces" | "ttl">): this;
+    edit(key: Key, edit: Edit, options?: Pick<EditOptions, "replaces" | "ifExists" | "ttl">): this;
     /** Adds to the integer at a path, as `edit` does. */
-    increment(key: Key, path: string, by?: number, options?: Pick<EditOptions, "ttl">): this;
+    increment(key: Key, path: string, by?: number, options?: Pick<EditOptions, "ifExists" | "ttl">): this;
     /** Reads a key. The read sees the operations before it. */
     get(key: Key): this;
     /** Reads the key of an entry. The batch fails if the key has changed since that entry. */

@@ -8,7 +8,7 @@ import { checkOptions, } from "./options.js";
 import { begin, encode, sendBatch } from "./scope.js";
 import { fromListed } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
-import { conditionOf, unchanged } from "./writing.js";
+import { conditionOf, foundNoValue, unchanged } from "./writing.js";
 /** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
 export class Atomic {
     scope;
@@ -19,7 +19,13 @@ export class Atomic {
     }
     /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
     put(key, value, options = {}) {
-        checkOptions("put in an atomic batch", options, ["replaces", "ttl", "contentType", "meta"]);
+        checkOptions("put in an atomic batch", options, [
+            "replaces",
+            "ifExists",
+            "ttl",
+            "contentType",
+            "meta",
+        ]);
         return this.store(key, value, conditionOf(key, options), options);
     }
     /** Stores a value. The batch fails if the key has one. */
@@ -29,12 +35,12 @@ export class Atomic {
     }
     /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
     delete(key, options = {}) {
-        checkOptions("delete in an atomic batch", options, ["replaces"]);
+        checkOptions("delete in an atomic batch", options, ["replaces", "ifExists"]);
         return this.add("DELETE", key, { condition: conditionOf(key, options) });
     }
     /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
     edit(key, edit, options = {}) {
-        checkOptions("edit in an atomic batch", options, ["replaces", "ttl"]);
+        checkOptions("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
         return this.add("POST", key, {
             condition: conditionOf(key, options),
             edit: encodeEdit(edit),
@@ -43,7 +49,7 @@ export class Atomic {
     }
     /** Adds to the integer at a path, as `edit` does. */
     increment(key, path, by = 1, options = {}) {
-        checkOptions("increment in an atomic batch", options, ["ttl"]);
+        checkOptions("increment in an atomic batch", options, ["ifExists", "ttl"]);
         return this.edit(key, { increment: { [path]: by } }, options);
     }
     /** Reads a key. The read sees the operations before it. */
@@ -80,6 +86,7 @@ export class Atomic {
                 const results = resultsOf(answer);
                 return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
             },
+            conflictText: (answer) => describeMissing(planned, answer),
             ...(id ? { id } : {}),
         };
         const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
@@ -131,10 +138,17 @@ export class Atomic {
         this.planned.push({
             ...operation(method, bucket, key, fields),
             isWrite: method !== "GET",
+            condition,
             stored,
             attributes,
             edit,
         });
         return this;
     }
+}
+/** Names the first key for which `ifExists` found no value. */
+function describeMissing(planned, answer) {
+    const results = resultsOf(answer);
+    const missing = planned.find(({ condition }, at) => results[at]?.status === 412 && foundNoValue(condition, results[at].etag));
+    return missing && `${missing.key} has no value`;
 }

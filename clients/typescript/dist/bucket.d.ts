@@ -5,7 +5,7 @@ import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type ReadOptions, type Scalar, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type IncrementOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type ReadOptions, type Scalar, type TouchOptions, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. Reads return `V`, which includes `undefined` if the bucket has no default. */
@@ -25,7 +25,7 @@ export declare class Bucket<T extends V, V = T> {
      * Sets how long a value lives from now on, and keeps the value. Returns whether the key exists. With `replaces`,
      * throws a `Conflict` if the key has changed since that entry.
      */
-    touch(key: Key, ttl: Duration | "none", options?: DeleteOptions): Promise<boolean>;
+    touch(key: Key, ttl: Duration | "none", options?: TouchOptions): Promise<boolean>;
     /**
      * Reads a key, lets the function modify `value`, and stores it. Retries on a conflict, so the function may run
      * several times and must have no side effects. Its return value is not stored: returning a new value instead of
@@ -39,7 +39,7 @@ export declare class Bucket<T extends V, V = T> {
      */
     edit(key: Key, edit: Edit, options?: EditOptions): Promise<Counters>;
     /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
-    increment(key: Key, path: string, by?: number, options?: WriteOptions): Promise<number>;
+    increment(key: Key, path: string, by?: number, options?: IncrementOptions): Promise<number>;
     /**
      * Lists all keys with a prefix, and their values. `start` and `end` are whole keys, including the prefix:
      * `list("ada/", { start: "ada/2026-12-08" })`.

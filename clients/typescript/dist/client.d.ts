@@ -2,6 +2,7 @@ import { Bucket } from "./bucket.js";
 import type { Log } from "./core/nodes.js";
 import { type Defaults, type Ttl } from "./options.js";
 import { type RequestOptions } from "./raw.js";
+import * as codecs from "./values/codec.js";
 import { type Fetch } from "./world.js";
 /** The options of a client. */
 export interface ClientOptions extends Defaults {
@@ -19,6 +20,9 @@ export interface BucketOptions<T> extends Defaults {
     /** How long values live. */
     readonly ttl?: Ttl | undefined;
 }
+/** The options of a bucket of JSON values. */
+export interface JsonOptions<T> extends BucketOptions<T>, codecs.JsonHooks<T> {
+}
 /** For buckets whose missing keys read as a value. */
 export interface WithDefault<T> {
     /** The value of a missing key. Each read gets a new copy. */
@@ -35,8 +39,8 @@ export declare class Client {
      */
     session(): Client;
     /** Opens a bucket of JSON values. */
-    json<T>(name: string, options: BucketOptions<T> & WithDefault<T>): Bucket<T>;
-    json<T>(name: string, options?: BucketOptions<T>): Bucket<T, T | undefined>;
+    json<T>(name: string, options: JsonOptions<T> & WithDefault<T>): Bucket<T>;
+    json<T>(name: string, options?: JsonOptions<T>): Bucket<T, T | undefined>;
     /** Opens a bucket of texts. */
     text(name: string, options: BucketOptions<string> & WithDefault<string>): Bucket<string>;
     text(name: string, options?: BucketOptions<string>): Bucket<string, string | undefined>;

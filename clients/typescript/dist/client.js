@@ -38,7 +38,9 @@ export class Client {
         return Object.assign(Object.create(Client.prototype), { origin });
     }
     json(name, options = {}) {
-        return this.open(name, codecs.json(), options);
+        checkOptions(`the bucket ${name}`, options, [...BUCKET_OPTIONS, "encode", "decode"]);
+        const { encode, decode, ...common } = options;
+        return this.open(name, codecs.json({ encode, decode }), common);
     }
     text(name, options = {}) {
         return this.open(name, codecs.text, options);
@@ -54,15 +56,7 @@ export class Client {
         checkBucket(name);
         checkOptions(`the bucket ${name}`, options, BUCKET_OPTIONS);
         const { merge, ttl, default: missing } = options;
-        // Reject an invalid default now, not at the first missing key.
-        const encoded = missing === undefined ? undefined : codec.encode(missing);
-        const kind = {
-            bucket: name,
-            codec,
-            merge,
-            // Return a copy, because the caller may modify it.
-            missing: () => encoded === undefined ? undefined : codec.decode(codecs.bytesOf(encoded).slice()),
-        };
+        const kind = { bucket: name, codec, merge, missing: copiesOf(missing, codec) };
         const defaults = {
             timeout: options.timeout ?? this.origin.defaults.timeout,
             consistency: options.consistency ?? this.origin.defaults.consistency,
@@ -71,5 +65,20 @@ export class Client {
         if (defaults.timeout !== undefined)
             milliseconds("timeout", defaults.timeout);
         return new Bucket({ ...this.origin, kind, defaults });
+    }
+}
+/** Returns a function that copies a bucket's default, because callers may modify it. */
+function copiesOf(value, codec) {
+    if (value === undefined)
+        return () => undefined;
+    try {
+        const bytes = codecs.bytesOf(codec.encode(value));
+        const copy = () => codec.decode(bytes.slice());
+        // Reject an invalid default now, not at the first missing key.
+        copy();
+        return copy;
+    }
+    catch (cause) {
+        throw new TypeError(`the default is invalid: ${codecs.messageOf(cause)}`, { cause });
     }
 }

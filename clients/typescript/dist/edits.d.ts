@@ -16,9 +16,9 @@ export interface Edit {
     /** Removes fields. */
     readonly delete?: readonly string[] | undefined;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
-    readonly at_least?: ByPath<number> | undefined;
+    readonly at_least?: ByPath<number | undefined> | undefined;
     /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
-    readonly at_most?: ByPath<number> | undefined;
+    readonly at_most?: ByPath<number | undefined> | undefined;
 }
 /** The incremented numbers, by their paths. Numbers beyond 2^53 are rounded. */
 export type Counters = ByPath<number>;

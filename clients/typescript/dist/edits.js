@@ -5,7 +5,7 @@ import { keyPath } from "./keys.js";
 import { send } from "./scope.js";
 import { parseJson } from "./seen.js";
 import { writeJson } from "./values/json.js";
-import { conditionOf } from "./writing.js";
+import { conditionOf, conflictTextOf } from "./writing.js";
 const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
 /** Encodes an edit. Throws a `TypeError` for a wrong one. */
 export function encodeEdit(edit) {
@@ -68,6 +68,7 @@ export async function sendEdit(scope, task, what) {
         body: edit.json,
         id,
         sender,
+        conflictText: conflictTextOf(condition),
     };
     const answer = await send(scope, key, request, task).catch((error) => {
         if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied)

@@ -1,6 +1,6 @@
 import type { Attributes } from "./attributes.js";
 import type { Seen } from "./seen.js";
-import type { Codec } from "./values/codec.js";
+import { type Codec } from "./values/codec.js";
 /** The fields of an entry other than its value. */
 export interface EntryDetails<T> extends Attributes {
     /** Invalid UTF-8 bytes appear as lone surrogates, so every key can be passed back. */
@@ -11,6 +11,8 @@ export interface EntryDetails<T> extends Attributes {
     readonly version: string | undefined;
     /** When the key expires, if it does. */
     readonly expires: Date | undefined;
+    /** When the value, or the latest sibling, was stored. `get` may give whole seconds. Absent in the result of a write. */
+    readonly modified?: Date | undefined;
     /** The ETag, which `replaces` compares. */
     readonly etag: string | undefined;
     /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */

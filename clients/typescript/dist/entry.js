@@ -1,6 +1,7 @@
 // Entries: values with their version information.
 import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
+import { messageOf } from "./values/codec.js";
 function detailsOf(seen) {
     return {
         key: seen.key,
@@ -9,6 +10,7 @@ function detailsOf(seen) {
         expires: seen.expires === undefined ? undefined : new Date(seen.expires),
         etag: seen.etag,
         ...seen.attributes,
+        ...(seen.modified === undefined ? {} : { modified: new Date(seen.modified) }),
         ...(seen.revision === undefined ? {} : { revision: seen.revision }),
         ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
     };
@@ -66,8 +68,8 @@ function decode({ bucket, codec }, { key, values }) {
             return codec.decode(bytes);
         }
         catch (error) {
-            const message = `${nameOf(bucket, key)} can't be read: ${error.message}`;
-            throw new InvalidValue(message, key, bytes);
+            const message = `${nameOf(bucket, key)} can't be read: ${messageOf(error)}`;
+            throw new InvalidValue(message, key, bytes, { cause: error });
         }
     });
 }

@@ -24,7 +24,7 @@ export declare class StarlingError extends Error {
     readonly requestId: string | undefined;
     constructor(message: string, failure?: Failure);
 }
-/** The key has changed meanwhile, or `create` found a value. */
+/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
 export declare class Conflict extends StarlingError {
     name: string;
     /** After an atomic batch: the keys whose conditions have failed. */
@@ -75,7 +75,7 @@ export declare class InvalidValue extends StarlingError {
     name: string;
     constructor(message: string, key: string, 
     /** The value as it is stored. */
-    data: Uint8Array);
+    data: Uint8Array, failure?: Failure);
 }
 /** Some of many keys have failed; all others were done. */
 export declare class SomeFailed<T = unknown> extends StarlingError {

@@ -18,7 +18,7 @@ export class StarlingError extends Error {
         this.requestId = failure.requestId;
     }
 }
-/** The key has changed meanwhile, or `create` found a value. */
+/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
 export class Conflict extends StarlingError {
     name = "Conflict";
     /** After an atomic batch: the keys whose conditions have failed. */
@@ -75,8 +75,8 @@ export class InvalidValue extends StarlingError {
     name = "InvalidValue";
     constructor(message, key, 
     /** The value as it is stored. */
-    data) {
-        super(message);
+    data, failure = {}) {
+        super(message, failure);
         this.key = key;
         this.data = data;
     }

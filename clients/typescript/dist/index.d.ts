@@ -2,7 +2,7 @@ export type { Atomic, AtomicEntry } from "./atomic.js";
 export type { Attributes } from "./attributes.js";
 export type { Bucket } from "./bucket.js";
 export type { ChangePage } from "./changes.js";
-export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
+export { type BucketOptions, Client, type ClientOptions, type JsonOptions, type WithDefault, } from "./client.js";
 export type { Log } from "./core/nodes.js";
 export type { Counters, Edit } from "./edits.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
@@ -10,7 +10,7 @@ export { Conflict, InvalidValue, MaybeWritten, NotUnique, Refused, Siblings, Som
 export type { Key } from "./keys.js";
 export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
-export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, FindOptions, FindPageOptions, Level, ListOptions, PageOptions, Patience, PutOptions, ReadOptions, Scalar, Ttl, WriteOptions, } from "./options.js";
+export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, FindOptions, FindPageOptions, IncrementOptions, Level, ListOptions, PageOptions, Patience, PutOptions, ReadOptions, Scalar, TouchOptions, Ttl, WriteOptions, } from "./options.js";
 export type { IndexDefinition, IndexState, Limits, Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";

@@ -1,3 +1,3 @@
 // The public exports.
-export { Client } from "./client.js";
+export { Client, } from "./client.js";
 export { Conflict, InvalidValue, MaybeWritten, NotUnique, Refused, Siblings, SomeFailed, StarlingError, Unavailable, } from "./errors.js";

@@ -30,10 +30,15 @@ export interface WriteOptions extends CallOptions {
     /** How long the value lives. */
     readonly ttl?: Ttl | undefined;
 }
-/** The options of deletes and `touch`. */
-export interface DeleteOptions extends CallOptions {
+/** The options of `touch`. */
+export interface TouchOptions extends CallOptions {
     /** Requires that the key has not changed since this entry. Omit it for no condition: `undefined` is rejected. */
     readonly replaces?: Entry<unknown>;
+}
+/** The options of `delete`. */
+export interface DeleteOptions extends TouchOptions {
+    /** Requires that the key has a value. It can't be combined with `replaces`. */
+    readonly ifExists?: boolean | undefined;
 }
 /** The options of `create`. */
 export interface CreateOptions extends WriteOptions, Attributes {
@@ -44,6 +49,8 @@ export interface PutOptions extends CreateOptions, DeleteOptions {
 /** The options of `edit`. */
 export interface EditOptions extends WriteOptions, DeleteOptions {
 }
+/** The options of `increment`. */
+export type IncrementOptions = Omit<EditOptions, "replaces">;
 /** The options of lists. */
 export interface ListOptions extends ReadOptions {
     /** The inclusive lower bound: a whole key, including the prefix. */
@@ -84,13 +91,13 @@ export interface ChangesOptions extends Patience {
 /** The valid options of each call, so that a misspelt one is not silently ignored. */
 export declare const TAKEN: {
     readonly get: string[];
-    readonly put: readonly [...string[], "replaces"];
+    readonly put: readonly [...string[], "replaces", "ifExists"];
     readonly create: string[];
     readonly update: string[];
-    readonly delete: readonly [...string[], "replaces"];
+    readonly delete: readonly [...string[], "replaces", "ifExists"];
     readonly touch: readonly [...string[], "replaces"];
-    readonly edit: readonly [...string[], "replaces"];
-    readonly increment: string[];
+    readonly edit: readonly [...string[], "replaces", "ifExists"];
+    readonly increment: readonly [...string[], "ifExists"];
     readonly list: string[];
     readonly keys: string[];
     readonly page: readonly [...string[], "limit", "cursor"];

@@ -8,13 +8,13 @@ const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 /** The valid options of each call, so that a misspelt one is not silently ignored. */
 export const TAKEN = {
     get: READ,
-    put: [...CREATE, "replaces"],
+    put: [...CREATE, "replaces", "ifExists"],
     create: CREATE,
     update: WRITE,
-    delete: [...CALL, "replaces"],
+    delete: [...CALL, "replaces", "ifExists"],
     touch: [...CALL, "replaces"],
-    edit: [...WRITE, "replaces"],
-    increment: WRITE,
+    edit: [...WRITE, "replaces", "ifExists"],
+    increment: [...WRITE, "ifExists"],
     list: LIST,
     keys: LIST,
     page: [...LIST, "limit", "cursor"],
@@ -30,6 +30,7 @@ export const TAKEN = {
     request: ["timeout", "signal", "json", "body", "headers"],
 };
 const isText = (value) => typeof value === "string";
+const isFunction = (value) => typeof value === "function";
 /** Type checks for the options that are not validated elsewhere. */
 const KINDS = {
     ttl: [isText, 'a time such as "30m", or "none"'],
@@ -39,6 +40,9 @@ const KINDS = {
         (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
         'an object such as { owner: "ada" }',
     ],
+    ifExists: [(value) => typeof value === "boolean", "true or false"],
+    encode: [isFunction, "a function"],
+    decode: [isFunction, "a function"],
     prefix: [isText, "a string"],
     cursor: [isText, "the `next` of a page"],
     since: [isText, '"now", "beginning" or the `next` of a page'],

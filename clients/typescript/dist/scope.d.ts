@@ -6,7 +6,7 @@ import { type Key } from "./keys.js";
 import { type CallOptions, type Defaults, TAKEN, type Ttl } from "./options.js";
 import type { Session } from "./session.js";
 import type { Request, Transport } from "./transport.js";
-import type { Encoded } from "./values/codec.js";
+import { type Encoded } from "./values/codec.js";
 /** The transport, session and default options of calls. */
 export interface Origin {
     readonly transport: Transport;

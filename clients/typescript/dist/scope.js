@@ -3,6 +3,7 @@ import { bodyOf } from "./batches.js";
 import { Task } from "./core/task.js";
 import { nameOf } from "./keys.js";
 import { checkOptions, milliseconds, TAKEN, } from "./options.js";
+import { messageOf } from "./values/codec.js";
 const DEFAULT_TIMEOUT = "5s";
 /** Encodes a value. Throws a `TypeError` that names the key if the value would not round-trip. */
 export function encode(kind, key, value) {
@@ -10,7 +11,9 @@ export function encode(kind, key, value) {
         return kind.codec.encode(value);
     }
     catch (error) {
-        throw new TypeError(`${nameOf(kind.bucket, key)} can't be stored: ${error.message}`);
+        throw new TypeError(`${nameOf(kind.bucket, key)} can't be stored: ${messageOf(error)}`, {
+            cause: error,
+        });
     }
 }
 /** Checks the options of a call, and begins its time. `what` completes the label, such as `GET carts/ada`. */

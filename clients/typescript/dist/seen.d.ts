@@ -7,6 +7,7 @@ export interface Seen {
     readonly etag: string | undefined;
     readonly version: string | undefined;
     readonly expires: string | undefined;
+    readonly modified?: string | undefined;
     readonly revision?: number | undefined;
     readonly staleness?: number | undefined;
     /** The attributes of the value, or of the latest sibling. */
@@ -25,7 +26,7 @@ export interface Stored {
 /** One of several versions, in JSON. */
 interface Version {
     readonly deleted: boolean;
-    readonly modified?: string;
+    readonly modified?: string | null | undefined;
     readonly content_type?: string | null;
     readonly meta?: Attributes["meta"];
     readonly content_encoding?: string | null;
@@ -38,6 +39,7 @@ export interface Listed {
     readonly version?: string | null;
     readonly etag?: string;
     readonly expires?: string | null;
+    readonly modified?: string | null;
     readonly revision?: number | null;
     readonly staleness?: number;
     readonly content_encoding?: string | null;

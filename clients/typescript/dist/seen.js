@@ -25,7 +25,8 @@ export function fromAnswer(key, answer) {
         return { ...seen, values: [], versions: 0 };
     if (answer.status !== 300) {
         const attributes = attributesIn(answer.headers);
-        return { ...seen, attributes, values: [{ bytes: answer.body }], versions: 1 };
+        const modified = header("Last-Modified");
+        return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
     }
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };
@@ -34,6 +35,7 @@ export function fromAnswer(key, answer) {
 export function fromListed(listed) {
     const only = {
         deleted: false,
+        modified: listed.modified,
         value: listed.value ?? null,
         content_encoding: listed.content_encoding ?? null,
         content_type: listed.content_type ?? null,
@@ -76,6 +78,7 @@ function contentsOf(versions) {
     const latest = live.reduce((one, other) => (other.modified ?? "") >= (one.modified ?? "") ? other : one);
     return {
         values,
+        modified: latest.modified ?? undefined,
         attributes: { contentType: latest.content_type ?? undefined, meta: latest.meta ?? {} },
     };
 }

@@ -22,6 +22,8 @@ export interface Request {
     readonly waitsUntil?: number;
     /** The keys that a 412 names, if the request has several. */
     readonly changedKeys?: (answer: Answer) => readonly string[];
+    /** Explains a 412, in place of the node's text. */
+    readonly conflictText?: ((answer: Answer) => string | undefined) | undefined;
 }
 /** The nodes of a client, and its connections to them. */
 export declare class Transport {

@@ -246,7 +246,8 @@ export class Transport {
         const doubt = task.isInDoubt
             ? "; but an earlier try may have been applied, or may still be"
             : "";
-        const message = `${task.label}: ${verdict.text}${doubt}`;
+        const text = (verdict.kind === "conflict" && request.conflictText?.(answer)) || verdict.text;
+        const message = `${task.label}: ${text}${doubt}`;
         if (isUnknown)
             throw new MaybeWritten(message, failure);
         if (verdict.kind === "not-unique")

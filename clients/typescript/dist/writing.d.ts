@@ -5,8 +5,9 @@ import { type Entry, type ExistingEntry } from "./entry.js";
 import { type Key } from "./keys.js";
 import type { DeleteOptions, WriteOptions } from "./options.js";
 import { type Scope } from "./scope.js";
+import type { Request } from "./transport.js";
 import type { Encoded } from "./values/codec.js";
-/** The precondition of a write: the key is missing, or has this ETag. */
+/** The precondition of a write: the key is missing, has this ETag, or has any value (`*`). */
 export type Condition = {
     readonly "If-None-Match": "*";
 } | {
@@ -28,5 +29,9 @@ export declare function write<T, V>(scope: Scope<T, V>, task: Task, what: Write)
 export declare function written<T>(key: Key, value: T, attributes: StoredAttributes, answer: Answer): ExistingEntry<T>;
 /** The condition that nothing has changed since an entry was read or written. */
 export declare function unchanged(entry: Entry<unknown>): Condition;
-/** Converts `replaces` to a condition. */
+/** Whether a 412 with this ETag means that `ifExists` found no value. With an ETag, a bound has failed. */
+export declare function foundNoValue(condition: Condition | undefined, etag: string | null | undefined): boolean;
+/** Explains a failed `ifExists`, because nodes have one text for all conditions. */
+export declare function conflictTextOf(condition: Condition | undefined): Request["conflictText"];
+/** Converts `replaces` or `ifExists` to a condition. */
 export declare function conditionOf(key: Key, options: DeleteOptions): Condition | undefined;

@@ -25,6 +25,7 @@ export async function write(scope, task, what) {
         },
         body: value,
         id,
+        conflictText: conflictTextOf(condition),
     }, task);
     if (answer.status === 204 || (method === "PATCH" && isMissing(answer)))
         return answer;
@@ -53,10 +54,22 @@ export function unchanged(entry) {
         return { "If-Match": entry.etag };
     throw new Conflict(`${entry.key} has changed: the write of this entry met another write`);
 }
-/** Converts `replaces` to a condition. */
+/** Whether a 412 with this ETag means that `ifExists` found no value. With an ETag, a bound has failed. */
+export function foundNoValue(condition, etag) {
+    if (etag || !condition)
+        return false;
+    return "If-Match" in condition && condition["If-Match"] === "*";
+}
+/** Explains a failed `ifExists`, because nodes have one text for all conditions. */
+export function conflictTextOf(condition) {
+    return ({ headers }) => foundNoValue(condition, headers.get("ETag")) ? "the key has no value" : undefined;
+}
+/** Converts `replaces` or `ifExists` to a condition. */
 export function conditionOf(key, options) {
     if (!("replaces" in options))
-        return undefined;
+        return options.ifExists ? { "If-Match": "*" } : undefined;
+    if (options.ifExists)
+        throw new TypeError("use either replaces or ifExists, not both");
     const { replaces } = options;
     // A variable that was never set must not make a write that replaces everything.
     if (replaces === undefined) {

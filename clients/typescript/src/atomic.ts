@@ -18,13 +18,14 @@ import {
 import { begin, encode, type Scope, sendBatch } from "./scope.js";
 import { fromListed, type Listed } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
-import { type Condition, conditionOf, unchanged } from "./writing.js";
+import { type Condition, conditionOf, foundNoValue, unchanged } from "./writing.js";
 
 /** The entry of an operation. `counters` is empty, except after an edit with increments. An edit's entry has no `value`. */
 export type AtomicEntry<V, T = V> = Entry<V, T> & { readonly counters: Counters };
 
 interface Planned extends Operation {
   readonly isWrite: boolean;
+  readonly condition: Condition | undefined;
   /** The value of a PUT. */
   readonly stored: Encoded | undefined;
   readonly attributes: StoredAttributes | undefined;
@@ -48,8 +49,18 @@ export class Atomic<T extends V, V = T> {
   constructor(private readonly scope: Scope<T, V>) {}
 
   /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
-  put(key: Key, value: T, options: Pick<PutOptions, "replaces" | "ttl"> & Attributes = {}): this {
-    checkOptions("put in an atomic batch", options, ["replaces", "ttl", "contentType", "meta"]);
+  put(
+    key: Key,
+    value: T,
+    options: Pick<PutOptions, "replaces" | "ifExists" | "ttl"> & Attributes = {},
+  ): this {
+    checkOptions("put in an atomic batch", options, [
+      "replaces",
+      "ifExists",
+      "ttl",
+      "contentType",
+      "meta",
+    ]);
     return this.store(key, value, conditionOf(key, options), options);
   }
 
@@ -60,14 +71,18 @@ export class Atomic<T extends V, V = T> {
   }
 
   /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
-  delete(key: Key, options: Pick<DeleteOptions, "replaces"> = {}): this {
-    checkOptions("delete in an atomic batch", options, ["replaces"]);
+  delete(key: Key, options: Pick<DeleteOptions, "replaces" | "ifExists"> = {}): this {
+    checkOptions("delete in an atomic batch", options, ["replaces", "ifExists"]);
     return this.add("DELETE", key, { condition: conditionOf(key, options) });
   }
 
   /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
-  edit(key: Key, edit: Edit, options: Pick<EditOptions, "replaces" | "ttl"> = {}): this {
-    checkOptions("edit in an atomic batch", options, ["replaces", "ttl"]);
+  edit(
+    key: Key,
+    edit: Edit,
+    options: Pick<EditOptions, "replaces" | "ifExists" | "ttl"> = {},
+  ): this {
+    checkOptions("edit in an atomic batch", options, ["replaces", "ifExists", "ttl"]);
     return this.add("POST", key, {
       condition: conditionOf(key, options),
       edit: encodeEdit(edit),
@@ -76,8 +91,13 @@ export class Atomic<T extends V, V = T> {
   }
 
   /** Adds to the integer at a path, as `edit` does. */
-  increment(key: Key, path: string, by = 1, options: Pick<EditOptions, "ttl"> = {}): this {
-    checkOptions("increment in an atomic batch", options, ["ttl"]);
+  increment(
+    key: Key,
+    path: string,
+    by = 1,
+    options: Pick<EditOptions, "ifExists" | "ttl"> = {},
+  ): this {
+    checkOptions("increment in an atomic batch", options, ["ifExists", "ttl"]);
     return this.edit(key, { increment: { [path]: by } }, options);
   }
 
@@ -116,6 +136,7 @@ export class Atomic<T extends V, V = T> {
         const results = resultsOf(answer);
         return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
       },
+      conflictText: (answer: Answer) => describeMissing(planned, answer),
       ...(id ? { id } : {}),
     };
     const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
@@ -172,10 +193,20 @@ export class Atomic<T extends V, V = T> {
     this.planned.push({
       ...operation(method, bucket, key, fields),
       isWrite: method !== "GET",
+      condition,
       stored,
       attributes,
       edit,
     });
     return this;
   }
+}
+
+/** Names the first key for which `ifExists` found no value. */
+function describeMissing(planned: readonly Planned[], answer: Answer): string | undefined {
+  const results = resultsOf(answer);
+  const missing = planned.find(
+    ({ condition }, at) => results[at]?.status === 412 && foundNoValue(condition, results[at].etag),
+  );
+  return missing && `${missing.key} has no value`;
 }

@@ -22,12 +22,14 @@ import {
   type EditOptions,
   type FindOptions,
   type FindPageOptions,
+  type IncrementOptions,
   type ListOptions,
   type PageOptions,
   type Patience,
   type PutOptions,
   type ReadOptions,
   type Scalar,
+  type TouchOptions,
   type WriteOptions,
 } from "./options.js";
 import { configure, type Properties } from "./properties.js";
@@ -80,7 +82,7 @@ export class Bucket<T extends V, V = T> {
    * Sets how long a value lives from now on, and keeps the value. Returns whether the key exists. With `replaces`,
    * throws a `Conflict` if the key has changed since that entry.
    */
-  async touch(key: Key, ttl: Duration | "none", options: DeleteOptions = {}): Promise<boolean> {
+  async touch(key: Key, ttl: Duration | "none", options: TouchOptions = {}): Promise<boolean> {
     const task = this.begin("touch", key, options);
     checkKind("ttl", ttl);
     const condition = conditionOf(key, options);
@@ -110,7 +112,7 @@ export class Bucket<T extends V, V = T> {
   }
 
   /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
-  async increment(key: Key, path: string, by = 1, options: WriteOptions = {}): Promise<number> {
+  async increment(key: Key, path: string, by = 1, options: IncrementOptions = {}): Promise<number> {
     const task = this.begin("increment", key, options);
     const edit = { increment: { [path]: by } };
     return (await sendEdit(this.scope, task, { key, edit, options }))[path] as number;

@@ -30,6 +30,9 @@ export interface BucketOptions<T> extends Defaults {
   readonly ttl?: Ttl | undefined;
 }
 
+/** The options of a bucket of JSON values. */
+export interface JsonOptions<T> extends BucketOptions<T>, codecs.JsonHooks<T> {}
+
 /** For buckets whose missing keys read as a value. */
 export interface WithDefault<T> {
   /** The value of a missing key. Each read gets a new copy. */
@@ -79,13 +82,15 @@ export class Client {
   }
 
   /** Opens a bucket of JSON values. */
-  json<T>(name: string, options: BucketOptions<T> & WithDefault<T>): Bucket<T>;
-  json<T>(name: string, options?: BucketOptions<T>): Bucket<T, T | undefined>;
+  json<T>(name: string, options: JsonOptions<T> & WithDefault<T>): Bucket<T>;
+  json<T>(name: string, options?: JsonOptions<T>): Bucket<T, T | undefined>;
   json<T>(
     name: string,
-    options: BucketOptions<T> & Partial<WithDefault<T>> = {},
+    options: JsonOptions<T> & Partial<WithDefault<T>> = {},
   ): Bucket<T, T | undefined> {
-    return this.open(name, codecs.json<T>(), options);
+    checkOptions(`the bucket ${name}`, options, [...BUCKET_OPTIONS, "encode", "decode"]);
+    const { encode, decode, ...common } = options;
+    return this.open(name, codecs.json({ encode, decode }), common);
   }
 
   /** Opens a bucket of texts. */
@@ -127,16 +132,7 @@ export class Client {
     checkBucket(name);
     checkOptions(`the bucket ${name}`, options, BUCKET_OPTIONS);
     const { merge, ttl, default: missing } = options;
-    // Reject an invalid default now, not at the first missing key.
-    const encoded = missing === undefined ? undefined : codec.encode(missing);
-    const kind = {
-      bucket: name,
-      codec,
-      merge,
-      // Return a copy, because the caller may modify it.
-      missing: () =>
-        encoded === undefined ? undefined : codec.decode(codecs.bytesOf(encoded).slice()),
-    };
+    const kind = { bucket: name, codec, merge, missing: copiesOf(missing, codec) };
     const defaults = {
       timeout: options.timeout ?? this.origin.defaults.timeout,
       consistency: options.consistency ?? this.origin.defaults.consistency,
@@ -144,5 +140,19 @@ export class Client {
     };
     if (defaults.timeout !== undefined) milliseconds("timeout", defaults.timeout);
     return new Bucket<T, T | undefined>({ ...this.origin, kind, defaults });
+  }
+}
+
+/** Returns a function that copies a bucket's default, because callers may modify it. */
+function copiesOf<T>(value: T | undefined, codec: codecs.Codec<T>): () => T | undefined {
+  if (value === undefined) return () => undefined;
+  try {
+    const bytes = codecs.bytesOf(codec.encode(value));
+    const copy = () => codec.decode(bytes.slice());
+    // Reject an invalid default now, not at the first missing key.
+    copy();
+    return copy;
+  } catch (cause) {
+    throw new TypeError(`the default is invalid: ${codecs.messageOf(cause)}`, { cause });
   }
 }

@@ -8,7 +8,7 @@ import type { EditOptions } from "./options.js";
 import { type Scope, send } from "./scope.js";
 import { parseJson } from "./seen.js";
 import { writeJson } from "./values/json.js";
-import { conditionOf } from "./writing.js";
+import { conditionOf, conflictTextOf } from "./writing.js";
 
 type ByPath<T> = Readonly<Record<string, T>>;
 
@@ -25,9 +25,9 @@ export interface Edit {
   /** Removes fields. */
   readonly delete?: readonly string[] | undefined;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
-  readonly at_least?: ByPath<number> | undefined;
+  readonly at_least?: ByPath<number | undefined> | undefined;
   /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
-  readonly at_most?: ByPath<number> | undefined;
+  readonly at_most?: ByPath<number | undefined> | undefined;
 }
 
 /** The incremented numbers, by their paths. Numbers beyond 2^53 are rounded. */
@@ -106,6 +106,7 @@ export async function sendEdit<T, V>(
     body: edit.json,
     id,
     sender,
+    conflictText: conflictTextOf(condition),
   };
   const answer = await send(scope, key, request, task).catch((error: unknown) => {
     if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();

@@ -4,7 +4,7 @@ import type { Attributes } from "./attributes.js";
 import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
 import type { Seen } from "./seen.js";
-import type { Codec } from "./values/codec.js";
+import { type Codec, messageOf } from "./values/codec.js";
 
 /** The fields of an entry other than its value. */
 export interface EntryDetails<T> extends Attributes {
@@ -16,6 +16,8 @@ export interface EntryDetails<T> extends Attributes {
   readonly version: string | undefined;
   /** When the key expires, if it does. */
   readonly expires: Date | undefined;
+  /** When the value, or the latest sibling, was stored. `get` may give whole seconds. Absent in the result of a write. */
+  readonly modified?: Date | undefined;
   /** The ETag, which `replaces` compares. */
   readonly etag: string | undefined;
   /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */
@@ -62,6 +64,7 @@ function detailsOf<T>(seen: Seen) {
     expires: seen.expires === undefined ? undefined : new Date(seen.expires),
     etag: seen.etag,
     ...seen.attributes,
+    ...(seen.modified === undefined ? {} : { modified: new Date(seen.modified) }),
     ...(seen.revision === undefined ? {} : { revision: seen.revision }),
     ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
   };
@@ -121,8 +124,8 @@ function decode<T, V>({ bucket, codec }: Kind<T, V>, { key, values }: Seen): T[]
       }
       return codec.decode(bytes);
     } catch (error) {
-      const message = `${nameOf(bucket, key)} can't be read: ${(error as Error).message}`;
-      throw new InvalidValue(message, key, bytes);
+      const message = `${nameOf(bucket, key)} can't be read: ${messageOf(error)}`;
+      throw new InvalidValue(message, key, bytes, { cause: error });
     }
   });
 }

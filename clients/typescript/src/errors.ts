@@ -36,7 +36,7 @@ export class StarlingError extends Error {
   }
 }
 
-/** The key has changed meanwhile, or `create` found a value. */
+/** The key has changed meanwhile, `create` found a value, or `ifExists` found none. */
 export class Conflict extends StarlingError {
   override name = "Conflict";
   /** After an atomic batch: the keys whose conditions have failed. */
@@ -105,8 +105,9 @@ export class InvalidValue extends StarlingError {
     readonly key: string,
     /** The value as it is stored. */
     readonly data: Uint8Array,
+    failure: Failure = {},
   ) {
-    super(message);
+    super(message, failure);
   }
 }
 

@@ -4,7 +4,13 @@ export type { Atomic, AtomicEntry } from "./atomic.js";
 export type { Attributes } from "./attributes.js";
 export type { Bucket } from "./bucket.js";
 export type { ChangePage } from "./changes.js";
-export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
+export {
+  type BucketOptions,
+  Client,
+  type ClientOptions,
+  type JsonOptions,
+  type WithDefault,
+} from "./client.js";
 export type { Log } from "./core/nodes.js";
 export type { Counters, Edit } from "./edits.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
@@ -31,6 +37,7 @@ export type {
   EditOptions,
   FindOptions,
   FindPageOptions,
+  IncrementOptions,
   Level,
   ListOptions,
   PageOptions,
@@ -38,6 +45,7 @@ export type {
   PutOptions,
   ReadOptions,
   Scalar,
+  TouchOptions,
   Ttl,
   WriteOptions,
 } from "./options.js";

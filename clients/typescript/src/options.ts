@@ -41,10 +41,16 @@ export interface WriteOptions extends CallOptions {
   readonly ttl?: Ttl | undefined;
 }
 
-/** The options of deletes and `touch`. */
-export interface DeleteOptions extends CallOptions {
+/** The options of `touch`. */
+export interface TouchOptions extends CallOptions {
   /** Requires that the key has not changed since this entry. Omit it for no condition: `undefined` is rejected. */
   readonly replaces?: Entry<unknown>;
+}
+
+/** The options of `delete`. */
+export interface DeleteOptions extends TouchOptions {
+  /** Requires that the key has a value. It can't be combined with `replaces`. */
+  readonly ifExists?: boolean | undefined;
 }
 
 /** The options of `create`. */
@@ -55,6 +61,9 @@ export interface PutOptions extends CreateOptions, DeleteOptions {}
 
 /** The options of `edit`. */
 export interface EditOptions extends WriteOptions, DeleteOptions {}
+
+/** The options of `increment`. */
+export type IncrementOptions = Omit<EditOptions, "replaces">;
 
 /** The options of lists. */
 export interface ListOptions extends ReadOptions {
@@ -108,13 +117,13 @@ const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 /** The valid options of each call, so that a misspelt one is not silently ignored. */
 export const TAKEN = {
   get: READ,
-  put: [...CREATE, "replaces"],
+  put: [...CREATE, "replaces", "ifExists"],
   create: CREATE,
   update: WRITE,
-  delete: [...CALL, "replaces"],
+  delete: [...CALL, "replaces", "ifExists"],
   touch: [...CALL, "replaces"],
-  edit: [...WRITE, "replaces"],
-  increment: WRITE,
+  edit: [...WRITE, "replaces", "ifExists"],
+  increment: [...WRITE, "ifExists"],
   list: LIST,
   keys: LIST,
   page: [...LIST, "limit", "cursor"],
@@ -133,6 +142,7 @@ export const TAKEN = {
 type Kind = readonly [fits: (value: unknown) => boolean, description: string];
 
 const isText = (value: unknown) => typeof value === "string";
+const isFunction = (value: unknown) => typeof value === "function";
 
 /** Type checks for the options that are not validated elsewhere. */
 const KINDS: Readonly<Record<string, Kind>> = {
@@ -143,6 +153,9 @@ const KINDS: Readonly<Record<string, Kind>> = {
     (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
     'an object such as { owner: "ada" }',
   ],
+  ifExists: [(value) => typeof value === "boolean", "true or false"],
+  encode: [isFunction, "a function"],
+  decode: [isFunction, "a function"],
   prefix: [isText, "a string"],
   cursor: [isText, "the `next` of a page"],
   since: [isText, '"now", "beginning" or the `next` of a page'],

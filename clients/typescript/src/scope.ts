@@ -15,7 +15,7 @@ import {
 } from "./options.js";
 import type { Session } from "./session.js";
 import type { Request, Transport } from "./transport.js";
-import type { Encoded } from "./values/codec.js";
+import { type Encoded, messageOf } from "./values/codec.js";
 
 const DEFAULT_TIMEOUT = "5s";
 
@@ -37,7 +37,9 @@ export function encode<T, V>(kind: Kind<T, V>, key: Key, value: T): Encoded {
   try {
     return kind.codec.encode(value);
   } catch (error) {
-    throw new TypeError(`${nameOf(kind.bucket, key)} can't be stored: ${(error as Error).message}`);
+    throw new TypeError(`${nameOf(kind.bucket, key)} can't be stored: ${messageOf(error)}`, {
+      cause: error,
+    });
   }
 }
 

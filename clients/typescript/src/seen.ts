@@ -13,6 +13,7 @@ export interface Seen {
   readonly etag: string | undefined;
   readonly version: string | undefined;
   readonly expires: string | undefined;
+  readonly modified?: string | undefined;
   readonly revision?: number | undefined;
   readonly staleness?: number | undefined;
   /** The attributes of the value, or of the latest sibling. */
@@ -33,7 +34,7 @@ export interface Stored {
 /** One of several versions, in JSON. */
 interface Version {
   readonly deleted: boolean;
-  readonly modified?: string;
+  readonly modified?: string | null | undefined;
   readonly content_type?: string | null;
   readonly meta?: Attributes["meta"];
   readonly content_encoding?: string | null;
@@ -47,6 +48,7 @@ export interface Listed {
   readonly version?: string | null;
   readonly etag?: string;
   readonly expires?: string | null;
+  readonly modified?: string | null;
   readonly revision?: number | null;
   readonly staleness?: number;
   readonly content_encoding?: string | null;
@@ -77,7 +79,8 @@ export function fromAnswer(key: string, answer: Answer): Seen {
   if (isMissing(answer)) return { ...seen, values: [], versions: 0 };
   if (answer.status !== 300) {
     const attributes = attributesIn(answer.headers);
-    return { ...seen, attributes, values: [{ bytes: answer.body }], versions: 1 };
+    const modified = header("Last-Modified");
+    return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
   }
   const { siblings } = parseJson<{ siblings: readonly Version[] }>(answer);
   return { ...seen, ...contentsOf(siblings), versions: siblings.length };
@@ -87,6 +90,7 @@ export function fromAnswer(key: string, answer: Answer): Seen {
 export function fromListed(listed: Listed): Seen {
   const only = {
     deleted: false,
+    modified: listed.modified,
     value: listed.value ?? null,
     content_encoding: listed.content_encoding ?? null,
     content_type: listed.content_type ?? null,
@@ -120,7 +124,9 @@ export function parseJson<T>(answer: Answer): T {
   }
 }
 
-function contentsOf(versions: readonly Version[]): Pick<Seen, "values" | "attributes"> {
+function contentsOf(
+  versions: readonly Version[],
+): Pick<Seen, "values" | "attributes" | "modified"> {
   const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
   const values = live.map((version) => ({
     bytes: fromBase64(version.value ?? ""),
@@ -132,6 +138,7 @@ function contentsOf(versions: readonly Version[]): Pick<Seen, "values" | "attrib
   );
   return {
     values,
+    modified: latest.modified ?? undefined,
     attributes: { contentType: latest.content_type ?? undefined, meta: latest.meta ?? {} },
   };
 }

@@ -62,6 +62,8 @@ export interface Request {
   readonly waitsUntil?: number;
   /** The keys that a 412 names, if the request has several. */
   readonly changedKeys?: (answer: Answer) => readonly string[];
+  /** Explains a 412, in place of the node's text. */
+  readonly conflictText?: ((answer: Answer) => string | undefined) | undefined;
 }
 
 /** A request on its way. */
@@ -286,7 +288,8 @@ export class Transport {
     const doubt = task.isInDoubt
       ? "; but an earlier try may have been applied, or may still be"
       : "";
-    const message = `${task.label}: ${verdict.text}${doubt}`;
+    const text = (verdict.kind === "conflict" && request.conflictText?.(answer)) || verdict.text;
+    const message = `${task.label}: ${text}${doubt}`;
     if (isUnknown) throw new MaybeWritten(message, failure);
     if (verdict.kind === "not-unique") throw new NotUnique(message, verdict.index, failure);
     if (verdict.kind !== "conflict") throw new Refused(message, failure);

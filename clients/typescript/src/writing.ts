@@ -9,9 +9,10 @@ import { type Key, keyPath, keyText } from "./keys.js";
 import type { DeleteOptions, WriteOptions } from "./options.js";
 import { type Scope, send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
+import type { Request } from "./transport.js";
 import type { Encoded } from "./values/codec.js";
 
-/** The precondition of a write: the key is missing, or has this ETag. */
+/** The precondition of a write: the key is missing, has this ETag, or has any value (`*`). */
 export type Condition = { readonly "If-None-Match": "*" } | { readonly "If-Match": string };
 
 /** A write of a key: of a value, of its time to live alone, or its deletion. */
@@ -47,6 +48,7 @@ export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): 
       },
       body: value,
       id,
+      conflictText: conflictTextOf(condition),
     },
     task,
   );
@@ -82,9 +84,25 @@ export function unchanged(entry: Entry<unknown>): Condition {
   throw new Conflict(`${entry.key} has changed: the write of this entry met another write`);
 }
 
-/** Converts `replaces` to a condition. */
+/** Whether a 412 with this ETag means that `ifExists` found no value. With an ETag, a bound has failed. */
+export function foundNoValue(
+  condition: Condition | undefined,
+  etag: string | null | undefined,
+): boolean {
+  if (etag || !condition) return false;
+  return "If-Match" in condition && condition["If-Match"] === "*";
+}
+
+/** Explains a failed `ifExists`, because nodes have one text for all conditions. */
+export function conflictTextOf(condition: Condition | undefined): Request["conflictText"] {
+  return ({ headers }) =>
+    foundNoValue(condition, headers.get("ETag")) ? "the key has no value" : undefined;
+}
+
+/** Converts `replaces` or `ifExists` to a condition. */
 export function conditionOf(key: Key, options: DeleteOptions): Condition | undefined {
-  if (!("replaces" in options)) return undefined;
+  if (!("replaces" in options)) return options.ifExists ? { "If-Match": "*" } : undefined;
+  if (options.ifExists) throw new TypeError("use either replaces or ifExists, not both");
   const { replaces } = options;
   // A variable that was never set must not make a write that replaces everything.
   if (replaces === undefined) {

@@ -49,6 +49,21 @@ const [first, second] = results;
 if (second?.exists) console.log(second.value.text);
 console.log(views, counters["/views"], first?.counters["/views"], entries);
 `,
+  "hooks give the bucket its type": `
+const days = db.json("days", { decode: (data) => new Date(String(data)), encode: (day) => day.toJSON() });
+const day: Date | undefined = await days.value("a");
+// @ts-expect-error Values are dates.
+await days.put("a", "2026-12-08");
+const parse = (data: unknown) => data as Todo[];
+const lists = db.json("lists", { default: [], decode: parse, merge: (a, b) => [...a, ...b] });
+console.log(day, (await lists.value("a"))[0]?.note);
+`,
+  "every bound may be undefined": `
+const open = { start: undefined, end: undefined, limit: undefined };
+await todos.page(undefined, open);
+await todos.findPage("by-text", undefined, { ...open, prefix: undefined });
+await todos.edit("a", { increment: { "/n": 1 }, at_least: { "/n": undefined }, at_most: undefined });
+`,
   "what was written for 0.2.0": `
 const first: Entry<Todo | undefined, Todo> = await todos.get("a");
 let last = await todos.put("a", first.value ?? { text: "x" });

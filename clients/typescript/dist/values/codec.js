@@ -11,22 +11,23 @@ function decodeText(bytes) {
         throw new TypeError("it is not UTF-8; db.bytes reads any value");
     }
 }
+function decodeJson(bytes) {
+    const text = decodeText(bytes);
+    try {
+        return readJson(text);
+    }
+    catch (error) {
+        if (error instanceof TypeError)
+            throw error;
+        throw new TypeError(`it is not JSON (${messageOf(error)}); db.text and db.bytes read others`);
+    }
+}
 /** A codec for JSON. */
-export function json() {
+export function json({ encode, decode } = {}) {
     return {
         contentType: "application/json",
-        encode: writeJson,
-        decode(bytes) {
-            const text = decodeText(bytes);
-            try {
-                return readJson(text);
-            }
-            catch (error) {
-                if (error instanceof TypeError)
-                    throw error;
-                throw new TypeError(`it is not JSON (${messageOf(error)}); db.text and db.bytes read others`);
-            }
-        },
+        encode: (value) => writeJson(encode ? encode(value) : value),
+        decode: (bytes) => (decode ? decode(decodeJson(bytes)) : decodeJson(bytes)),
         field: (encoded) => `"json":${String(encoded)}`,
     };
 }
@@ -70,6 +71,7 @@ export function isSame(one, other) {
 function describe(value) {
     return value === null ? "null" : typeof value;
 }
-function messageOf(error) {
+/** The text of anything that was thrown. */
+export function messageOf(error) {
     return error instanceof Error ? error.message : String(error);
 }

@@ -11,7 +11,7 @@ export interface Codec<T> {
   readonly contentType: string;
   /** Throws a `TypeError` for a value that would come back changed. */
   encode(value: T): Encoded;
-  /** Throws a `TypeError` if the bytes are not in this format. */
+  /** Throws if the bytes are not in this format. */
   decode(bytes: Uint8Array): T;
   /** The field that holds a value in an operation of a batch, as JSON. */
   field(encoded: Encoded): string;
@@ -28,22 +28,30 @@ function decodeText(bytes: Uint8Array): string {
   }
 }
 
+function decodeJson(bytes: Uint8Array): unknown {
+  const text = decodeText(bytes);
+  try {
+    return readJson(text);
+  } catch (error) {
+    if (error instanceof TypeError) throw error;
+    throw new TypeError(`it is not JSON (${messageOf(error)}); db.text and db.bytes read others`);
+  }
+}
+
+/** Conversions between the values of a bucket and plain JSON data. Edits use neither. */
+export interface JsonHooks<T> {
+  /** Turns a value into plain JSON data. */
+  readonly encode?: ((value: T) => unknown) | undefined;
+  /** Turns parsed JSON into a value. If it throws, the read fails with `InvalidValue`. */
+  readonly decode?: ((data: unknown) => T) | undefined;
+}
+
 /** A codec for JSON. */
-export function json<T>(): Codec<T> {
+export function json<T>({ encode, decode }: JsonHooks<T> = {}): Codec<T> {
   return {
     contentType: "application/json",
-    encode: writeJson,
-    decode(bytes) {
-      const text = decodeText(bytes);
-      try {
-        return readJson(text) as T;
-      } catch (error) {
-        if (error instanceof TypeError) throw error;
-        throw new TypeError(
-          `it is not JSON (${messageOf(error)}); db.text and db.bytes read others`,
-        );
-      }
-    },
+    encode: (value) => writeJson(encode ? encode(value) : value),
+    decode: (bytes) => (decode ? decode(decodeJson(bytes)) : (decodeJson(bytes) as T)),
     field: (encoded) => `"json":${String(encoded)}`,
   };
 }
@@ -91,6 +99,7 @@ function describe(value: unknown): string {
   return value === null ? "null" : typeof value;
 }
 
-function messageOf(error: unknown): string {
+/** The text of anything that was thrown. */
+export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

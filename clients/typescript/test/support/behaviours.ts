@@ -110,10 +110,20 @@ export function behavioursIn(folder: string): Behaviour[] {
 
 /** Options as this library takes them. */
 export function optionsOf(settings: Settings = {}): Record<string, never> {
-  const { timeout, merge, content_type, max_staleness, holds: _, name: __, ...rest } = settings;
+  const {
+    timeout,
+    merge,
+    content_type,
+    max_staleness,
+    if_exists,
+    holds: _,
+    name: __,
+    ...rest
+  } = settings;
   const options: Record<string, unknown> = rest;
   if (timeout !== undefined) options.timeout = `${timeout * 1_000}ms`;
   delete options.session;
+  if (if_exists !== undefined) options.ifExists = if_exists;
   if (max_staleness !== undefined) options.maxStaleness = `${max_staleness * 1_000}ms`;
   if (content_type !== undefined) options.contentType = content_type;
   if (merge !== undefined) {
@@ -330,6 +340,7 @@ function viewOf(result: unknown): unknown {
     value64,
     content_type: contentType,
     expires: expires?.toISOString(),
+    modified: entry.modified?.toISOString(),
   };
 }
 
