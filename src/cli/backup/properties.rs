@@ -167,6 +167,11 @@ impl PropertyChange {
         }
     }
 
+    /// Drops all of the change except [`Self::finish`].
+    pub(super) fn keep_only_finish(&mut self) {
+        *self = Self { defers_changes: self.defers_changes, ..Self::default() };
+    }
+
     pub(super) async fn finish(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let request = || {
             client

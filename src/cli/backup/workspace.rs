@@ -44,9 +44,17 @@ pub(super) struct BegunRestore {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum BucketProgress {
     /// It holds until the bucket is dropped again.
-    Restore { is_finished: bool, last_drop: u64 },
+    Restore { stage: RestoreStage, last_drop: u64 },
     /// An undo has handled all keys up to `done`, and may have written those up to `begun`.
     UpTo { done: Vec<u8>, begun: Vec<u8> },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum RestoreStage {
+    Begun,
+    /// The bucket has its properties except `changes`, and all keys except deleted ones.
+    LacksDeleted,
+    Finished,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +146,19 @@ impl Workspace {
                 && (own.destination.is_none() || own.destination == other.destination)
             {
                 remove_unless_locked(&folder);
+            }
+        }
+    }
+
+    /// Keeps other interrupted restores from continuing in a bucket in which this one begins.
+    pub(super) fn displace_others(&self, cluster_id: &str, destination: &Bucket) {
+        for (other, folder) in
+            self.others().into_iter().filter(|(it, _)| it.cluster_id == cluster_id)
+        {
+            match other.destination {
+                None => drop(fs::remove_file(folder.join(progress_name(destination)))),
+                Some(only) if only == *destination => remove_unless_locked(&folder),
+                Some(_) => {}
             }
         }
     }

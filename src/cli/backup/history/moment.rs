@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
+use futures_util::StreamExt;
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::file::{GAP_MS, HistoryFile, Mark};
 use super::notes::NOTE_EVERY;
-use super::reading::Point;
+use super::reading::{BadFile, Point};
 use super::timeline::{Stretch, Timeline};
 use super::times::shown_time;
 use crate::node_clock::NodeClock;
@@ -107,8 +108,21 @@ impl Timeline<'_> {
 
     /// Like [`Self::moment`], but also checks the files that its state needs.
     pub async fn sound_moment(&self, at_ms: Option<u64>) -> anyhow::Result<Moment> {
-        let moment = self.moment(at_ms).await?;
-        self.check_up_to(moment.point).await.map(|()| moment)
+        let checked = async {
+            let moment = self.moment(at_ms).await?;
+            self.check_up_to(moment.point).await.map(|()| moment)
+        };
+        match checked.await {
+            Err(error) if matches!(error.downcast_ref(), Some(BadFile::Damaged(_))) => {
+                let (mut files, mut sound) = (self.fetch(0..self.files.len()), None);
+                while let Some(Ok((index, _))) = files.next().await {
+                    sound = self.files[index].name.span().or(sound);
+                }
+                let Some(span) = sound else { return Err(error) };
+                bail!("{error}. The history is sound up to {}", shown_time(span.until_ms))
+            }
+            outcome => outcome,
+        }
     }
 
     /// Fails if the latest changes can't be read, because a file is missing.

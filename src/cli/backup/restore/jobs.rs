@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 
 use super::{RestoreArgs, Restoring};
 use crate::backup::properties::{self, ClusterBuckets, PropertyChange};
+use crate::backup::workspace::RestoreStage;
 use crate::output::tell;
 use crate::pages::Pages;
 use starling_types::Bucket;
@@ -26,6 +27,8 @@ pub(super) struct BucketJob {
     pub finished_drops: u64,
     /// The destination's `n` when the job was planned.
     pub n: Option<u64>,
+    /// The stage that the bucket has while this job writes its keys.
+    pub stage: RestoreStage,
 }
 
 impl BucketJob {
@@ -78,6 +81,7 @@ impl Restoring<'_> {
             would_block_properties,
             finished_drops: cluster.finished_drops,
             n: cluster.n_of(&destination),
+            stage: RestoreStage::Begun,
             destination,
         })
     }

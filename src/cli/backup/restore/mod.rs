@@ -31,7 +31,7 @@ use super::limits::SavedLimits;
 use super::list::introduce;
 use super::properties::{self, ClusterBuckets};
 use super::target::TargetArgs;
-use super::workspace::{BegunRestore, BucketProgress, Workspace};
+use super::workspace::{BegunRestore, BucketProgress, RestoreStage, Workspace};
 use crate::bucket_drop::last_drop;
 use crate::client::{Client, NodeArgs, quoted_key};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
@@ -249,11 +249,13 @@ impl Restoring<'_> {
             );
         }
         outcome?;
-        job.properties.finish(&self.client, &job.destination).await?;
-        workspace.advance(
-            &job.source,
-            &BucketProgress::Restore { is_finished: counts.deleted == 0, last_drop: drop_before },
-        )
+        let stage = if counts.deleted > 0 {
+            RestoreStage::LacksDeleted
+        } else {
+            job.properties.finish(&self.client, &job.destination).await?;
+            RestoreStage::Finished
+        };
+        workspace.advance(&job.source, &BucketProgress::Restore { stage, last_drop: drop_before })
     }
 
     async fn restore_bucket(
@@ -358,7 +360,7 @@ impl Restoring<'_> {
             replacing: self.replacing(destination, workspace.progress(source).is_some()).await?,
         };
         let last_drop = last_drop(client, destination).await?;
-        workspace.advance(source, &BucketProgress::Restore { is_finished: false, last_drop })?;
+        workspace.advance(source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
         let (mut read, so_far) = (0, &mut *counts);
         // The sender stops waiting when `allowing` is dropped with this closure.
         let written = writing.write_all(found, 0, move |batch| {

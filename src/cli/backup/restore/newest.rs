@@ -30,7 +30,7 @@ impl LatestBackup {
         let target = &target.name;
         match backup {
             Some(Self { name, .. }) => tell!(
-                "starling: to restore the other buckets, run this with the same options: \
+                "starling: to restore the buckets without a newer history, run this against the same nodes: \
                  starling backup restore {target} {name} --without-history"
             ),
             None => tell!(

@@ -21,13 +21,17 @@ pub(super) struct RestoredKeys {
     /// They have expired since the backup.
     pub expired: u64,
     /// A restore that continues has found them deleted, so they were left alone.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "is_zero")]
     pub deleted: u64,
     /// The cluster's limits or the bucket don't allow them.
     pub refused: u64,
     /// They have another value, but a try whose outcome is unknown may have written them too.
     #[serde(skip)]
     pub in_doubt: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl RestoredKeys {
@@ -98,13 +102,6 @@ pub(super) fn report(
         );
         line.extend((expired > 0).then(|| format!("; {expired} expired since")));
         output::write_line(&line)?;
-    }
-    if deleted > 0 {
-        tell!(
-            "starling: {} NOT RESTORED, because a client may have deleted them since this restore began. To restore them \
-             too, run it again with --with-deleted. Do so if you have cleared the bucket",
-            counted(deleted, "key is", "keys are")
-        );
     }
     let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
     let shares = match args.only {

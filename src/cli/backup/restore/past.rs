@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::jobs::BucketJob;
 use super::keys::{EntrySender, KeyFilter};
 use super::newest::{LatestBackup, ends_before};
-use super::outcome::{Origin, report};
+use super::outcome::{Origin, Restored, report};
 use super::source::RestoreSource;
 use super::{RestoreArgs, Restoring};
 use crate::backup::history::History;
@@ -23,10 +23,10 @@ use crate::backup::history::reading::Point;
 use crate::backup::history::timeline::Timeline;
 use crate::backup::history::times::{TimeArg, shown_time};
 use crate::backup::list::rfc3339_with_ms;
-use crate::backup::workspace::{BegunRestore, BucketProgress, Workspace};
+use crate::backup::workspace::{BegunRestore, BucketProgress, RestoreStage, Workspace};
 use crate::bucket_drop::last_drop;
 use crate::exit::{Outcome, in_one_line};
-use crate::import::Cluster;
+use crate::import::{Cluster, counted};
 use crate::node_clock::NodeClock;
 use crate::output::{span, tell};
 use crate::pages::Pages;
@@ -90,9 +90,13 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave().and(Err(error)),
     };
+    for job in jobs.iter().filter(|job| workspace.progress(&job.source).is_none()) {
+        workspace.displace_others(&cluster_id, &job.destination);
+    }
     let destination = args.new_name.clone().or_else(|| args.part.bucket.clone());
     workspace.begin(&BegunRestore { backup: name.clone(), cluster_id, destination })?;
     let restored = restoring.restore_all(&jobs, &workspace).await;
+    restoring.tell_of_deleted(&jobs, &restored);
     let lacks_keys = restored.sum(|it| it.deleted) > 0;
     let cleaned = if restored.failed.is_empty() && !lacks_keys {
         workspace.remove()
@@ -203,7 +207,7 @@ async fn find<'a>(
         let moment = match timeline.sound_moment(at_ms).await {
             Ok(moment) => moment,
             Err(error) if args.partial => {
-                bar.suspend(|| tell!("starling: {bucket} is left out: {}", in_one_line(&error)));
+                bar.suspend(|| tell!("starling: {bucket} is left out, so restore it with --bucket, from another moment or a backup: {}", in_one_line(&error)));
                 lacks_some = true;
                 continue;
             }
@@ -233,6 +237,23 @@ async fn find<'a>(
 }
 
 impl Restoring<'_> {
+    /// Says how to finish the buckets in which keys stay deleted.
+    fn tell_of_deleted(&self, jobs: &[BucketJob], restored: &Restored) {
+        let RestoreSource::History(buckets) = &self.source else { return };
+        for BucketJob { source, destination, .. } in jobs {
+            let Some(counts) = restored.buckets.get(destination).filter(|it| it.deleted > 0) else {
+                continue;
+            };
+            tell!(
+                "starling: {destination} LACKS {} that somebody has deleted, before or since this restore began. To \
+                 restore all keys, repeat the command with `--bucket {source} --at {} --with-deleted`. If the deletions are \
+                 right, only run `starling bucket set {destination} --changes true`",
+                counted(counts.deleted, "key", "keys"),
+                shown_time(buckets[source].moment.mark.ended_ms)
+            );
+        }
+    }
+
     /// Leaves out the buckets that an interrupted run of this restore has finished. Fails if a bucket has other keys.
     async fn unfinished(
         &self,
@@ -240,7 +261,7 @@ impl Restoring<'_> {
         workspace: &Workspace,
     ) -> anyhow::Result<Vec<BucketJob>> {
         let (mut left, mut used) = (Vec::new(), Vec::new());
-        for job in jobs {
+        for mut job in jobs {
             let name = &job.destination;
             // Another site may have keys that are still on their way.
             site::wait::before_bulk_writes(&self.client, name, true).await?;
@@ -250,17 +271,32 @@ impl Restoring<'_> {
                 .has_keys()
                 .await
                 .with_context(|| format!("can't check that {name} is empty"))?;
-            let is_finished = match workspace.progress(&job.source) {
-                Some(BucketProgress::Restore { is_finished, last_drop: known }) => {
-                    (last_drop(&self.client, name).await? <= known).then_some(is_finished)
+            let stage = match workspace.progress(&job.source) {
+                Some(BucketProgress::Restore { stage, last_drop: known }) => {
+                    (last_drop(&self.client, name).await? <= known).then_some(stage)
                 }
                 _ => None,
             };
-            match is_finished {
-                Some(true) if self.args.part.bucket.is_none() => {
-                    tell!("starling: an earlier run has restored {name}")
+            let refills = self.args.part.bucket.is_some() || (self.args.with_deleted && !has_keys);
+            match stage {
+                Some(RestoreStage::Finished) if !refills => {
+                    let since = if has_keys {
+                        ""
+                    } else {
+                        ". It is empty now; --with-deleted restores it again"
+                    };
+                    tell!("starling: an earlier run has restored {name}{since}");
                 }
-                Some(true) | None if has_keys => used.push(name.to_string()),
+                Some(RestoreStage::Finished) | None if has_keys => used.push(name.to_string()),
+                Some(RestoreStage::LacksDeleted) => {
+                    // The bucket may be in use, with properties that were set since.
+                    job.properties.keep_only_finish();
+                    left.push(BucketJob {
+                        restores_properties: false,
+                        stage: RestoreStage::LacksDeleted,
+                        ..job
+                    });
+                }
                 _ => left.push(job),
             }
         }

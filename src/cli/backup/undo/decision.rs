@@ -18,9 +18,9 @@ use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
 const CHANGED_LATER: &str = "it was changed after --to";
-const EXPIRED_LATER: &str =
-    "it expired after --to, unless a client deleted it just then; --with-deleted puts it back";
-const RESET_LATER: &str = "a client may have deleted it again, because the bucket's changes were reset after --to; --with-deleted puts it back";
+const EXPIRED_LATER: &str = "it expired or was deleted after --to; --with-deleted puts it back";
+const MAYBE_DELETED: &str =
+    "a client may have deleted it again after --to; --with-deleted puts it back";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
 const PUT_BACK_DRIFT: &RangeInclusive<i128> = &(-1_000..=60_000);
@@ -206,6 +206,9 @@ impl UndoRules<'_> {
                 KeyPlan::skipping(key, now, CHANGED_LATER)
             }
             (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
+            _ if self.fields.is_empty() && now.is_none() => {
+                KeyPlan::skipping(key, now, "it was deleted after --to")
+            }
             _ if self.fields.is_empty() => KeyPlan::skipping(key, now, CHANGED_LATER),
             _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
             _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),
@@ -219,7 +222,7 @@ impl UndoRules<'_> {
         let doubt = if key.to.is_some() {
             Some(EXPIRED_LATER)
         } else {
-            key.has_later_reset.then_some(RESET_LATER)
+            (key.has_later_reset || key.has_vanished).then_some(MAYBE_DELETED)
         };
         match doubt.filter(|_| !self.with_deleted) {
             Some(why) => KeyPlan::skipping(key, None, why),

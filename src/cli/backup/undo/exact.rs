@@ -79,7 +79,7 @@ impl Undoing<'_> {
     ) -> anyhow::Result<Option<String>> {
         if report.counts.skipped > 0 {
             return Ok(Some(
-                "the undo of an exact bucket is all or nothing, and some keys are skipped".into(),
+                "the undo of an exact bucket is all or nothing, and some keys are skipped for the reasons above".into(),
             ));
         }
         // The window moves 50 from a to b, and b later pays 50 to c. Then b only looks undone.

@@ -67,8 +67,8 @@ pub(crate) struct UndoArgs {
     /// In an exact bucket, write what can be undone, even if that is only a part of an atomic batch
     #[arg(long)]
     partial: bool,
-    /// Also put back a key if the history can't rule out that a client has deleted it after --to: at its expiry, or
-    /// during a reset
+    /// Also put back a key if the history can't rule out that a client has deleted it after --to, such as a key that
+    /// has expired since
     #[arg(long, conflicts_with = "field")]
     with_deleted: bool,
     /// Write the changes. Needs --from and --to with their dates

@@ -23,8 +23,8 @@ const FROM: u8 = b'f';
 const TO: u8 = b't';
 const LATER: u8 = b'l';
 
-/// Begins the map's key for a later deletion that may be an expiry.
-const EXPIRY: u8 = b'e';
+/// Begins the map's key for a later deletion that may be no client's: an expiry, or a repeated change.
+const DOUBTFUL: u8 = b'd';
 
 /// The number and the size of the keys that are handled together.
 const KEYS_AT_ONCE: usize = 500;
@@ -36,7 +36,7 @@ pub struct WindowKey {
     pub key: Key,
     pub from: Option<KeyState>,
     pub to: Option<KeyState>,
-    /// `None` if the history has no later write of it, apart from a deletion that may be its expiry.
+    /// `None` if the history has no later write of it, apart from a [`DOUBTFUL`] deletion.
     pub later: Option<ChangedFields>,
     /// The history has such a deletion.
     pub has_vanished: bool,
@@ -49,8 +49,8 @@ pub struct Window {
     /// The window has deleted a key, or has left it with an expiry date.
     may_revive: bool,
     has_later_reset: Cell<bool>,
-    /// All deletions of a key have the same context, as in exact and document buckets.
-    are_deletions_alike: bool,
+    is_exact: bool,
+    has_documents: bool,
     /// The position up to which later changes were read.
     position: Cell<Option<String>>,
 }
@@ -76,8 +76,8 @@ impl Window {
         map: ScratchMap,
     ) -> anyhow::Result<Self> {
         let points = moments.start.point..moments.end.point;
-        let are_deletions_alike =
-            ["exact", "documents"].iter().any(|name| moments.end.properties[name] == true);
+        let [is_exact, has_documents] =
+            ["exact", "documents"].map(|name| moments.end.properties[name] == true);
         let is_wanted = |change: &&Change| change.key.starts_with(prefix);
         let start = timeline.run_up_to(points.end).start;
         let (mut files, mut may_revive) =
@@ -108,7 +108,8 @@ impl Window {
             map,
             may_revive,
             has_later_reset,
-            are_deletions_alike,
+            is_exact,
+            has_documents,
             position: Cell::new(None),
         };
         let mut files = timeline.read(points.end.file..timeline.files.len());
@@ -158,15 +159,18 @@ impl Window {
         Change { key, state }: &Change,
         seen_ms: Option<u64>,
     ) -> anyhow::Result<()> {
-        // A state may come twice. If a deletion can't be told from its repeat, it counts as new.
-        let may_be_new = self.are_deletions_alike && !has_value(state);
-        let is_new = |known: &Vec<u8>| may_be_new || known != state;
-        let Some(to) = self.map.get(&tagged(TO, key))?.filter(is_new) else { return Ok(()) };
-        if !has_value(state)
+        let Some(to) = self.map.get(&tagged(TO, key))? else { return Ok(()) };
+        // In exact and document buckets, all deletions of a key look alike. Only an exact bucket repeats no change.
+        let is_deletion = !has_value(state);
+        let may_repeat = |known: &Vec<u8>| known == state && !(self.is_exact && is_deletion);
+        let may_be_expiry = is_deletion
             && expiry_ms(&to).is_some_and(|ms| seen_ms.is_none_or(|seen_ms| ms <= seen_ms))
-            && !self.map.get(&tagged(EXPIRY, key))?.as_ref().is_some_and(is_new)
-        {
-            return Ok(self.map.put(&tagged(EXPIRY, key), state)?);
+            && self.map.get(&tagged(DOUBTFUL, key))?.as_ref().is_none_or(may_repeat);
+        if may_be_expiry || (is_deletion && self.has_documents && may_repeat(&to)) {
+            return Ok(self.map.put(&tagged(DOUBTFUL, key), state)?);
+        }
+        if may_repeat(&to) {
+            return Ok(());
         }
         let essence = |state| {
             anyhow::Ok(KeyState::decode(state)?.map(|it| (it.etag, object_in(&it.entry))).unzip())
@@ -200,7 +204,7 @@ impl Window {
                     bytes += from.len() + to.len();
                     let [from, to] = [from, to].map(|state| KeyState::decode(&state));
                     let (later, has_later_reset) = (self.later(&key)?, self.has_later_reset.get());
-                    let has_vanished = self.map.contains(&tagged(EXPIRY, &key))?;
+                    let has_vanished = self.map.contains(&tagged(DOUBTFUL, &key))?;
                     keys.push(WindowKey {
                         key: Key::new(key)?,
                         from: from?,

@@ -127,7 +127,10 @@ async fn a_restore_that_continues_revives_deleted_keys_only_on_request() {
         site.delete("c/deleted").await;
         assert!(site.backup(4, restore).await.1.contains(r#""deleted" of c stays deleted"#));
         assert_eq!(site.values("c").await, json!({"missing": {"n": 1}}));
+        assert_eq!(site.shell.json("bucket set c --ttl 7d").await["changes"], false);
         site.backup(0, &format!("{restore} --with-deleted")).await;
+        let properties = site.shell.json("bucket get c").await;
+        assert_eq!(json!([properties["changes"], properties["ttl"]]), json!([true, "7d"]));
         assert_eq!(site.values("c").await, site.values("b").await);
     }
 }
@@ -170,4 +173,18 @@ async fn half_written_siblings_are_completed_although_they_exceed_a_batch() {
     assert_eq!(site.json(0, restore).await["keys"], 2);
     let listed = site.cluster.ask(0, Request::get("/v1/keys/c?timeout=30s")).await;
     assert_eq!(listed.expect(200).json()["keys"][0]["siblings"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_continue_after_that_of_another_moment() {
+    let site = Site::start(1, &["b"]).await;
+    let mut restores = Vec::new();
+    for key in ["b/first", "b/second"] {
+        site.put(key, json!(1)).await;
+        restores.push(format!("restore --at {} --bucket b --as c", site.moment("b").await));
+        site.delete(key).await;
+    }
+    site.interrupt_at("first", &restores[0]).await;
+    site.backup(0, &restores[1]).await;
+    assert!(site.backup(1, &restores[0]).await.1.contains("there are keys in c"));
 }

@@ -248,6 +248,13 @@ async fn a_repeated_deletion_counts_as_a_later_write_in_exact_and_document_bucke
         site.delete("b/1").await;
         site.backup(4, &format!("undo b --from {from} --to {to} --yes --partial")).await;
         assert_eq!(site.values("b").await, json!({"0": {"n": 1}}), "{bucket}");
+        // A document bucket may also repeat a change, so there the operator can decide.
+        let code = if bucket.contains("documents") { 0 } else { 4 };
+        site.backup(
+            code,
+            &format!("undo b --from {from} --to {to} --yes --with-deleted --partial"),
+        )
+        .await;
     }
 }
 
@@ -292,6 +299,7 @@ async fn a_wrong_ttl_is_undone_after_it_has_ended() {
         };
         eventually("the history has the expiry", PATIENCE, has_expiry).await;
         site.put("b/deleted-after", json!({"n": 2})).await;
+        site.moment("b").await;
         site.delete("b/deleted-after").await;
         assert_eq!(site.backup(4, &undo).await.0.matches("--with-deleted").count(), 1, "{bucket}");
         assert_eq!(site.values("b").await, json!({}));
