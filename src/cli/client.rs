@@ -2,6 +2,8 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -151,7 +153,9 @@ pub(super) fn quoted_key(key: &Key) -> String {
 /// A client for the given nodes. It fails over to the next node if one does not respond.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
-    nodes: starling_client::Client,
+    /// For each node, a client that asks it first.
+    orders: Arc<[starling_client::Client]>,
+    first: Arc<AtomicUsize>,
     are_several: bool,
 }
 
@@ -163,19 +167,31 @@ impl Client {
 
     pub(super) fn with(nodes: &str, access: &AccessArgs) -> anyhow::Result<Self> {
         let urls = urls_of(nodes, access);
-        let mut client = starling_client::Client::builder(urls.join(",")).in_order();
-        if let Some(token) = access.token()? {
-            client = client.token(token);
-        }
+        let token = access.token()?;
         // Loading the system's root certificates takes longer than most requests.
-        if has_tls(&urls) {
-            client = client.tls(access.tls()?);
-        }
+        let tls = has_tls(&urls).then(|| access.tls()).transpose()?;
+        let beginning_at = |first: usize| {
+            let order = [&urls[first..], &urls[..first]].concat().join(",");
+            let client = starling_client::Client::builder(order).in_order();
+            let client = token.iter().fold(client, |client, token| client.token(token));
+            tls.iter().fold(client, |client, tls| client.tls(tls.clone())).build()
+        };
         // Only an invalid URL can make this fail.
-        let client = client.build().map_err(|_| {
-            WrongUsage(format!("--node {nodes}: must be http://HOST:PORT or https://HOST:PORT"))
-        })?;
-        Ok(Self { nodes: client, are_several: urls.len() > 1 })
+        let orders =
+            (0..urls.len().max(1)).map(beginning_at).collect::<Result<_, _>>().map_err(|_| {
+                WrongUsage(format!("--node {nodes}: must be http://HOST:PORT or https://HOST:PORT"))
+            })?;
+        Ok(Self { orders, first: Arc::default(), are_several: urls.len() > 1 })
+    }
+
+    /// The index of the node that is asked first.
+    pub(super) fn first(&self) -> usize {
+        self.first.load(Ordering::Relaxed)
+    }
+
+    /// Asks the node after `first` from now on. An isolated node responds to a batch with 200, but fails its operations.
+    pub(super) fn turn_from(&self, first: usize) {
+        self.first.store((first + 1) % self.orders.len(), Ordering::Relaxed);
     }
 
     /// Builds a request for an already encoded path. Each node is tried once, until one responds. A POST whose response
@@ -183,7 +199,7 @@ impl Client {
     pub(super) fn request(&self, method: &str, path: &str) -> Request {
         let is_short = method == "GET" || path.starts_with("/v1/kv");
         let time = if is_short && self.are_several { SHORT } else { LONGEST };
-        self.nodes.request(method, path).once().timeout(time)
+        self.orders[self.first()].request(method, path).once().timeout(time)
     }
 
     /// The library's handle for a bucket. Its calls retry on all nodes until they time out.
@@ -191,7 +207,7 @@ impl Client {
         &self,
         bucket: &Bucket,
     ) -> starling_client::Bucket<starling_client::Bytes> {
-        self.nodes.bytes(bucket.as_str())
+        self.orders[self.first()].bytes(bucket.as_str())
     }
 
     /// How long a node may be silent before its last response counts as stale. With several nodes, this leaves time to

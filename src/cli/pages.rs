@@ -181,6 +181,7 @@ pub(super) async fn run_batch_with(
     let (path, mut waits) = (format!("/v1/batch?timeout=30s&{parameters}"), WAITS.iter());
     let mut left: Vec<usize> = (0..operations.len()).collect();
     while !left.is_empty() {
+        let asked = client.first();
         let body =
             json!({"operations": left.iter().map(|at| &operations[*at]).collect::<Vec<_>>()});
         let answer =
@@ -203,6 +204,7 @@ pub(super) async fn run_batch_with(
             let Some(wait) = waits.next() else {
                 return passing.into_iter().try_for_each(|(at, result)| ended(at, result));
             };
+            client.turn_from(asked);
             tokio::time::sleep(*wait).await;
         } else if limited > 0 {
             limits::wait(None).await;

@@ -42,7 +42,9 @@ impl SavedIndexes {
     /// Reports the indexes among `names` that are dropped because the backup lacks them.
     fn report_removals<'a>(&self, bucket: &Bucket, names: impl Iterator<Item = &'a String>) {
         for name in names.filter(|name| self.properties["indexes"][name].is_null()) {
-            tell!("starling: the index {name} of {bucket} is dropped, because the backup lacks it");
+            tell!(
+                "starling: the index {name} of {bucket} is dropped, because the saved bucket lacks it"
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! Writes batches through one node, and retries transient failures.
+//! Writes batches, and retries transient failures.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -98,6 +98,7 @@ impl Writer {
                 conflicting.extend(self.write_one_by_one(left).await?);
                 break;
             }
+            let asked = self.client.first();
             let Some(results) = self.send(&mut left).await? else {
                 self.takes_batches.store(false, Ordering::Relaxed);
                 continue;
@@ -108,6 +109,7 @@ impl Writer {
                 waits = WAITS.iter();
             }
             if let Some(why) = refused {
+                self.client.turn_from(asked);
                 tokio::time::sleep(*waits.next().ok_or(why)?).await;
             } else if is_limited {
                 limits::wait(None).await;

@@ -267,10 +267,9 @@ impl Restoring<'_> {
             site::wait::before_bulk_writes(&self.client, name, true).await?;
             let keys = Pages::new(self.client.clone(), name, Some(Level::Quorum))
                 .with("prefix", self.args.part.prefix.as_deref());
-            let has_keys = keys
-                .has_keys()
-                .await
-                .with_context(|| format!("can't check that {name} is empty"))?;
+            let has_keys = keys.has_keys().await.with_context(|| {
+                format!("can't check that {name} is empty, which always needs a quorum")
+            })?;
             let stage = match workspace.progress(&job.source) {
                 Some(BucketProgress::Restore { stage, last_drop: known }) => {
                     (last_drop(&self.client, name).await? <= known).then_some(stage)

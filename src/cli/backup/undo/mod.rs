@@ -182,6 +182,12 @@ impl UndoArgs {
                 "starling: warning: the history ends {age} ago, so later changes stay. Does `starling backup follow` run?"
             );
         }
+        if from_ms > Some(from.mark.ended_ms) && !from.is_quiet {
+            tell!(
+                "starling: the bucket has changed right after {}, perhaps before --from. Those changes are taken back too",
+                from.describe(None)
+            );
+        }
         if to_ms > Some(to.mark.ended_ms) && !to.is_quiet {
             tell!(
                 "starling: the bucket has changed right after {}, perhaps before --to. Those changes stay",

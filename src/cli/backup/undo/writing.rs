@@ -200,7 +200,8 @@ fn failure(key: &Key, failed: &FailedOperation<'_>) -> anyhow::Error {
     anyhow!(
         "key {}: {} ({}){}",
         quoted_key(key),
-        failed.detail,
+        // An undo always needs a quorum.
+        failed.detail.trim_end_matches(", or ask for a lower level"),
         failed.code,
         limits::advice(&failed.code)
     )

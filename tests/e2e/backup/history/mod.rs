@@ -6,6 +6,7 @@ mod recovering;
 mod undoing;
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -104,10 +105,24 @@ impl Site {
 
     /// Runs a command like [`Self::backup`] through a proxy, which ends it by refusing the writes of this key.
     async fn interrupt_at(&self, key: &str, line: &str) {
-        let (node, key) = (self.cluster.http(0), format!("\"key\":\"{key}\""));
+        let key = format!("\"key\":\"{key}\"");
+        let refuse = move |body: &str| {
+            (body.contains(&key) && !body.contains("GET"))
+                .then_some((StatusCode::FORBIDDEN, Vec::new()))
+        };
+        let shell = self.shell.clone().with("STARLING_NODE", self.proxy(refuse).await);
+        assert!(shell.ends(1, &self.with_target(line)).await.1.contains("403"));
+    }
+
+    /// Starts a proxy of the first node. It passes on the requests for whose bodies `own` has no response.
+    async fn proxy(
+        &self,
+        own: impl Fn(&str) -> Option<(StatusCode, Vec<u8>)> + Clone + Send + Sync + 'static,
+    ) -> SocketAddr {
+        let node = self.cluster.http(0);
         let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
-            if body.contains(&key) && !body.contains("GET") {
-                return (StatusCode::FORBIDDEN, Vec::new());
+            if let Some(response) = own(&body) {
+                return response;
             }
             let mut request = Request::new(method.as_str(), uri.to_string());
             if let Some(kind) = headers.get("content-type") {
@@ -117,9 +132,9 @@ impl Site {
             (StatusCode::from_u16(response.status).expect("valid"), response.body)
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let shell = self.shell.clone().with("STARLING_NODE", listener.local_addr().expect("bound"));
+        let address = listener.local_addr().expect("bound");
         tokio::spawn(axum::serve(listener, Router::new().fallback(relay)).into_future());
-        assert!(shell.ends(1, &self.with_target(line)).await.1.contains("403"));
+        address
     }
 
     fn with_target(&self, line: &str) -> String {

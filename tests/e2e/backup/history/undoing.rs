@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -307,4 +308,27 @@ async fn a_wrong_ttl_is_undone_after_it_has_ended() {
         assert_eq!(site.values("b").await, json!({"expired": {"n": 1}}), "{bucket}");
     };
     join_all(["b", "b --exact true", "b --documents true"].map(&undo_in)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_and_a_restore_leave_a_node_that_reaches_no_replicas() {
+    let mut site = Site::start(1, &["b"]).await;
+    site.put("b/k", json!(1)).await;
+    let from = site.moment("b").await;
+    site.put("b/k", json!(2)).await;
+    let to = site.moment("b").await;
+    let isolated = site.proxy(|body| {
+        let failed =
+            json!({"status": 503, "code": "unavailable", "detail": "", "maybe_applied": false});
+        let results = json!({"results": [failed], "failed": 1}).to_string();
+        body.contains("method").then(|| (StatusCode::OK, results.into()))
+    });
+    let nodes = format!("{},{}", isolated.await, site.cluster.http(0));
+    site.shell = site.shell.with("STARLING_NODE", nodes);
+    site.backup(0, &format!("undo b --from {from} --to {to} --yes")).await;
+    site.backup(0, &format!("restore --at {from} --bucket b --as c")).await;
+    assert_eq!(
+        [site.values("b").await, site.values("c").await],
+        [json!({"k": 1}), json!({"k": 1})]
+    );
 }
