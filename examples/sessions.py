@@ -1,8 +1,8 @@
 """Sessions that expire by themselves when they are not used.
 
-Each use extends the session's expiry. It does not store the session again, so a concurrent logout stays in
-effect. No cleanup is needed: an expired session reads as deleted at once, on every node, and its space is
-reclaimed later.
+Each use extends the session's expiry. While a node stalls, that write can win against a concurrent logout,
+so a logout leaves a marker that outlives the session. No cleanup is needed: an expired session reads as
+deleted at once, on every node, and its space is reclaimed later.
 
     ./scripts/example.sh sessions
 """
@@ -20,6 +20,7 @@ TTL_SECONDS = 10
 class Sessions:
     def __init__(self, db: starling.Client) -> None:
         self.users = db.text("sessions")
+        self.users.configure(resolve="lww")
 
     def begin(self, user: str) -> str:
         """Begins a session and returns its secret id."""
@@ -29,12 +30,13 @@ class Sessions:
 
     def user_of(self, session: str) -> Optional[str]:
         """Returns the user, and extends the session. `None` for an expired, ended or unknown session."""
-        found = self.users.get(session)
-        if found and self.users.touch(session, TTL_SECONDS):
+        found, ended = self.users.get_many([session, f"ended/{session}"])
+        if found.value and not ended and self.users.touch(session, TTL_SECONDS):
             return found.value
         return None
 
     def end(self, session: str) -> None:
+        self.users.put(f"ended/{session}", "", ttl="1d")
         self.users.delete(session)
 
 

@@ -34,7 +34,7 @@ def test_python_blocks_print_what_follows_them(cluster: Cluster) -> None:
         code = re.sub(r'(Client\("[^"]*")', r"\1, timeout=60", code)
         printed = io.StringIO()
         with contextlib.redirect_stdout(printed):
-            exec(compile(code, f"README.md, block {index}", "exec"), names)
+            exec(compile(code, f"README.md, block {index}", "exec", dont_inherit=True), names)
         following = BLOCKS[index + 1] if index + 1 < len(BLOCKS) else ("", "")
         assert printed.getvalue() == (following[1] if following[0] == "text" else ""), code
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::{Deserialize, Deserializer};
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use crate::content::{Content, META_PREFIX};
 use crate::{Answer, Counters, Error, Key};
@@ -64,7 +64,7 @@ pub struct Version {
     /// The metadata of the value. Names are in lower case.
     #[serde(default, deserialize_with = "null_as_empty")]
     pub meta: BTreeMap<String, String>,
-    /// When a sibling was written, in RFC 3339.
+    /// When it was written: in RFC 3339, or as `Last-Modified` if a GET has found no siblings.
     pub(crate) modified: Option<String>,
     /// The stored bytes. `None` for a tombstone.
     #[serde(default, deserialize_with = "from_base64")]
@@ -83,6 +83,12 @@ impl<V> Entry<V> {
     pub fn meta(&self) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.latest().map_or(&NONE, |version| &version.meta)
+    }
+
+    /// When the value or its latest sibling was written. `None` for a missing key, and after a write.
+    #[must_use]
+    pub fn modified(&self) -> Option<SystemTime> {
+        parse_date(self.latest()?.modified.as_deref()?)
     }
 
     fn latest(&self) -> Option<&Version> {
@@ -133,7 +139,7 @@ impl Entry {
                 content_type: answer.headers.get("content-type").map(text_of),
                 content_encoding: own("content-encoding"),
                 meta: answer.headers.iter().filter_map(meta_of).collect(),
-                modified: None,
+                modified: own("last-modified"),
                 value: Some(answer.body.clone()),
             }]
         };
@@ -166,6 +172,7 @@ pub(crate) struct Listed {
     key64: Option<Vec<u8>>,
     etag: Option<String>,
     context: Option<String>,
+    modified: Option<String>,
     expires: Option<String>,
     revision: Option<u64>,
     counters: Option<Counters>,
@@ -199,7 +206,7 @@ impl Listed {
             content_type,
             content_encoding,
             meta: self.meta,
-            modified: None,
+            modified: self.modified,
             value: Some(value),
         });
         let versions = self.versions.unwrap_or_else(|| only.into_iter().collect());
@@ -239,7 +246,10 @@ fn null_as_empty<'de, D: Deserializer<'de>>(
 }
 
 fn parse_date(text: &str) -> Option<SystemTime> {
-    OffsetDateTime::parse(text, &Rfc3339).ok().map(SystemTime::from)
+    OffsetDateTime::parse(text, &Rfc3339)
+        .or_else(|_| OffsetDateTime::parse(text, &Rfc2822))
+        .ok()
+        .map(SystemTime::from)
 }
 
 fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {

@@ -13,7 +13,12 @@ const FEWEST_ROUNDED_DIGITS: usize = 16;
 
 /// Fails if a value contains `NaN` or an infinity.
 pub(crate) fn refuse_non_finite<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
-    value.serialize(Finite).map_err(|Unfit(why)| Error::Invalid(why))
+    value.serialize(Finite { takes_none: true }).map_err(|Unfit(why)| Error::Invalid(why))
+}
+
+/// Whether a finite scalar is `None`. Its JSON would not tell it from `null`.
+pub(crate) fn is_none(scalar: &impl Serialize) -> bool {
+    scalar.serialize(Finite { takes_none: false }).is_err()
 }
 
 /// Fails if parsing `data` into `value` has rounded an integer.
@@ -80,7 +85,10 @@ fn end_of_string(text: &[u8]) -> Option<usize> {
 }
 
 /// Walks through a value, and fails at the first non-finite number.
-struct Finite;
+#[derive(Clone, Copy)]
+struct Finite {
+    takes_none: bool,
+}
 
 #[derive(Debug)]
 struct Unfit(String);
@@ -170,7 +178,7 @@ impl Serializer for Finite {
     }
 
     fn serialize_none(self) -> Checked {
-        Ok(())
+        if self.takes_none { Ok(()) } else { Err(Unfit("it is None".into())) }
     }
 
     fn serialize_unit(self) -> Checked {
@@ -216,7 +224,7 @@ macro_rules! within {
             type Error = Unfit;
 
             fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Checked {
-                value.serialize(Finite)
+                value.serialize(*self)
             }
 
             fn end(self) -> Checked {
@@ -245,7 +253,7 @@ impl ser::SerializeMap for Finite {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Checked {
-        value.serialize(Finite)
+        value.serialize(*self)
     }
 
     fn end(self) -> Checked {

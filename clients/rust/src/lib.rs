@@ -10,7 +10,8 @@
 //! # async fn example() -> Result<(), starling_client::Error> {
 //! let db = Client::new("http://localhost:7070,http://localhost:7080")?;
 //! let carts = db.json::<Cart>("carts");
-//! carts.update("ada", |cart| *cart.get_or_insert_default().entry("tea".into()).or_default() += 1).await?;
+//! carts.configure(&BTreeMap::from([("documents", true)])).await?;
+//! carts.increment("ada", "/tea", 1).await?;
 //! println!("{:?}", carts.get("ada").await?.value);
 //! # Ok(())
 //! # }

@@ -69,21 +69,33 @@ class AsyncBucket(Generic[T, D]):
         value: T,
         *,
         replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
         context: str | None = None,
         **options: Unpack[PutOptions],
     ) -> Present[T]:
-        """Overwrites a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
-        return await self._run(self._calls.put(key, value, options, replaces, context))
+        """Overwrites a key. With `replaces`, raises `Conflict` if the key has changed since that entry.
+
+        With `if_exists`, raises `Conflict` if the key has no value.
+        """
+        return await self._run(self._calls.put(key, value, options, replaces, context, if_exists))
 
     async def create(self, key: Key, value: T, **options: Unpack[PutOptions]) -> Present[T]:
         """Writes a new key. Raises `Conflict` if the key exists."""
         return await self._run(self._calls.create(key, value, options))
 
     async def delete(
-        self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]
+        self,
+        key: Key,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
+        **options: Unpack[ReadOptions],
     ) -> None:
-        """Deletes a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
-        await self._run(self._calls.delete(key, options, replaces))
+        """Deletes a key. With `replaces`, raises `Conflict` if the key has changed since that entry.
+
+        With `if_exists`, raises `Conflict` if the key has no value.
+        """
+        await self._run(self._calls.delete(key, options, replaces, if_exists))
 
     async def touch(
         self, key: Key, ttl: Ttl, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]
@@ -95,18 +107,25 @@ class AsyncBucket(Generic[T, D]):
         return await self._run(self._calls.touch(key, ttl, options, replaces))
 
     async def edit(
-        self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[EditOptions]
+        self,
+        key: Key,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
+        **options: Unpack[EditOptions],
     ) -> dict[str, int]:
         """Changes parts of a JSON object without reading it. Returns the incremented numbers by their paths.
 
         The bucket needs the property `documents` or `exact`. Raises `Conflict` if a bound fails, or if the
-        key has changed since the entry in `replaces`.
+        key has changed since the entry in `replaces`. With `if_exists`, it also does if the key has no value.
         """
-        return await self._run(self._calls.edit(key, options, replaces))
+        return await self._run(self._calls.edit(key, options, replaces, if_exists))
 
-    async def increment(self, key: Key, path: str, by: int = 1, **options: Unpack[WriteOptions]) -> int:
+    async def increment(
+        self, key: Key, path: str, by: int = 1, *, if_exists: bool = False, **options: Unpack[WriteOptions]
+    ) -> int:
         """Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number."""
-        return await self._run(self._calls.increment(key, path, by, options))
+        return await self._run(self._calls.increment(key, path, by, options, if_exists))
 
     async def get_many(
         self, keys: Iterable[Key], **options: Unpack[GetOptions]

@@ -93,12 +93,15 @@ class _Operations(Generic[T, D]):
         value: T,
         *,
         replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
         ttl: Ttl | None = None,
         content_type: str | None = None,
         meta: Mapping[str, str] | None = None,
     ) -> Self:
         """Stores a value. With `replaces`, the batch fails if the key has changed since that entry."""
-        return self._put(key, value, bound_to(replaces, key), ttl, check_attributes(content_type, meta))
+        return self._put(
+            key, value, bound_to(replaces, key, if_exists), ttl, check_attributes(content_type, meta)
+        )
 
     def create(
         self,
@@ -112,26 +115,29 @@ class _Operations(Generic[T, D]):
         """Stores a value. The batch fails if the key has one."""
         return self._put(key, value, [IF_ABSENT], ttl, check_attributes(content_type, meta))
 
-    def delete(self, key: Key, *, replaces: Entry[Any] = WHATEVER) -> Self:
+    def delete(self, key: Key, *, replaces: Entry[Any] = WHATEVER, if_exists: bool = False) -> Self:
         """Deletes a key. With `replaces`, the batch fails if the key has changed since that entry."""
-        return self._add("DELETE", key, bound_to(replaces, key))
+        return self._add("DELETE", key, bound_to(replaces, key, if_exists))
 
     def edit(
         self,
         key: Key,
         *,
         replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
         ttl: Ttl | None = None,
         **operations: Unpack[EditOperations],
     ) -> Self:
         """Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value."""
-        check_names(operations, ("key", "replaces", "ttl", *OF_EDITS))
-        fields = [*bound_to(replaces, key), *self._lifetime(ttl)]
+        check_names(operations, ("key", "replaces", "if_exists", "ttl", *OF_EDITS))
+        fields = [*bound_to(replaces, key, if_exists), *self._lifetime(ttl)]
         return self._add("POST", key, fields, edit=encode_edit(operations))
 
-    def increment(self, key: Key, path: str, by: int = 1, *, ttl: Ttl | None = None) -> Self:
+    def increment(
+        self, key: Key, path: str, by: int = 1, *, if_exists: bool = False, ttl: Ttl | None = None
+    ) -> Self:
         """Adds to the integer at a path, as `edit` does."""
-        return self.edit(key, ttl=ttl, increment={path: by})
+        return self.edit(key, if_exists=if_exists, ttl=ttl, increment={path: by})
 
     def get(self, key: Key) -> Self:
         """Reads a key. The read sees the operations before it."""

@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 Condition = tuple[str, str]
 IF_ABSENT: Condition = ("If-None-Match", "*")
+IF_EXISTS: Condition = ("If-Match", "*")
 
 
 def new_write_id() -> str:
@@ -42,10 +43,12 @@ def unchanged(entry: Entry[Any]) -> Condition:
     return ("If-Match", entry.seen.etag)
 
 
-def bound_to(replaces: Entry[Any], key: Key) -> Headers:
-    """The conditional headers for `replaces`, if the caller has given an entry."""
+def bound_to(replaces: Entry[Any], key: Key, if_exists: bool = False) -> Headers:
+    """The conditional headers for `replaces` or `if_exists`, if the caller has given one."""
     if replaces is WHATEVER:
-        return []
+        return [IF_EXISTS] if if_exists else []
+    if if_exists:
+        raise ValueError("a write has one condition: replaces and if_exists exclude each other")
     if not isinstance(replaces, Entry):
         raise TypeError(
             f"replaces is {replaces!r}: it has to be an entry that was read; leave it out to replace anything"
@@ -124,9 +127,10 @@ class Calls(Generic[T]):
         given: Mapping[str, Any],
         replaces: Entry[Any] = WHATEVER,
         context: str | None = None,
+        if_exists: bool = False,
     ) -> Steps[Present[T]]:
-        check_names(given, ("key", "value", "replaces", "context", *OF_PUTS))
-        headers = bound_to(replaces, key)
+        check_names(given, ("key", "value", "replaces", "if_exists", "context", *OF_PUTS))
+        headers = bound_to(replaces, key, if_exists)
         if context is not None:
             headers.append(("Starling-Context", context))
         return (yield from self._put(key, value, given, headers))
@@ -148,9 +152,11 @@ class Calls(Generic[T]):
             raise
         return self._written(key, value, body, answer)
 
-    def delete(self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER) -> Steps[None]:
-        options = self.options.having(given, "key", "replaces", *OF_READS)._replace(ttl=None)
-        headers = bound_to(replaces, key)
+    def delete(
+        self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER, if_exists: bool = False
+    ) -> Steps[None]:
+        options = self.options.having(given, "key", "replaces", "if_exists", *OF_READS)._replace(ttl=None)
+        headers = bound_to(replaces, key, if_exists)
         yield from self._write("DELETE", key, None, headers, options, self.deadline(options))
 
     def touch(
@@ -179,14 +185,19 @@ class Calls(Generic[T]):
                 if bound:
                     raise
 
-    def edit(self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER) -> Steps[Counters]:
-        check_names(given, ("key", "replaces", *OF_EDITS, *OF_WRITES))
+    def edit(
+        self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER, if_exists: bool = False
+    ) -> Steps[Counters]:
+        check_names(given, ("key", "replaces", "if_exists", *OF_EDITS, *OF_WRITES))
         options = self.options.having({name: given.get(name) for name in OF_WRITES})
-        return (yield from self._edit(key, encode_edit(given), bound_to(replaces, key), options))
+        return (yield from self._edit(key, encode_edit(given), bound_to(replaces, key, if_exists), options))
 
-    def increment(self, key: Key, path: str, by: int, given: Mapping[str, Any]) -> Steps[int]:
-        options = self.options.having(given, "key", "path", "by", *OF_WRITES)
-        counters = yield from self._edit(key, encode_edit({"increment": {path: by}}), [], options)
+    def increment(
+        self, key: Key, path: str, by: int, given: Mapping[str, Any], if_exists: bool = False
+    ) -> Steps[int]:
+        options = self.options.having(given, "key", "path", "by", "if_exists", *OF_WRITES)
+        conditions = bound_to(WHATEVER, key, if_exists)
+        counters = yield from self._edit(key, encode_edit({"increment": {path: by}}), conditions, options)
         return counters[path]
 
     def _edit(self, key: Key, edit: Edit, conditions: Headers, options: Options) -> Steps[Counters]:

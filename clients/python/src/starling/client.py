@@ -69,19 +69,33 @@ class Bucket(Generic[T, D]):
         value: T,
         *,
         replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
         context: str | None = None,
         **options: Unpack[PutOptions],
     ) -> Present[T]:
-        """Overwrites a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
-        return self._run(self._calls.put(key, value, options, replaces, context))
+        """Overwrites a key. With `replaces`, raises `Conflict` if the key has changed since that entry.
+
+        With `if_exists`, raises `Conflict` if the key has no value.
+        """
+        return self._run(self._calls.put(key, value, options, replaces, context, if_exists))
 
     def create(self, key: Key, value: T, **options: Unpack[PutOptions]) -> Present[T]:
         """Writes a new key. Raises `Conflict` if the key exists."""
         return self._run(self._calls.create(key, value, options))
 
-    def delete(self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]) -> None:
-        """Deletes a key. With `replaces`, raises `Conflict` if the key has changed since that entry."""
-        self._run(self._calls.delete(key, options, replaces))
+    def delete(
+        self,
+        key: Key,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
+        **options: Unpack[ReadOptions],
+    ) -> None:
+        """Deletes a key. With `replaces`, raises `Conflict` if the key has changed since that entry.
+
+        With `if_exists`, raises `Conflict` if the key has no value.
+        """
+        self._run(self._calls.delete(key, options, replaces, if_exists))
 
     def touch(
         self, key: Key, ttl: Ttl, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[ReadOptions]
@@ -93,18 +107,25 @@ class Bucket(Generic[T, D]):
         return self._run(self._calls.touch(key, ttl, options, replaces))
 
     def edit(
-        self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[EditOptions]
+        self,
+        key: Key,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        if_exists: bool = False,
+        **options: Unpack[EditOptions],
     ) -> dict[str, int]:
         """Changes parts of a JSON object without reading it. Returns the incremented numbers by their paths.
 
         The bucket needs the property `documents` or `exact`. Raises `Conflict` if a bound fails, or if the
-        key has changed since the entry in `replaces`.
+        key has changed since the entry in `replaces`. With `if_exists`, it also does if the key has no value.
         """
-        return self._run(self._calls.edit(key, options, replaces))
+        return self._run(self._calls.edit(key, options, replaces, if_exists))
 
-    def increment(self, key: Key, path: str, by: int = 1, **options: Unpack[WriteOptions]) -> int:
+    def increment(
+        self, key: Key, path: str, by: int = 1, *, if_exists: bool = False, **options: Unpack[WriteOptions]
+    ) -> int:
         """Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number."""
-        return self._run(self._calls.increment(key, path, by, options))
+        return self._run(self._calls.increment(key, path, by, options, if_exists))
 
     def get_many(self, keys: Iterable[Key], **options: Unpack[GetOptions]) -> builtins.list[Found[T, D]]:
         """Reads many keys, and returns their entries in the same order. Raises `SomeFailed`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
+from email.utils import parsedate_to_datetime
 from typing import Any, Generic, Literal, NamedTuple, Union
 
 from typing_extensions import TypeVar
@@ -144,11 +145,21 @@ class Entry(Generic[T_co]):
     @property
     def expires(self) -> datetime | None:
         """When the value expires. `None` if it never does."""
-        text = self.seen.expires
-        return None if text is None else datetime.fromisoformat(text.replace("Z", "+00:00"))
+        return _parse_date(self.seen.expires)
+
+    @property
+    def modified(self) -> datetime | None:
+        """When the value or its latest sibling was written. `None` for a missing key, and after a write."""
+        return _parse_date(max((body.modified for body in self._bodies), default=None))
 
     def __repr__(self) -> str:
         return f"<Entry {self.key!r} with {len(self._bodies)} values>"
+
+
+def _parse_date(text: str | None) -> datetime | None:
+    if text and text.endswith("GMT"):
+        return parsedate_to_datetime(text)
+    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
 
 
 def attributes_of(entry: Entry[Any]) -> Attributes:

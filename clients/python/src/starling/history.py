@@ -108,6 +108,9 @@ class History:
         if code == NOT_UNIQUE:
             return NotUnique(said, index=answer.problem.get("index", ""), request_id=request_id)
         if answer.status == 412:
+            # If a bound of an edit has failed, the response has the ETag of the key's value.
+            if ("If-Match", "*") in self._request.headers and not answer.header(b"etag"):
+                said = f"{self._request.path} has no value, so nothing was written"
             conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
             conflict.keys = self._request.changed_keys(answer)
             return conflict

@@ -13,7 +13,7 @@ Key = Union[str, bytes]
 _ERRORS = "surrogateescape"
 
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-_MOST_BYTES = 2048
+MOST_KEY_BYTES = 2048
 # HTTP libraries and proxies shorten paths with such segments.
 _SHORTENED = frozenset(["", ".", ".."])
 
@@ -24,8 +24,8 @@ def to_bytes(key: Key) -> bytes:
         key = key.encode("utf-8", _ERRORS)
     elif not isinstance(key, bytes):
         raise TypeError(f"a key is text or bytes, not {type(key).__name__}")
-    if not 1 <= len(key) <= _MOST_BYTES:
-        raise ValueError(f"a key has 1 to {_MOST_BYTES} bytes, not {len(key)}")
+    if not 1 <= len(key) <= MOST_KEY_BYTES:
+        raise ValueError(f"a key has 1 to {MOST_KEY_BYTES} bytes, not {len(key)}")
     return key
 
 

@@ -12,7 +12,7 @@ from .nodes import Nodes, parse_addresses
 from .options import OF_WRITES, Level, Options, WriteOptions
 from .sending import Sender
 from .sessions import Session
-from .values import Bytes, Json, Text, Values
+from .values import Bytes, ConvertedJson, Hook, Text, Values
 from .wire import Proxy, Verify, pool_settings
 
 if TYPE_CHECKING:
@@ -71,8 +71,8 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
     def _bucket(self, calls: BucketCalls[Any]) -> Any:
         raise NotImplementedError
 
-    def _open(self, name: str, values: Values[Any], options: WriteOptions) -> Any:
-        chosen = self._options.having(options, "name", "default", "merge", *OF_WRITES)
+    def _open(self, name: str, values: Values[Any], options: WriteOptions, *names: str) -> Any:
+        chosen = self._options.having(options, "name", "default", "merge", *names, *OF_WRITES)
         return self._bucket(BucketCalls(self._sender, name, values, chosen, self._session))
 
     @overload
@@ -82,6 +82,8 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
         *,
         default: None = None,
         merge: Callable[[Any, Any], Any] | None = None,
+        encode: Hook | None = None,
+        decode: Hook | None = None,
         **options: Unpack[WriteOptions],
     ) -> OfJsonOrNone: ...
 
@@ -92,6 +94,8 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
         *,
         default: Any,
         merge: Callable[[Any, Any], Any] | None = None,
+        encode: Hook | None = None,
+        decode: Hook | None = None,
         **options: Unpack[WriteOptions],
     ) -> OfJson: ...
 
@@ -101,14 +105,19 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
         *,
         default: Any = None,
         merge: Callable[[Any, Any], Any] | None = None,
+        encode: Hook | None = None,
+        decode: Hook | None = None,
         **options: Unpack[WriteOptions],
     ) -> Any:
         """Opens a bucket of JSON values.
 
         A missing key has a copy of `default`. `merge` combines two concurrently written values, and its
         result must not depend on their order.
+
+        `encode` turns a value into dictionaries, lists and scalars, and `decode` turns those into a value.
+        Edits and queries use neither.
         """
-        return self._open(name, Values(Json(), default, merge), options)
+        return self._open(name, Values(ConvertedJson(encode, decode), default, merge), options, "encode", "decode")
 
     @overload
     def text(

@@ -18,8 +18,8 @@ Ttl = Union[str, float, timedelta]
 Scalar = Union[str, int, float, bool, None]
 """The value of an indexed field. `None` is JSON's `null`."""
 
-_LEAST_TTL_SECONDS = 0.001
-_MOST_TTL_SECONDS = timedelta(days=3650).total_seconds()
+LEAST_TTL_SECONDS = 0.001
+MOST_TTL_SECONDS = timedelta(days=3650).total_seconds()
 _LEAST_STALENESS_SECONDS = 0.001
 _MOST_STALENESS_SECONDS = 3600
 
@@ -90,9 +90,9 @@ OF_EDITS = tuple(EditOperations.__annotations__)
 class Selection(GetOptions, total=False):
     """The range and order of a list."""
 
-    start: Key
+    start: Key | None
     """The inclusive lower bound: a whole key, including the prefix."""
-    end: Key
+    end: Key | None
     """The exclusive upper bound: a whole key, including the prefix."""
     reverse: bool
     """Lists in descending order. Only for buckets with sorted keys."""
@@ -102,7 +102,7 @@ class FindOptions(TypedDict, total=False):
     """The options of a query. Its conditions are for the field after the equal ones."""
 
     start: Scalar
-    """The inclusive lower bound. Only values of its type match. `None` is `null`: omit it for no bound."""
+    """The inclusive lower bound. Only values of its type match. `None` is no bound."""
     end: Scalar
     """The exclusive upper bound. Only values of its type match, as with `start`."""
     prefix: str | None
@@ -183,8 +183,8 @@ def check_ttl(ttl: Any) -> str:
     seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"ttl is a number of seconds, a timedelta, or text such as '30m', not {ttl!r}")
-    if not seconds >= _LEAST_TTL_SECONDS:
+    if not seconds >= LEAST_TTL_SECONDS:
         raise ValueError(f"ttl is {ttl!r}, but the least is 1 ms; 'none' stands for no expiry")
-    if seconds > _MOST_TTL_SECONDS:
+    if seconds > MOST_TTL_SECONDS:
         raise ValueError(f"ttl is {ttl!r}, but the most is 3650 days from now; 'none' stands for no expiry")
     return f"{round(seconds * 1000)}ms"

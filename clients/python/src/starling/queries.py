@@ -49,7 +49,9 @@ class Query(Generic[T]):
 
 
 def _conditions(equal: Sequence[Any], given: Mapping[str, Any]) -> str:
-    texts = {name: _scalar_json(name, given[name]) for name in ("start", "end") if name in given}
+    texts = {
+        name: _scalar_json(name, given[name]) for name in ("start", "end") if given.get(name) is not None
+    }
     if equal:
         texts["equal"] = f"[{','.join(_scalar_json('a value to find', value) for value in equal)}]"
     if (prefix := given.get("prefix")) is not None:

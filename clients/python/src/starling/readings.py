@@ -23,7 +23,8 @@ def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
         return Present(key, seen_in(answer, len(siblings)), _live(siblings), values)
     if answer.is_missing:
         return Missing(key, seen_in(answer, 0), [], values)
-    body = Body(answer.body, answer.header(b"content-encoding"), attributes_in(answer))
+    modified = answer.header(b"last-modified") or ""
+    body = Body(answer.body, answer.header(b"content-encoding"), attributes_in(answer), modified)
     return Present(key, seen_in(answer, 1), [body], values)
 
 

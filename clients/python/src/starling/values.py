@@ -21,7 +21,7 @@ class Body(NamedTuple):
     encoding: str | None = None
     attributes: Attributes = Attributes()
     modified: str = ""
-    """When a sibling was written, in RFC 3339."""
+    """When it was written: in RFC 3339, or as `Last-Modified` if a GET has found no siblings."""
 
 
 class Format(Generic[T]):
@@ -73,6 +73,27 @@ class Json(Format[Any]):
     def in_batch(self, data: bytes, content_type: str | None = None) -> bytes:
         is_usual = content_type in (None, self.content_type)
         return b'"json":' + data if is_usual else super().in_batch(data, content_type)
+
+
+Hook = Callable[[Any], Any]
+
+
+class ConvertedJson(Json):
+    """JSON that the application converts from and to its own types."""
+
+    def __init__(self, to_plain: Hook | None, from_plain: Hook | None) -> None:
+        self._to_plain = to_plain
+        self._from_plain = from_plain
+
+    def encode(self, value: Any) -> bytes:
+        return super().encode(self._to_plain(value) if self._to_plain else value)
+
+    def decode(self, data: bytes) -> Any:
+        plain = super().decode(data)
+        try:
+            return self._from_plain(plain) if self._from_plain else plain
+        except Exception as error:
+            raise ValueError(f"decode has raised {type(error).__name__}: {error}") from error
 
 
 class Text(Format[str]):
@@ -139,7 +160,7 @@ def is_in(part: object, value: object) -> bool:
 def _refuse(value: Any) -> NoReturn:
     kind = type(value).__name__
     raise TypeError(
-        f"JSON has no {kind}: store {value!r} as text or a number, and turn it back when you read it"
+        f"JSON has no {kind}: store {value!r} as text or a number, or give db.json an encode and a decode"
     )
 
 

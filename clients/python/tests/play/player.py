@@ -44,6 +44,8 @@ class Player:
 
     def play(self, steps: Iterable[dict[str, Any]]) -> None:
         for step in steps:
+            if None in (step.get("start", ""), step.get("end", "")):
+                continue  # `None` is no bound, so Python has no bound `null`.
             text = json.dumps(step).replace("{bucket}", self._name)
             if "repeat" not in step:
                 self._step(json.loads(text))
@@ -183,7 +185,7 @@ def _view(result: Any) -> Any:
     if not isinstance(result, starling.Entry):
         return result
     names = ("key", "exists", "siblings", "version", "expires", "revision", "content_type", "meta")
-    view = {name: getattr(result, name) for name in (*names, "counters")}
+    view = {name: getattr(result, name) for name in (*names, "modified", "counters")}
     view["value"] = None if isinstance(result, Edited) else result.value
     view["staleness"] = None if result.staleness is None else round(result.staleness * 1000)
     view["key64"] = base64.b64encode(result.key.encode("utf-8", "surrogateescape")).decode()

@@ -55,7 +55,7 @@ impl<F: Format> Atomic<F> {
 
     /// Stores a value. The batch fails if the key already exists.
     pub fn create(self, key: impl Into<Key>, value: &F::Given) -> Self {
-        self.put(key, value).amend(|put| put.require(Condition::IfAbsent))
+        self.put(key, value).amend(|put| Condition::IfAbsent.put_into(&mut put.condition))
     }
 
     /// Edits a JSON value, as [`Bucket::edit`](crate::Bucket::edit) does. The batch fails if the result is outside the edit's
@@ -92,8 +92,13 @@ impl<F: Format> Atomic<F> {
     pub fn replaces<V>(self, entry: &Entry<V>) -> Self {
         self.amend(|last| {
             check_key(&last.key, entry)?;
-            last.require(Condition::unchanged(entry)?)
+            Condition::unchanged(entry)?.put_into(&mut last.condition)
         })
+    }
+
+    /// Makes the previously added operation conditional: the batch fails if its key has no value.
+    pub fn if_exists(self) -> Self {
+        self.amend(|last| Condition::exists().put_into(&mut last.condition))
     }
 
     /// How long the value of the last operation lives.
@@ -135,7 +140,8 @@ impl<F: Format> Atomic<F> {
         self.planned = self.planned.and_then(|mut planned| {
             let misplaced = || {
                 Error::Invalid(
-                    "replaces, ttl, content_type and meta have to follow an operation".into(),
+                    "replaces, if_exists, ttl, content_type and meta have to follow an operation"
+                        .into(),
                 )
             };
             change(planned.last_mut().ok_or_else(misplaced)?)?;
@@ -187,13 +193,6 @@ impl Planned {
     fn content_mut(&mut self) -> Result<&mut Content, Error> {
         let misplaced = "content_type and meta have to follow a put or a create";
         self.content.as_mut().ok_or_else(|| Error::Invalid(misplaced.into()))
-    }
-
-    fn require(&mut self, condition: Condition) -> Result<(), Error> {
-        match self.condition.replace(condition) {
-            None => Ok(()),
-            Some(_) => Err(Error::Invalid(format!("{:?} has two conditions", self.key))),
-        }
     }
 
     fn to_json(&self, bucket: &str) -> Result<Vec<u8>, Error> {

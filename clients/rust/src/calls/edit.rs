@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::awaited;
 use super::scope::{Change, Condition, Scope, stranger};
-use super::write::condition;
+use super::write::{condition, if_exists};
 use crate::options::{call_options, ttl_option};
 use crate::values::JSON;
 use crate::{Entry, Error, Failure, Key};
@@ -63,6 +63,7 @@ impl Edit {
     call_options!();
     ttl_option!();
     condition!(check_key);
+    if_exists!();
 
     async fn run(self) -> Result<Counters, Error> {
         let Self { scope, key, json, change } = self;
@@ -108,6 +109,7 @@ impl Increment {
     call_options!();
     ttl_option!();
     condition!(check_key);
+    if_exists!();
 
     async fn run(self) -> Result<i64, Error> {
         let Self { scope, key, path, by, change } = self;

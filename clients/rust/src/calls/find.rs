@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::awaited;
 use super::list::{Keys, List, Page, PageOf};
-use crate::exact::refuse_non_finite;
+use crate::exact::{is_none, refuse_non_finite};
 use crate::key::{ENCODED, check_name};
 use crate::{Entry, Error, Format, Key};
 
@@ -167,16 +167,18 @@ macro_rules! query_options {
             }
 
             /// The inclusive lower bound of the field after the `equal` fields. Only values of the same type match.
+            /// `None` is no bound, and `()` is `null`.
             pub fn start(mut self, value: impl Serialize) -> Self {
                 let json = self.query().encode("start", &value);
-                self.query().start = Some(json);
+                self.query().start = (!is_none(&value)).then_some(json);
                 self
             }
 
             /// The exclusive upper bound of the field after the `equal` fields. Only values of the same type match.
+            /// `None` is no bound, and `()` is `null`.
             pub fn end(mut self, value: impl Serialize) -> Self {
                 let json = self.query().encode("end", &value);
-                self.query().end = Some(json);
+                self.query().end = (!is_none(&value)).then_some(json);
                 self
             }
 
@@ -211,6 +213,12 @@ query_options!(Find, FindKeys, FindPage);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_none_is_no_bound() {
+        assert!(is_none(&None::<u8>));
+        assert!(!is_none(&Some(0)) && !is_none(&()) && !is_none(&serde_json::Value::Null));
+    }
 
     #[test]
     fn scalars_are_written_as_in_stored_values() {

@@ -40,6 +40,17 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
+    /// Returns the condition that the key has a value.
+    pub(crate) fn exists() -> Self {
+        Self::IfMatch("*".into())
+    }
+
+    /// Makes this the condition of a write. Fails if the write has one already.
+    pub(crate) fn put_into(self, place: &mut Option<Self>) -> Result<(), Error> {
+        let why = "a write has one condition: create, replaces and if_exists exclude each other";
+        place.replace(self).map_or(Ok(()), |_| Err(Error::Invalid(why.into())))
+    }
+
     /// Returns the condition that the key has not changed since `entry`.
     pub(crate) fn unchanged<V>(entry: &Entry<V>) -> Result<Self, Error> {
         if !entry.exists {

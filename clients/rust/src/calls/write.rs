@@ -13,12 +13,22 @@ macro_rules! condition {
         /// [`Error::Conflict`].
         pub fn replaces<V>(mut self, entry: &Entry<V>) -> Self {
             self.change = self.change.and_then(|mut change| {
-                if change.condition.is_some() {
-                    let why = "a write has one condition: create and replaces exclude each other";
-                    return Err(Error::Invalid(why.into()));
-                }
                 $($check_key(&self.key, entry)?;)?
-                change.condition = Some(Condition::unchanged(entry)?);
+                Condition::unchanged(entry)?.put_into(&mut change.condition)?;
+                Ok(change)
+            });
+            self
+        }
+    };
+}
+
+/// Defines the `if_exists` method.
+macro_rules! if_exists {
+    () => {
+        /// Writes only if the key has a value. Otherwise fails with [`Error::Conflict`].
+        pub fn if_exists(mut self) -> Self {
+            self.change = self.change.and_then(|mut change| {
+                Condition::exists().put_into(&mut change.condition)?;
                 Ok(change)
             });
             self
@@ -41,7 +51,7 @@ macro_rules! context {
     };
 }
 
-pub(crate) use condition;
+pub(crate) use {condition, if_exists};
 
 /// A write; see [`Bucket::put`](crate::Bucket::put).
 #[must_use = "it begins with `.await`"]
@@ -89,6 +99,7 @@ impl Put {
     call_options!();
     ttl_option!();
     condition!();
+    if_exists!();
     context!();
 
     async fn run(self) -> Result<Entry, Error> {
@@ -122,6 +133,7 @@ impl Delete {
 
     call_options!();
     condition!();
+    if_exists!();
     context!();
 
     async fn run(self) -> Result<(), Error> {

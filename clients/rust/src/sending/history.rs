@@ -180,10 +180,15 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let problem = answer.problem();
     let mut message =
         format!("{} {}: {}", request.method, request.path, describe(&answer, problem.as_ref()));
+    let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
+    // If a bound of an edit has failed, the response has the ETag of the key's value.
+    let needs_value = request.headers.get("if-match").is_some_and(|it| it == "*");
+    if is_conflict && needs_value && answer.header("etag").is_none() {
+        message = format!("{} has no value, so nothing was written", request.path);
+    }
     if request.is_in_doubt {
         message += "; but an earlier try may have been applied, or may still be";
     }
-    let is_conflict = answer.status == StatusCode::PRECONDITION_FAILED;
     let is_unknown = request.is_in_doubt && answer.is_about_stored_data();
     let maybe_applied = request.is_in_doubt
         || (request.write_id.is_some() && maybe_applied(&answer, problem.as_ref()));

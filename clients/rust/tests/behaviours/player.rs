@@ -72,6 +72,13 @@ enum Seen<V> {
     Raw(Entry),
 }
 
+macro_rules! conditional {
+    ($call:expr, $step:expr, $seen:expr) => {{
+        let call = replacing!($call, $seen);
+        if $step["options"]["if_exists"] == true { call.if_exists() } else { call }
+    }};
+}
+
 macro_rules! replacing {
     ($call:expr, $seen:expr) => {
         match $seen {
@@ -279,7 +286,7 @@ impl<F: Held> Player<F> {
                 let is_put = call == "put";
                 let put =
                     if is_put { bucket.put(key(), value) } else { bucket.create(key(), value) };
-                let mut put = replacing!(with_options!(put, step), seen);
+                let mut put = conditional!(with_options!(put, step), step, seen);
                 if let Some(ttl) = ttl(&step["options"]["ttl"]) {
                     put = put.ttl(ttl);
                 }
@@ -294,7 +301,7 @@ impl<F: Held> Player<F> {
                 return Ok(Given::Other(replacing!(touch, seen).await?.into()));
             }
             "delete" => {
-                replacing!(with_options!(bucket.delete(key()), step), seen).await?;
+                conditional!(with_options!(bucket.delete(key()), step), step, seen).await?;
                 return Ok(Given::Other(Value::Null));
             }
             "wait" => {
@@ -327,10 +334,12 @@ impl<F: Held> Player<F> {
             bucket = bucket.ttl(ttl);
         }
         if let Some(edit) = step.get("edit") {
-            return Ok(json!(replacing!(with_options!(bucket.edit(key, edit), step), seen).await?));
+            return Ok(json!(
+                conditional!(with_options!(bucket.edit(key, edit), step), step, seen).await?
+            ));
         }
         let increment = bucket.increment(key, &text(&step["path"]), amount(step)?);
-        Ok(replacing!(with_options!(increment, step), seen).await?.into())
+        Ok(conditional!(with_options!(increment, step), step, seen).await?.into())
     }
 
     async fn call_with_many(&self, step: &Value) -> Result<Value, Error> {
@@ -470,7 +479,11 @@ impl<F: Held> Player<F> {
                 ("check", Some(Seen::Read(entry))) => batch.check(&entry),
                 (other, _) => panic!("there is no operation {other}"),
             };
-            batch = replacing!(described!(batch, operation), self.named(&operation["replaces"]));
+            batch = conditional!(
+                described!(batch, operation),
+                operation,
+                self.named(&operation["replaces"])
+            );
             if let Some(ttl) = ttl(&operation["options"]["ttl"]) {
                 batch = batch.ttl(ttl);
             }

@@ -46,16 +46,19 @@ struct Session {
 
 async fn calls(db: &Client) -> Result<(), Error> {
     let sessions = db.json::<Session>("sessions");
+    sessions.configure(&serde_json::json!({"resolve": "lww"})).await?; // the last write wins
     sessions.put("s1", &Session { user: 7 }).await?;
     let session = sessions.get("s1").await?;
     println!("{:?} {}", session.value.map(|it| it.user), sessions.get("s2").await?.exists);
     sessions.delete("s1").await?;
     assert!(!sessions.get("s1").await?.exists);
 
-    let visits = db.json::<u64>("visits");
-    let home = visits.update("home", |count| *count.get_or_insert(0) += 1).await?;
-    println!("{:?}", home.value);
-    assert_eq!(home.value, Some(1));
+    let numbers = db.json::<u64>("numbers");
+    // Other buckets can let two updates win while a node fails.
+    numbers.configure(&serde_json::json!({"exact": true})).await?;
+    let invoice = numbers.update("invoice", |last| *last.get_or_insert(0) += 1).await?;
+    println!("{:?}", invoice.value);
+    assert_eq!(invoice.value, Some(1));
     Ok(())
 }
 

@@ -91,6 +91,7 @@ pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) 
         "staleness": entry.staleness.map(|age| age.as_millis()),
         "content_type": entry.content_type(),
         "meta": entry.meta(),
+        "modified": entry.modified().as_ref().map(|date| since(date).as_millis().to_string()),
         "expires": entry.expires.as_ref().map(|date| since(date).as_millis().to_string()),
     })
 }
