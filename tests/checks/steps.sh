@@ -29,6 +29,8 @@ typescript         slow           the TypeScript client
 python-cluster     slow           the Python client against real nodes
 typescript-cluster slow           the TypeScript client against real nodes
 rust-cluster       slow           the Rust client against real nodes
+django             slow           the adapters for Django, from a wheel: Django's own tests, and an application while nodes die
+express            slow           the stores for Express, Fastify and Keyv, from a tarball: the same with Keyv's own tests
 patterns           slow           the programs of docs/patterns.md, while nodes die
 go                 slow           the Go program of docs/clients.md, against real nodes
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
@@ -212,10 +214,10 @@ step_scripts() {
     ensure_python_tools
     local shell_scripts python_scripts
     mapfile -t shell_scripts < <(find .ci scripts benches tests -type f -name '*.sh')
-    mapfile -t python_scripts < <(find scripts benches tests -type f -name '*.py')
+    mapfile -t python_scripts < <(find scripts benches tests -type f -name '*.py' -not -path 'tests/frameworks/*')
     shellcheck -x "${shell_scripts[@]}" deploy/debian/{postinst,prerm,postrm} .ci/run
-    "$VENV/bin/ruff" check examples "${python_scripts[@]}"
-    "$VENV/bin/ruff" format --check examples "${python_scripts[@]}"
+    "$VENV/bin/ruff" check examples tests/frameworks "${python_scripts[@]}"
+    "$VENV/bin/ruff" format --check examples tests/frameworks "${python_scripts[@]}"
     "$VENV/bin/mypy" --strict "${python_scripts[@]}"
     "$CHECKS/check-scripts.sh"
     PYTHONPATH=scripts python3 -B "$CHECKS/test_chaos.py"
@@ -365,6 +367,23 @@ step_typescript_cluster() {
 step_rust_cluster() {
     build_binary
     rust_tests "${TEST_BUILD[@]}" --test behaviours -- cluster::
+}
+
+# test_framework FOLDER
+test_framework() {
+    start_cluster
+    TEST_NODES="$NODE,http://127.0.0.1:$((CLUSTER_BASE_PORT + 10)),http://127.0.0.1:$((CLUSTER_BASE_PORT + 20))" \
+        "$ROOT/tests/frameworks/$1/run.sh"
+}
+
+step_django() {
+    python3 -c 'import ensurepip' 2>/dev/null || ensure_packages python3 python3-venv
+    test_framework django
+}
+
+step_express() {
+    ensure_typescript_client
+    test_framework node
 }
 
 step_patterns() {

@@ -1,0 +1,124 @@
+"""Turns the settings of a cache into buckets that have the right properties."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import ssl
+from collections.abc import Iterable, Mapping
+from functools import cache
+from time import monotonic
+from typing import Any, NamedTuple
+
+from django.core.exceptions import ImproperlyConfigured
+
+from ..client import Bucket, Client
+from ..errors import Error, Refused
+from ..keys import MOST_KEY_BYTES
+from ..options import LEAST_TTL_SECONDS, MOST_TTL_SECONDS, Level, Ttl
+
+# A drop removes a bucket's properties, so they are checked regularly.
+_CHECK_EVERY_SECONDS = 10.0
+
+
+class CacheOptions(NamedTuple):
+    """The `OPTIONS` of a cache."""
+
+    bucket: str | None = None
+    exact: bool = False
+    consistency: Level = "quorum"
+    session_bucket: str = "django-sessions"
+    token: str | None = None
+    ca: str | None = None
+    timeout: float = 5.0
+
+
+class PreparedBucket:
+    """A bucket of bytes that gets its properties when it is first used."""
+
+    def __init__(self, client: Client, name: str, *, is_exact: bool, consistency: Level = "quorum") -> None:
+        self._client = client
+        self._name = name
+        self.is_exact = is_exact
+        # Siblings can arise between a drop and the next check. All processes then choose the same one.
+        self._bucket = client.bytes(name, merge=max, consistency=consistency)
+        self._checked = -math.inf
+
+    def open(self) -> Bucket[bytes, None]:
+        """Raises `ImproperlyConfigured` if the bucket can't get its properties."""
+        if monotonic() > self._checked + _CHECK_EVERY_SECONDS:
+            if not self._is_ready():
+                self._configure()
+            self._checked = monotonic()
+        return self._bucket
+
+    def _is_ready(self) -> bool:
+        present = self._client.request("GET", f"/v1/buckets/{self._name}").json()
+        if present.get("documents"):
+            raise ImproperlyConfigured(f"{self._name} is a document bucket: name another one in OPTIONS")
+        return bool(present.get("exact") or (present.get("resolve") == "lww" and not self.is_exact))
+
+    def _configure(self) -> None:
+        try:
+            self._bucket.configure(**({"exact": True} if self.is_exact else {"resolve": "lww"}))
+        except Refused as refusal:
+            if self._is_ready():  # Another process was faster.
+                return
+            flag = "--exact true" if self.is_exact else "--resolve lww"
+            advice = "Name an unused bucket in OPTIONS"
+            if refusal.code == "forbidden":
+                advice = f"An administrator has to run: starling bucket set {self._name} {flag}"
+            raise ImproperlyConfigured(
+                f"can't set up the bucket {self._name} ({refusal}). {advice}"
+            ) from refusal
+
+
+class Buckets(NamedTuple):
+    cache: PreparedBucket
+    sessions: PreparedBucket
+
+
+def buckets_of(location: str | Iterable[str], given: Mapping[str, Any]) -> Buckets:
+    """Django creates a cache for each thread and task. Caches with the same settings share one client."""
+    if unknown := sorted(set(given) - set(CacheOptions._fields)):
+        known = ", ".join(CacheOptions._fields)
+        raise ImproperlyConfigured(f"Starling's cache has no option {unknown[0]!r}, only: {known}")
+    try:
+        nodes = location.replace(";", ",") if isinstance(location, str) else ",".join(location)
+        return _connect(nodes, CacheOptions(**given))
+    except (OSError, TypeError, ValueError) as error:
+        raise ImproperlyConfigured(f"check LOCATION and OPTIONS of Starling's cache: {error}") from error
+
+
+@cache
+def _connect(nodes: str, options: CacheOptions) -> Buckets:
+    name = options.bucket or ("django-cache-exact" if options.exact else "django-cache")
+    if name == options.session_bucket:
+        raise ValueError("bucket and session_bucket have to differ, or clear() would end all sessions")
+    if options.exact and options.consistency != "quorum":
+        raise ValueError("an exact bucket needs the consistency level quorum")
+    verify = ssl.create_default_context(cafile=options.ca) if options.ca else True
+    client = Client(nodes, token=options.token, timeout=options.timeout, verify=verify)
+    return Buckets(
+        cache=PreparedBucket(client, name, is_exact=options.exact, consistency=options.consistency),
+        sessions=PreparedBucket(client, options.session_bucket, is_exact=False),
+    )
+
+
+def storable(key: str) -> bytes:
+    """Ends a key with its hash if it would be empty or too long."""
+    raw = key.encode("utf-8", "surrogatepass")
+    if 0 < len(raw) < MOST_KEY_BYTES:
+        return raw
+    digest = hashlib.sha256(raw).hexdigest().encode()
+    return raw[: MOST_KEY_BYTES - len(digest)] + digest
+
+
+def ttl_of(seconds: float | None) -> Ttl:
+    """The closest `ttl` that nodes accept. `None` also overrides the bucket's own `ttl`."""
+    return "none" if seconds is None else min(max(seconds, LEAST_TTL_SECONDS), MOST_TTL_SECONDS)
+
+
+def has_failed_condition(error: Error) -> bool:
+    """Whether the last try of a write found the key in another state. An earlier try may still count."""
+    return error.code in ("precondition-failed", "not-found")

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Installs a wheel of the Python client into a new project, and tests the adapters for Django there.
+# Needs CLUSTER_BINARY, and a running cluster of scripts/cluster.sh whose three nodes are in TEST_NODES.
+set -euo pipefail
+
+HERE="$(dirname "$(realpath "${BASH_SOURCE[0]}")")"
+export REPOSITORY="$HERE/../../.." PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+readonly DJANGO="django==${DJANGO_VERSION:-5.2.20}"
+
+PROJECT="$(mktemp -d)"
+trap 'rm -rf "$PROJECT"' EXIT
+cd "$PROJECT"
+cp "$HERE"/*.py .
+python3 -m venv venv
+export PATH="$PROJECT/venv/bin:$PATH"
+pip wheel --no-deps "$REPOSITORY/clients/python"
+pip install --no-compile starling_client-*.whl "$DJANGO" pytest uvicorn
+
+# Only the source package has Django's own tests.
+pip download --no-deps --no-binary django "$DJANGO"
+tar --extract --file ./*.tar.gz --strip-components 2 --wildcards '*/tests/cache/*' '*/tests/sessions_tests/*'
+
+export DJANGO_SETTINGS_MODULE=settings
+python -m django test suites
+python -m pytest -q

@@ -1,0 +1,187 @@
+"""The promises of docs/django.md, on real nodes."""
+
+import os
+import socket
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from pathlib import Path
+
+import django
+import httpx
+import pytest
+import starling
+from django.core.cache import cache, caches
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
+from django.test import override_settings
+from settings import blocks
+from starling.django import Cache
+from starling.django.sessions import SessionStore
+
+django.setup()
+NODES = os.environ["TEST_NODES"]
+db = starling.Client(NODES, timeout=60)
+
+
+def cluster(*command):
+    subprocess.run([Path(os.environ["REPOSITORY"], "scripts/cluster.sh"), *map(str, command)], check=True)
+
+
+def only_cache(**options):
+    backend = {"BACKEND": "starling.django.Cache", "LOCATION": NODES, "OPTIONS": {"timeout": 60, **options}}
+    return override_settings(CACHES={"default": backend})
+
+
+def new_session(seconds=None):
+    session = SessionStore()
+    session["user"] = "ada"
+    session.set_expiry(seconds)
+    session.save()
+    return session.session_key
+
+
+@pytest.fixture
+def shop():
+    call_command("migrate")
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        command = f"uvicorn --fd {port.fileno()} --factory django.core.asgi:get_asgi_application"
+        with subprocess.Popen(command.split(), pass_fds=[port.fileno()]) as server:
+            yield f"http://127.0.0.1:{port.getsockname()[1]}"
+            server.kill()
+
+
+def test_the_example_prints_its_output(capsys):
+    exec(blocks("py"))
+    assert capsys.readouterr().out == blocks("text")
+
+
+def test_users_stay_logged_in_and_each_request_counts_once_while_nodes_are_killed(shop):
+    browsers = {name: httpx.Client(base_url=shop, timeout=120, trust_env=False) for name in "abcd"}
+    is_over, numbers = threading.Event(), []
+    for name, browser in browsers.items():
+        browser.get(f"login/{name}").raise_for_status()
+
+    def browse(name):
+        visits = 0
+        while not is_over.is_set():
+            page, visits = browsers[name].get("visit").raise_for_status().json(), visits + 1
+            assert (page["user"], page["visits"]) == (name, visits)
+            numbers.append(page["number"])
+
+    def wait_for_visits():
+        enough = len(numbers) + 40
+        while len(numbers) < enough and not any(user.done() for user in users):
+            time.sleep(0.05)
+
+    with ThreadPoolExecutor(len(browsers)) as threads:
+        users = [threads.submit(browse, name) for name in browsers]
+        try:
+            for node in (1, 2, 3):
+                for fault in ("kill", "restart"):
+                    wait_for_visits()
+                    cluster(fault, node)
+        finally:
+            is_over.set()
+    for user in users:
+        user.result()
+    assert sorted(numbers) == list(range(1, len(numbers) + 1))
+
+    cookies = dict(browsers["a"].cookies)
+    browsers["a"].get("logout").raise_for_status()
+    assert httpx.get(f"{shop}/visit", cookies=cookies, timeout=120, trust_env=False).json()["user"] == ""
+
+
+def test_a_session_stays_ended_although_a_concurrent_save_wins():
+    with only_cache(session_bucket="ending"):
+        key, stored = new_session(timedelta(days=90)), db.bytes("ending")
+        (live,) = stored.list()
+        assert key not in live.key
+        SessionStore(key).flush()
+        (marker,) = stored.list()
+        assert marker.expires > live.expires
+        # This is how a save arrives from a stalled node or another site.
+        assert stored.put(live.key, live.value, context="none") and stored.get(live.key)
+        assert SessionStore(key).get("user") is None
+        assert list(stored.keys()) == [marker.key]
+
+
+def test_an_outage_or_a_cleared_cache_logs_nobody_out():
+    key = new_session()
+    cache.clear()
+    for node in (1, 2):
+        cluster("kill", node)
+    try:
+        with only_cache(timeout=1), pytest.raises(starling.Unavailable):
+            SessionStore(key).load()
+    finally:
+        cluster("up")
+    assert SessionStore(key)["user"] == "ada"
+
+
+@pytest.mark.parametrize("alias", ["default", "exact"])
+def test_incr_keeps_the_expiry_and_takes_any_number(alias):
+    stored = db.bytes("django-cache" if alias == "default" else "django-cache-exact")
+    for number in (1, 0.5, 2**63 - 1, 2**70):
+        caches[alias].set("number", number, 600)
+        expires = stored.get(":1:number").expires
+        assert caches[alias].incr("number") == caches[alias].get("number") == number + 1
+        assert stored.get(":1:number").expires == expires
+
+
+@pytest.mark.filterwarnings("ignore:Cache key")
+def test_long_keys_and_timeouts_work():
+    values = {"k" * 3000 + end: end for end in "ab"}
+    cache.set_many(values, 10**10)
+    assert cache.get_many(values) == values
+    assert SessionStore("s" * 3000).load() == {}
+
+
+def test_a_cache_shows_no_siblings_after_its_bucket_has_lost_its_properties():
+    with only_cache(bucket="reset"):
+        cache.set("k", 1)
+        db.request("DELETE", "/v1/buckets/reset")
+        db.json("reset").put(":1:k", {"n": 2}, context="none")
+        assert cache.get("k") == 2
+
+
+@pytest.mark.parametrize(
+    ("location", "options", "advice"),
+    [
+        ("", {}, "LOCATION"),
+        (NODES, {"EXACT": True}, "only: "),
+        (NODES, {"bucket": "django-sessions"}, "differ"),
+    ],
+)
+def test_wrong_settings_are_explained(location, options, advice):
+    with pytest.raises(ImproperlyConfigured, match=advice):
+        Cache(location, {"OPTIONS": options})
+
+
+def test_without_the_right_admin_the_error_has_the_command(tmp_path, monkeypatch):
+    def command(*words):
+        return subprocess.check_output([os.environ["CLUSTER_BINARY"], *words], text=True)
+
+    port = int(os.environ["CLUSTER_BASE_PORT"]) + 50
+    monkeypatch.setenv("CLUSTER_DIR", str(tmp_path))
+    monkeypatch.setenv("CLUSTER_BASE_PORT", str(port))
+    cluster("up", 1, "--secure")
+    try:
+        node, ca = f"https://127.0.0.1:{port}", next(tmp_path.rglob("authority.pem"))
+        for name, value in {
+            "NODE": node,
+            "CA": ca,
+            "TOKEN_FILE": next(tmp_path.rglob("admin-token")),
+        }.items():
+            monkeypatch.setenv(f"STARLING_{name}", str(value))
+        token = command("token", "create", "shop", "--rights", "read,write", "--buckets", "django-*")
+        for exact in (False, True):
+            limited = Cache(node, {"OPTIONS": {"ca": ca, "token": token, "exact": exact, "timeout": 60}})
+            with pytest.raises(ImproperlyConfigured, match="has to run: starling") as error:
+                limited.add("k", 1)
+            command(*str(error.value).split("has to run: starling")[1].split())
+            assert limited.add("k", 1)
+    finally:
+        cluster("down")
