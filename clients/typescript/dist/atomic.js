@@ -8,7 +8,7 @@ import { checkOptions, } from "./options.js";
 import { begin, encode, sendBatch } from "./scope.js";
 import { fromListed } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
-import { conditionOf, foundNoValue, unchanged } from "./writing.js";
+import { conditionOf, needsValue, unchanged } from "./writing.js";
 /** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
 export class Atomic {
     scope;
@@ -149,6 +149,6 @@ export class Atomic {
 /** Names the first key for which `ifExists` found no value. */
 function describeMissing(planned, answer) {
     const results = resultsOf(answer);
-    const missing = planned.find(({ condition }, at) => results[at]?.status === 412 && foundNoValue(condition, results[at].etag));
+    const missing = planned.find(({ condition }, at) => results[at]?.status === 412 && needsValue(condition) && !results[at].etag);
     return missing && `${missing.key} has no value`;
 }

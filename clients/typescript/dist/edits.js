@@ -40,6 +40,7 @@ export async function sendEdit(scope, task, what) {
     const { key, options } = what;
     const edit = encodeEdit(what.edit);
     const condition = conditionOf(key, options);
+    const bounded = Object.keys({ ...what.edit.at_least, ...what.edit.at_most });
     const path = keyPath(kind.bucket, key);
     const id = transport.world.id();
     let name;
@@ -68,7 +69,7 @@ export async function sendEdit(scope, task, what) {
         body: edit.json,
         id,
         sender,
-        conflictText: conflictTextOf(condition),
+        conflictText: conflictTextOf(condition, bounded),
     };
     const answer = await send(scope, key, request, task).catch((error) => {
         if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied)

@@ -29,9 +29,9 @@ export declare function write<T, V>(scope: Scope<T, V>, task: Task, what: Write)
 export declare function written<T>(key: Key, value: T, attributes: StoredAttributes, answer: Answer): ExistingEntry<T>;
 /** The condition that nothing has changed since an entry was read or written. */
 export declare function unchanged(entry: Entry<unknown>): Condition;
-/** Whether a 412 with this ETag means that `ifExists` found no value. With an ETag, a bound has failed. */
-export declare function foundNoValue(condition: Condition | undefined, etag: string | null | undefined): boolean;
-/** Explains a failed `ifExists`, because nodes have one text for all conditions. */
-export declare function conflictTextOf(condition: Condition | undefined): Request["conflictText"];
+/** Whether a condition comes from `ifExists`. */
+export declare function needsValue(condition: Condition | undefined): boolean;
+/** Explains a 412 under `ifExists`, because nodes don't name the condition. Only a key with a value has an ETag. */
+export declare function conflictTextOf(condition: Condition | undefined, bounded?: readonly string[]): Request["conflictText"];
 /** Converts `replaces` or `ifExists` to a condition. */
 export declare function conditionOf(key: Key, options: DeleteOptions): Condition | undefined;

@@ -18,7 +18,7 @@ import {
 import { begin, encode, type Scope, sendBatch } from "./scope.js";
 import { fromListed, type Listed } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
-import { type Condition, conditionOf, foundNoValue, unchanged } from "./writing.js";
+import { type Condition, conditionOf, needsValue, unchanged } from "./writing.js";
 
 /** The entry of an operation. `counters` is empty, except after an edit with increments. An edit's entry has no `value`. */
 export type AtomicEntry<V, T = V> = Entry<V, T> & { readonly counters: Counters };
@@ -206,7 +206,8 @@ export class Atomic<T extends V, V = T> {
 function describeMissing(planned: readonly Planned[], answer: Answer): string | undefined {
   const results = resultsOf(answer);
   const missing = planned.find(
-    ({ condition }, at) => results[at]?.status === 412 && foundNoValue(condition, results[at].etag),
+    ({ condition }, at) =>
+      results[at]?.status === 412 && needsValue(condition) && !results[at].etag,
   );
   return missing && `${missing.key} has no value`;
 }

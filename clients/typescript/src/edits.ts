@@ -79,6 +79,7 @@ export async function sendEdit<T, V>(
   const { key, options } = what;
   const edit = encodeEdit(what.edit);
   const condition = conditionOf(key, options);
+  const bounded = Object.keys({ ...what.edit.at_least, ...what.edit.at_most });
   const path = keyPath(kind.bucket, key);
   const id = transport.world.id();
   let name: string | undefined;
@@ -106,7 +107,7 @@ export async function sendEdit<T, V>(
     body: edit.json,
     id,
     sender,
-    conflictText: conflictTextOf(condition),
+    conflictText: conflictTextOf(condition, bounded),
   };
   const answer = await send(scope, key, request, task).catch((error: unknown) => {
     if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();

@@ -84,19 +84,21 @@ export function unchanged(entry: Entry<unknown>): Condition {
   throw new Conflict(`${entry.key} has changed: the write of this entry met another write`);
 }
 
-/** Whether a 412 with this ETag means that `ifExists` found no value. With an ETag, a bound has failed. */
-export function foundNoValue(
-  condition: Condition | undefined,
-  etag: string | null | undefined,
-): boolean {
-  if (etag || !condition) return false;
-  return "If-Match" in condition && condition["If-Match"] === "*";
+/** Whether a condition comes from `ifExists`. */
+export function needsValue(condition: Condition | undefined): boolean {
+  return condition !== undefined && "If-Match" in condition && condition["If-Match"] === "*";
 }
 
-/** Explains a failed `ifExists`, because nodes have one text for all conditions. */
-export function conflictTextOf(condition: Condition | undefined): Request["conflictText"] {
+/** Explains a 412 under `ifExists`, because nodes don't name the condition. Only a key with a value has an ETag. */
+export function conflictTextOf(
+  condition: Condition | undefined,
+  bounded: readonly string[] = [],
+): Request["conflictText"] {
+  if (!needsValue(condition)) return undefined;
   return ({ headers }) =>
-    foundNoValue(condition, headers.get("ETag")) ? "the key has no value" : undefined;
+    bounded.length > 0 && headers.get("ETag")
+      ? `${bounded.join(" or ")} would be outside at_least or at_most`
+      : "the key has no value";
 }
 
 /** Converts `replaces` or `ifExists` to a condition. */
