@@ -25,6 +25,7 @@ let blocks: Block[];
 before(async () => {
   cluster = await Cluster.start();
   project = await Project.with(PACKAGE);
+  await project.link("zod");
   const readme = await read("README.md");
   const found = readme.matchAll(/^```(\w+)\n(.*?)^```$/gms);
   blocks = Array.from(found, ([, language = "", text = ""]) => ({ language, text }));

@@ -1,6 +1,6 @@
 // A project of a user, outside of the repository.
 
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -20,6 +20,11 @@ export class Project {
     await project.write("package.json", '{ "type": "module", "private": true }');
     await run("npm", ["install", "--offline", `starling@${source}`], { cwd: project.folder });
     return project;
+  }
+
+  /** Adds one of the package's development dependencies. */
+  async link(name: string): Promise<void> {
+    await symlink(join(PACKAGE, "node_modules", name), join(this.folder, "node_modules", name));
   }
 
   async write(file: string, text: string): Promise<void> {
