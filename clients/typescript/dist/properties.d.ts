@@ -1,5 +1,6 @@
 import { type Patience } from "./options.js";
 import { type Scope } from "./scope.js";
+export declare const LONGEST_TTL_MS: number;
 /** The declaration of an index. */
 export interface IndexDefinition {
     /** One to four JSON Pointers, such as `"/status"`. */

@@ -6,7 +6,7 @@ import { begin } from "./scope.js";
 import { parseJson } from "./seen.js";
 /** The minimum default timeout of `configure`, which needs the agreement of all nodes. */
 const LEAST_TIMEOUT = "30s";
-const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
+export const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 /** Nodes may omit these properties at these values. Other properties default to node settings. */
 const DEFAULTS = {

@@ -1,0 +1,77 @@
+// The bucket of a framework's store, and its set-up.
+import { Client } from "../client.js";
+import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
+import { LONGEST_TTL_MS } from "../properties.js";
+/** A bucket may be dropped, which removes its properties. */
+const CHECK_EVERY_MS = 10_000;
+/** Gives access to a bucket once it uses `lww` or is exact. */
+export class Backend {
+    name;
+    client;
+    bucket;
+    checking;
+    checkedAt = Number.NEGATIVE_INFINITY;
+    constructor(nodes, name, open) {
+        this.name = name;
+        this.client = nodes instanceof Client ? nodes : new Client(nodes);
+        this.bucket = open(this.client);
+    }
+    /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
+    async use(work) {
+        if (performance.now() - this.checkedAt >= CHECK_EVERY_MS) {
+            this.checking ??= this.check().finally(() => {
+                this.checking = undefined;
+            });
+            await this.checking;
+        }
+        try {
+            return await work(this.bucket);
+        }
+        catch (error) {
+            // The bucket was just dropped, or uses `lww` only by the nodes' default.
+            if (!isUndeclared(error))
+                throw error;
+            await this.configure({ resolve: "lww", declared: true });
+            return work(this.bucket);
+        }
+    }
+    async check() {
+        const response = await this.client.request("GET", `/v1/buckets/${this.name}`);
+        const { documents, exact, resolve } = (await response.json());
+        if (documents) {
+            throw new Refused(`the bucket ${this.name} holds documents: give the store another bucket`);
+        }
+        if (!exact && resolve !== "lww")
+            await this.configure({ resolve: "lww" });
+        this.checkedAt = performance.now();
+    }
+    async configure(properties) {
+        try {
+            await this.bucket.configure(properties);
+        }
+        catch (error) {
+            if (!(error instanceof Refused && error.code === "forbidden"))
+                throw error;
+            throw new Refused(`the token may not set up the bucket ${this.name}. Ask an administrator to run: starling bucket set ${this.name} --resolve lww`, error);
+        }
+    }
+}
+function isUndeclared(error) {
+    if (error instanceof SomeFailed)
+        return [...error.errors.values()].some(isUndeclared);
+    return error instanceof Refused && error.code === "bucket-undeclared";
+}
+/** Picks the same sibling in any order. Siblings can arise between a drop of the bucket and the next check. */
+export function merge(one, other) {
+    return JSON.stringify(one) > JSON.stringify(other) ? one : other;
+}
+/** Converts milliseconds to the nearest `ttl` that nodes accept. */
+export function ttlOf(ms) {
+    if (ms === Number.POSITIVE_INFINITY)
+        return "none";
+    return `${Math.min(Math.max(Math.ceil(ms), 1), LONGEST_TTL_MS)}ms`;
+}
+/** Whether a response was lost, and the retry then failed its condition or found no value. */
+export function retryFailedCondition(error) {
+    return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);
+}

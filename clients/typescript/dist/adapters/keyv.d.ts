@@ -1,0 +1,40 @@
+import { type Nodes } from "./backend.js";
+/** The options of a `KeyvStore`. */
+export interface KeyvStoreOptions {
+    /** `"keyv"` by default. */
+    readonly bucket?: string | undefined;
+}
+/** An item of `setMany`. Its `ttl` is in milliseconds. */
+export interface KeyvItem {
+    readonly key: string;
+    readonly value: unknown;
+    readonly ttl?: number | undefined;
+}
+/** Keeps the values of one Keyv instance in Starling. */
+export declare class KeyvStore {
+    /** Set by Keyv. */
+    namespace: string | undefined;
+    /** Keyv 5 offers `iterator` only for the dialects on its own list. */
+    readonly opts: {
+        dialect: string;
+    };
+    private readonly backend;
+    private isKeyv6;
+    constructor(nodes: Nodes, options?: KeyvStoreOptions);
+    get<Value>(key: string): Promise<Value | undefined>;
+    getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]>;
+    has(key: string): Promise<boolean>;
+    hasMany(keys: readonly string[]): Promise<boolean[]>;
+    set(key: string, value: unknown, ttl?: number): Promise<boolean>;
+    setMany(items: readonly KeyvItem[]): Promise<any>;
+    /** Returns true only if it has certainly removed a value. */
+    delete(key: string): Promise<boolean>;
+    deleteMany(keys: readonly string[]): Promise<any>;
+    clear(): Promise<void>;
+    iterator<Value>(namespace?: string | undefined): AsyncGenerator<[string, Awaited<Value>], void>;
+    /** Does nothing, because a client needs no closing. */
+    disconnect(): Promise<void>;
+    /** Does nothing, because calls throw their errors. Keyv's types require this method. */
+    on(): this;
+    private nameOf;
+}

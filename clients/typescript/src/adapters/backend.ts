@@ -1,0 +1,91 @@
+// The bucket of a framework's store, and its set-up.
+
+import type { Bucket } from "../bucket.js";
+import { Client } from "../client.js";
+import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
+import type { Duration } from "../options.js";
+import { LONGEST_TTL_MS, type Properties } from "../properties.js";
+
+/** A client, or the URLs of nodes: in a list, or with commas between them. */
+export type Nodes = Client | string | readonly string[];
+
+/** A bucket may be dropped, which removes its properties. */
+const CHECK_EVERY_MS = 10_000;
+
+/** Gives access to a bucket once it uses `lww` or is exact. */
+export class Backend<T> {
+  private readonly client: Client;
+  private readonly bucket: Bucket<T, T | undefined>;
+  private checking: Promise<void> | undefined;
+  private checkedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(
+    nodes: Nodes,
+    private readonly name: string,
+    open: (client: Client) => Bucket<T, T | undefined>,
+  ) {
+    this.client = nodes instanceof Client ? nodes : new Client(nodes);
+    this.bucket = open(this.client);
+  }
+
+  /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
+  async use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
+    if (performance.now() - this.checkedAt >= CHECK_EVERY_MS) {
+      this.checking ??= this.check().finally(() => {
+        this.checking = undefined;
+      });
+      await this.checking;
+    }
+    try {
+      return await work(this.bucket);
+    } catch (error) {
+      // The bucket was just dropped, or uses `lww` only by the nodes' default.
+      if (!isUndeclared(error)) throw error;
+      await this.configure({ resolve: "lww", declared: true });
+      return work(this.bucket);
+    }
+  }
+
+  private async check(): Promise<void> {
+    const response = await this.client.request("GET", `/v1/buckets/${this.name}`);
+    const { documents, exact, resolve } = (await response.json()) as Properties;
+    if (documents) {
+      throw new Refused(`the bucket ${this.name} holds documents: give the store another bucket`);
+    }
+    if (!exact && resolve !== "lww") await this.configure({ resolve: "lww" });
+    this.checkedAt = performance.now();
+  }
+
+  private async configure(properties: Properties): Promise<void> {
+    try {
+      await this.bucket.configure(properties);
+    } catch (error) {
+      if (!(error instanceof Refused && error.code === "forbidden")) throw error;
+      throw new Refused(
+        `the token may not set up the bucket ${this.name}. Ask an administrator to run: starling bucket set ${this.name} --resolve lww`,
+        error,
+      );
+    }
+  }
+}
+
+function isUndeclared(error: unknown): boolean {
+  if (error instanceof SomeFailed) return [...error.errors.values()].some(isUndeclared);
+  return error instanceof Refused && error.code === "bucket-undeclared";
+}
+
+/** Picks the same sibling in any order. Siblings can arise between a drop of the bucket and the next check. */
+export function merge<T>(one: T, other: T): T {
+  return JSON.stringify(one) > JSON.stringify(other) ? one : other;
+}
+
+/** Converts milliseconds to the nearest `ttl` that nodes accept. */
+export function ttlOf(ms: number): Duration | "none" {
+  if (ms === Number.POSITIVE_INFINITY) return "none";
+  return `${Math.min(Math.max(Math.ceil(ms), 1), LONGEST_TTL_MS)}ms`;
+}
+
+/** Whether a response was lost, and the retry then failed its condition or found no value. */
+export function retryFailedCondition(error: unknown): boolean {
+  return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);
+}

@@ -1,0 +1,133 @@
+// Web sessions in a bucket. With `lww`, a slow save could undo a logout, so markers hide ended sessions.
+
+import type { Bucket } from "../bucket.js";
+import type { Entry } from "../entry.js";
+import { UNITS_MS } from "../options.js";
+import type { Draft } from "../update.js";
+import { retryFailedCondition, ttlOf } from "./backend.js";
+
+/** The fields of a session that the store reads. */
+export interface SessionFields {
+  readonly cookie?: { readonly expires?: Date | string | null | undefined };
+  /** Fastify's `regenerate` keeps the id, and changes the generation. */
+  readonly __fastifySessionMetadata?: { readonly generation: string };
+}
+
+/** The time by which a marker outlives its session, for slow requests and late replication. */
+const MARGIN_MS = UNITS_MS.d;
+const MOST_ATTEMPTS = 3;
+
+/** The keys of one session. */
+export class StoredSession {
+  private readonly live: string;
+  private readonly ended: string;
+
+  constructor(
+    private readonly bucket: Bucket<string, string | undefined>,
+    private readonly id: string,
+    private readonly defaultTtlMs: number,
+  ) {
+    this.live = `live/${id}`;
+    this.ended = `ended/${id}`;
+  }
+
+  async get(): Promise<SessionFields | null> {
+    const [live, marker] = await this.bucket.getMany([this.live, this.ended]);
+    if (!live?.exists) return null;
+    if (marker?.exists) {
+      await this.bucket.delete(this.live);
+      return null;
+    }
+    const session: SessionFields = JSON.parse(live.value);
+    const generation = session.__fastifySessionMetadata?.generation;
+    if (generation === undefined) return session;
+    // Don't delete a replaced generation: the key may hold the next one by now.
+    return (await this.bucket.get(this.replaced(generation))).exists ? null : session;
+  }
+
+  async set(json: string): Promise<void> {
+    const ms = this.remainingMs(JSON.parse(json));
+    if (ms <= 0) return this.bucket.delete(this.live);
+    await this.bucket.put(this.live, json, { ttl: ttlOf(ms), contentType: "application/json" });
+    await this.deleteIfEnded();
+  }
+
+  /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
+  async compareAndSet(expected: string, json: string): Promise<void> {
+    const previous = await this.replace(expected, json);
+    // `update` skips an unchanged value, and so would not renew it.
+    if (previous.value === json) await this.touch(JSON.parse(json));
+    if (this.generationOf(json) !== expected) await this.mark(this.replaced(expected), previous);
+    if (await this.deleteIfEnded()) throw gone();
+  }
+
+  async touch(session: SessionFields): Promise<void> {
+    try {
+      await this.bucket.touch(this.live, ttlOf(this.remainingMs(session)));
+    } catch (error) {
+      if (!retryFailedCondition(error)) throw error;
+    }
+  }
+
+  /** Writes the marker first. A concurrent save then either sees the marker, or precedes the delete. */
+  async destroy(): Promise<void> {
+    await this.mark(this.ended, await this.bucket.get(this.live));
+    await this.bucket.delete(this.live);
+  }
+
+  /** Returns the entry that was replaced. */
+  private async replace(expected: string, json: string): Promise<Entry<unknown>> {
+    const options = { ttl: ttlOf(this.remainingMs(JSON.parse(json))) };
+    let previous!: Entry<unknown>;
+    for (let attempt = 1; ; attempt += 1) {
+      // An earlier attempt may have stored the new generation.
+      const accepted = attempt === 1 ? [expected] : [expected, this.generationOf(json)];
+      const change = (draft: Draft<string | undefined, string>) => {
+        if (!draft.exists || !accepted.includes(this.generationOf(draft.value))) throw gone();
+        previous = { ...draft };
+        draft.value = json;
+      };
+      try {
+        await this.bucket.update(this.live, change, options);
+        return previous;
+      } catch (error) {
+        if (!retryFailedCondition(error) || attempt === MOST_ATTEMPTS) throw error;
+      }
+    }
+  }
+
+  /** Reads the marker after `live`: if another logout has deleted the session, its longer marker is then visible. */
+  private async mark(key: string, live: Entry<unknown>): Promise<void> {
+    const neededMs = Math.max(lifetimeMs(live), this.defaultTtlMs) + MARGIN_MS;
+    const ttl = ttlOf(Math.max(neededMs, lifetimeMs(await this.bucket.get(key))));
+    await this.bucket.put(key, "", { ttl });
+  }
+
+  private async deleteIfEnded(): Promise<boolean> {
+    const { exists } = await this.bucket.get(this.ended);
+    if (exists) await this.bucket.delete(this.live);
+    return exists;
+  }
+
+  private remainingMs({ cookie }: SessionFields): number {
+    return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.defaultTtlMs;
+  }
+
+  private generationOf(json: string): string {
+    return (JSON.parse(json) as SessionFields).__fastifySessionMetadata?.generation ?? this.id;
+  }
+
+  private replaced(generation: string): string {
+    return `replaced/${this.id}/${generation}`;
+  }
+}
+
+/** The `ttl` with which an entry was written. */
+function lifetimeMs({ exists, expires, modified = new Date() }: Entry<unknown>): number {
+  if (!exists) return 0;
+  return expires ? expires.getTime() - modified.getTime() : Number.POSITIVE_INFINITY;
+}
+
+function gone(): Error {
+  return Object.assign(new Error("the session has ended, or was regenerated"), { code: "ENOENT" });
+}

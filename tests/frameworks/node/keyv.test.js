@@ -1,0 +1,75 @@
+// The Keyv store under both major versions, beyond Keyv's own suite.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import Keyv5 from "keyv";
+import Keyv6 from "keyv6";
+import { KeyvStore } from "starling/keyv";
+import { collect, DAY_MS, db, interrupted, lose, unique } from "./support.js";
+
+for (const [version, Keyv] of [
+  [5, Keyv5],
+  [6, Keyv6],
+]) {
+  const open = (bucket, options) =>
+    new Keyv(new KeyvStore(db, { bucket }), { throwOnErrors: true, ...options });
+
+  test(`Keyv ${version}: values expire as the call says, whatever the bucket's ttl`, async () => {
+    const bucket = unique();
+    await db.json(bucket).configure({ ttl: "7d" });
+    const keyv = open(bucket);
+    await keyv.set("a", 1);
+    await keyv.set("b", 1, 2 * DAY_MS + 0.5);
+    await keyv.setMany([
+      { key: "c", value: 1, ttl: 9_000 * DAY_MS },
+      { key: "d", value: 1 },
+    ]);
+    const days = {};
+    for await (const { key, expires } of db.json(bucket).list()) {
+      days[key.at(-1)] = expires && Math.round((expires - Date.now()) / DAY_MS);
+    }
+    assert.deepEqual(days, { a: undefined, b: 2, c: 3_650, d: undefined });
+  });
+
+  test(`Keyv ${version}: calls for many keys return that version's results`, async () => {
+    const keyv = open(unique());
+    const items = ["a", "b", "a"].map((key, value) => ({ key, value }));
+    assert.deepEqual(await keyv.setMany(items), [true, true, true]);
+    assert.deepEqual(await keyv.getMany(["a", "none", "b", "a"]), [2, undefined, 1, 2]);
+    assert.deepEqual(await keyv.hasMany(["a", "none"]), [true, false]);
+    assert.deepEqual(await keyv.deleteMany(["a", "none"]), version === 5 ? false : [true, false]);
+    assert.deepEqual([await keyv.delete("a"), await keyv.delete("b")], [false, true]);
+    await keyv.disconnect();
+  });
+
+  test(`Keyv ${version}: clear and iterator stay within their namespace`, async () => {
+    const bucket = unique();
+    const names = [undefined, "a", "a:b", "a::b", "a/b", "a%2Fb", "n".repeat(3_000)];
+    for (const useKeyPrefix of [true, false]) {
+      const all = names.map((namespace) => open(bucket, { namespace, useKeyPrefix }));
+      for (const [at, keyv] of all.entries()) await keyv.set("b:c", at);
+      for (const [at, keyv] of all.entries()) {
+        assert.deepEqual(
+          (await collect(keyv.iterator())).map(([, value]) => value),
+          [at],
+        );
+        await keyv.clear();
+        assert.equal(await keyv.has("b:c"), false);
+      }
+    }
+  });
+}
+
+test("any text is a key, and the iterator returns it unchanged", async () => {
+  const store = new KeyvStore(db, { bucket: unique() });
+  const keys = ["", "#", "../a", "\0", "\ud800", "\ud801", "é".repeat(2_000), "é".repeat(2_001)];
+  const items = new Map(keys.map((key, at) => [key, String(at)]));
+  for (const [key, value] of items) await store.set(key, value);
+  assert.deepEqual(await store.getMany(keys), [...items.values()]);
+  assert.deepEqual(new Map(await collect(store.iterator())), items);
+  assert.equal(await store.deleteMany(keys), true);
+});
+
+test("a retried delete that finds no value is no error", async () => {
+  assert.equal(await new KeyvStore(interrupted(/^DELETE/, lose)).delete(unique()), false);
+});

@@ -1,0 +1,46 @@
+// The examples of docs/express.md run as printed, except for their addresses.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFile, writeFile } from "node:fs/promises";
+import { test } from "node:test";
+import { browser, collect, db, NODES, REPOSITORY, run, unique } from "./support.js";
+
+process.env.SESSION_SECRET = unique();
+const page = await readFile(`${REPOSITORY}/docs/express.md`, "utf8");
+const [express, fastify, keyv] = Array.from(page.matchAll(/^```js\n(.*?)^```$/gms), ([, text]) =>
+  text.replace(/http:\/\/localhost:7070[^"]*/, NODES),
+);
+const SERVERS = {
+  express: express.replace("app.listen(3000)", 'export default app.listen(0, "127.0.0.1")'),
+  fastify: `${fastify.replace("3000", '0, host: "127.0.0.1"')} export default app.server;`,
+};
+
+for (const [name, text] of Object.entries(SERVERS)) {
+  test(`the example for ${name} keeps a session`, async (t) => {
+    await writeFile(`example-${name}.js`, text);
+    const { default: server } = await import(`./example-${name}.js`);
+    t.after(() => server.close());
+    if (!server.listening) await once(server, "listening");
+    const visit = browser(server);
+    const first = await visit("/");
+    assert.equal(await visit("/"), first);
+    const stored = await collect(db.json("express-sessions").list("live/"));
+    assert.ok(stored.some(({ value }) => value.since === JSON.parse(first).since));
+  });
+}
+
+for (const name of ["keyv", "keyv6"]) {
+  test(`the example for Keyv works with ${name}`, async () => {
+    await writeFile("example-keyv.js", keyv.replace('"keyv"', `"${name}"`));
+    assert.equal((await run("node", ["example-keyv.js"])).stdout, "3\n");
+  });
+}
+
+test("CommonJS can require all entry points", async () => {
+  const program = `const db = new (require("starling").Client)(process.env.NODES);
+    new (require("starling/keyv").KeyvStore)(db);
+    new (require("starling/express-session").SessionStore)(db).get("none", console.log);`;
+  await writeFile("example.cjs", program);
+  assert.equal((await run("node", ["example.cjs"])).stdout, "null null\n");
+});
