@@ -2,7 +2,7 @@
 # Installs the packed TypeScript client into a new project, and tests its stores with Express, Fastify and Keyv.
 # Needs three running nodes of scripts/cluster.sh, which it kills and restarts.
 set -euo pipefail
-: "${CLUSTER_BINARY:?}" "${CLUSTER_DIR:?}" "${CLUSTER_BASE_PORT:?}" "${STARLING_NODES:?}"
+: "${CLUSTER_BINARY:?}" "${CLUSTER_DIR:?}" "${CLUSTER_BASE_PORT:?}" "${TEST_NODES:?}"
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 REPOSITORY="$(realpath "$here/../../..")"
@@ -11,9 +11,7 @@ CLUSTER_DIR="$(realpath "$CLUSTER_DIR")"
 project="$(mktemp -d)"
 # One more node requires tokens. Its ports lie between those of the first two nodes.
 secure_port=$((CLUSTER_BASE_PORT + 6))
-export REPOSITORY NODES="$STARLING_NODES" SECURE_NODE="https://127.0.0.1:$secure_port"
-# cluster.sh would pass this variable to the nodes as a setting.
-unset STARLING_NODES
+export REPOSITORY NODES="$TEST_NODES" SECURE_NODE="https://127.0.0.1:$secure_port"
 
 secure_cluster() {
     CLUSTER_DIR="$project/secure" CLUSTER_BASE_PORT="$secure_port" "$REPOSITORY/scripts/cluster.sh" "$@" >/dev/null

@@ -502,7 +502,7 @@ impl<F: Held> Player<F> {
         let value = F::view(&entry.value);
         json!({
             "key": entry.key.to_string(), "key64": STANDARD.encode(&entry.key), "value": value,
-            "exists": entry.exists, "version": entry.version,
+            "exists": entry.exists, "version": entry.version, "modified": entry.modified(),
             "content_type": entry.content_type(), "meta": entry.meta(),
             "siblings": siblings.iter().map(F::view).collect::<Vec<_>>(),
         })
