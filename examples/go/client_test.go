@@ -215,13 +215,13 @@ func TestTheManualQuotesTheProgram(t *testing.T) {
 		}
 		return string(text)
 	}
-	excerpts := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../../docs/clients.md"), -1)
+	excerpts := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../../docs/client-authors.md"), -1)
 	if len(excerpts) == 0 {
-		t.Fatal("docs/clients.md has no Go code")
+		t.Fatal("docs/client-authors.md has no Go code")
 	}
 	for _, excerpt := range excerpts {
 		if !strings.Contains(read("client.go"), excerpt[1]) {
-			t.Errorf("client.go lacks this excerpt of docs/clients.md:\n%s", excerpt[1])
+			t.Errorf("client.go lacks this excerpt of docs/client-authors.md:\n%s", excerpt[1])
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Guests adds a name to a guest list in Starling, and prints the list.
-// It shows how to call Starling without a client library: see docs/clients.md.
+// It shows how to call Starling without a client library: see docs/client-authors.md.
 package main
 
 import (
