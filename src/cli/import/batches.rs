@@ -31,6 +31,8 @@ pub(super) struct Batch {
     pub(super) last: Option<Place>,
     /// About how many bytes its request has.
     pub(super) sent_bytes: usize,
+    /// See [`FoundEntry::memory_bytes`].
+    pub(super) memory_bytes: usize,
     /// At least as many as the names of metadata in its request.
     pub(super) meta_names: usize,
     /// How many batches must finish before this one starts, because they may write the same keys.
@@ -126,7 +128,7 @@ impl Batches {
             }
             next = match self.is_filling {
                 // Don't wait for the next entry: its sender may be waiting for this batch to free memory.
-                _ if batch.is_large() => None,
+                _ if batch.memory_bytes > MAX_BYTES => None,
                 true => self.found.recv().await,
                 false => self.found.try_recv().ok(),
             };
@@ -139,6 +141,7 @@ impl Batches {
         batch.entries += 1;
         batch.last = Some(found.place);
         batch.sent_bytes += found.sent_bytes;
+        batch.memory_bytes += found.memory_bytes();
         batch.meta_names += meta_names(&found);
         self.read += 1;
         if self.read <= self.done {
@@ -198,6 +201,18 @@ mod tests {
             let entries: Vec<_> = keys.iter().map(|key| (key.as_str(), sent_bytes)).collect();
             assert_eq!(gather(&entries, 0).await[0].0, most);
         }
+    }
+
+    #[tokio::test]
+    async fn a_batch_with_many_siblings_does_not_wait_for_more_entries() {
+        let sibling = Entry { value: Some("A".repeat(1 << 20)), ..Entry::default() };
+        let entry = Entry { key: Some("k".into()), versions: vec![sibling; 9], ..Entry::default() };
+        let ((sender, found), (_ended, ended)) = (mpsc::channel(1), watch::channel(0));
+        sender.send(Ok(FoundEntry::of_backup(entry, 1))).await.unwrap();
+        let mut batches =
+            Batches { is_filling: true, ..Batches::new(found, 0, ended, NodeClock::local()) };
+        let batch = futures_util::FutureExt::now_or_never(batches.next()).flatten();
+        assert!(batch.unwrap().unwrap().memory_bytes > 9 << 20);
     }
 
     #[test]

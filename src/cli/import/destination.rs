@@ -43,8 +43,8 @@ pub(crate) struct WrittenBatch {
     pub left_alone: u64,
     /// The keys among those that stay deleted.
     pub deleted: Vec<Key>,
-    /// The sum of the entries' `sent_bytes`.
-    pub sent_bytes: usize,
+    /// The sum of the entries' `memory_bytes`.
+    pub memory_bytes: usize,
     /// How many entries met another value after a try whose outcome is unknown.
     pub in_doubt: u64,
     /// The position of the last entry in the file.
@@ -85,7 +85,7 @@ impl Destination {
         let (this, writer) = (&self, &writer);
         let writes = batches.map(|batch| async move {
             let mut batch = batch.map_err(before_batch)?;
-            let Batch { entries, expired, last, sent_bytes, .. } = batch;
+            let Batch { entries, expired, last, memory_bytes, .. } = batch;
             if this.is_lww {
                 batch.writes.values_mut().for_each(Write::keep_newest_value);
             }
@@ -105,7 +105,7 @@ impl Destination {
                 expired,
                 left_alone: left_out.count + left_alone,
                 deleted: left_out.deleted,
-                sent_bytes,
+                memory_bytes,
                 in_doubt,
                 last,
             })

@@ -32,12 +32,17 @@ pub(crate) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
     /// The entry's approximate size in a request.
-    pub sent_bytes: usize,
+    pub(super) sent_bytes: usize,
     /// Spaces around its cells were removed.
     pub(super) is_trimmed: bool,
 }
 
 impl FoundEntry {
+    /// At least the size of all its versions. A request has only one of them.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.sent_bytes * self.entry.all_versions().len()
+    }
+
     /// Wraps a key from a backup. `number` is its position in the bucket.
     pub(crate) fn of_backup(entry: Entry, number: u64) -> Self {
         // The fields of an operation with their names, its idempotency key and its date.

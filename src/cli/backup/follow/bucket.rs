@@ -13,7 +13,7 @@ use super::nodes::NodeRotation;
 use super::recorder::Recorder;
 use super::{Follower, TICK};
 use crate::backup::history::History;
-use crate::backup::history::feed::{PageSize, USUAL_BYTES};
+use crate::backup::history::feed::{PageBounds, PageSize, USUAL_BYTES};
 use crate::backup::history::file::Mark;
 use crate::backup::history::names::{FileId, FileName};
 use crate::backup::history::notes::HistoryEnd;
@@ -71,7 +71,7 @@ struct FollowedBucket<'a> {
     needs_reset: Cell<bool>,
     /// The end of the latest span that this follower has stored.
     stored_until_ms: Cell<Option<u64>>,
-    next_size: Cell<PageSize>,
+    next_page: Cell<PageBounds>,
     has_read_all: Cell<bool>,
 }
 
@@ -112,7 +112,7 @@ impl<'a> FollowedBucket<'a> {
             stored: Cell::new(timeline.tip().map(|tip| tip.id)),
             checked_term: Cell::new(term),
             needs_reset,
-            next_size: Cell::new(PageSize::Probe),
+            next_page: Cell::new(PageBounds::new(PageSize::Probe)),
             stored_until_ms: Cell::new(
                 timeline.files.iter().rev().find_map(|it| Some(it.name.span()?.until_ms)),
             ),
@@ -182,7 +182,7 @@ impl<'a> FollowedBucket<'a> {
         while self.recorder.borrow().bytes() > MOST_BUFFERED_BYTES / 2 {
             sleep(TICK).await;
         }
-        let size = self.next_size.get();
+        let bounds @ PageBounds { size, .. } = self.next_page.get();
         let places = match size {
             PageSize::Probe => &follower.probes,
             PageSize::Large => &follower.large,
@@ -200,8 +200,8 @@ impl<'a> FollowedBucket<'a> {
             self.recorder.borrow().head().position.clone().filter(|_| !self.needs_reset.get());
         let clock = follower.clock.get();
         let begun_ms = clock.now_ms();
-        let page = nodes.page(bucket, position.as_deref(), size).await?;
-        self.next_size.set(size.after(page.as_ref()));
+        let page = nodes.page(bucket, position.as_deref(), bounds).await?;
+        self.next_page.set(bounds.after(page.as_ref()));
         let Some(page) = page else { return Ok(false) };
         let mark = Mark::new(begun_ms, clock.now_ms() + 1, page.revision);
         if page.reset {

@@ -13,7 +13,9 @@ use tokio::time::{Instant, timeout};
 use super::FollowHistoryArgs;
 use super::clock::{MarkClock, ReportedTime};
 use super::events::Events;
-use crate::backup::history::feed::{FeedPage, PageSize, empty_page_in, page_in, page_request};
+use crate::backup::history::feed::{
+    FeedPage, PageBounds, PageSize, empty_page_in, page_in, page_request,
+};
 use crate::client::{Client, json, problem, read, send};
 use crate::node_clock::NodeClock;
 use starling_api::buckets::GrantView;
@@ -209,19 +211,19 @@ impl<'a> NodeRotation<'a> {
         &mut self,
         bucket: &Bucket,
         mut position: Option<&str>,
-        size: PageSize,
+        bounds: PageBounds,
     ) -> anyhow::Result<Option<FeedPage>> {
         loop {
             let (since, seconds) = (position.unwrap_or("beginning"), self.patience.as_secs() - 1);
             let response =
-                self.send(|node| page_request(node, bucket, since, size, seconds)).await?;
+                self.send(|node| page_request(node, bucket, since, bounds, seconds)).await?;
             if response.header("starling-error") == Some("invalid-position")
                 && position.take().is_some()
             {
                 continue;
             }
             ensure!(response.status.is_success(), problem(&response));
-            let page = match size {
+            let page = match bounds.size {
                 PageSize::Usual if response.body.is_empty() => Ok(None),
                 PageSize::Usual | PageSize::Large => page_in(response.body).map(Some),
                 PageSize::Probe => empty_page_in(&response.body),

@@ -16,6 +16,9 @@ use starling_types::Bucket;
 /// A longer position is sent as a body, which nodes of 0.4.0 reject.
 const LONGEST_IN_URL: usize = 2_000;
 
+/// Nodes end a page at about this size.
+const FULL_BYTES: u64 = 2 << 20;
+
 /// Only a page with a large key exceeds this size.
 pub const USUAL_BYTES: u64 = 5 << 20;
 
@@ -39,16 +42,40 @@ pub enum PageSize {
     Probe,
 }
 
-impl PageSize {
-    /// The size of the next request. `page` is `None` if this size was too small.
+/// The bounds of a page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageBounds {
+    pub size: PageSize,
+    /// A node reads the values of this many changes, even if only one fits into the page.
+    keys: usize,
+}
+
+impl PageBounds {
+    pub const fn new(size: PageSize) -> Self {
+        Self { size, keys: MAX_KEYS }
+    }
+
+    /// The bounds of the next request. `page` is `None` if this size was too small.
     pub fn after(self, page: Option<&FeedPage>) -> Self {
-        let bytes =
-            |page: &FeedPage| page.changes.iter().map(|it| it.state.len() as u64).sum::<u64>();
-        match page {
-            None if self == Self::Usual => Self::Large,
-            Some(page) if page.caught_up && page.changes.is_empty() => Self::Probe,
-            Some(page) if !page.caught_up && bytes(page) > USUAL_BYTES => Self::Large,
-            _ => Self::Usual,
+        let Some(page) = page else {
+            return Self {
+                size: if self.size == PageSize::Usual { PageSize::Large } else { PageSize::Usual },
+                ..self
+            };
+        };
+        let bytes: u64 = page.changes.iter().map(|it| it.state.len() as u64).sum();
+        let size = match page.caught_up {
+            true if page.changes.is_empty() => PageSize::Probe,
+            false if bytes > USUAL_BYTES => PageSize::Large,
+            _ => PageSize::Usual,
+        };
+        Self {
+            size,
+            keys: MAX_KEYS.min(if bytes > FULL_BYTES {
+                page.changes.len() + 1
+            } else {
+                8 * self.keys
+            }),
         }
     }
 }
@@ -58,10 +85,10 @@ pub fn page_request(
     node: &Client,
     bucket: &Bucket,
     since: &str,
-    size: PageSize,
+    PageBounds { size, keys }: PageBounds,
     seconds: u64,
 ) -> Request {
-    let (values, limit) = if size == PageSize::Probe { (false, 1) } else { (true, MAX_KEYS) };
+    let (values, limit) = if size == PageSize::Probe { (false, 1) } else { (true, keys) };
     let path = format!("/v1/changes/{bucket}?values={values}&limit={limit}&timeout={seconds}s");
     let request = match since.len() > LONGEST_IN_URL {
         true => {
@@ -106,4 +133,27 @@ fn change_of(view: ChangeView) -> anyhow::Result<Change> {
         }
     };
     Ok(Change { key: Bytes::copy_from_slice(key.as_bytes()), state: state.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_keys_are_requested_while_values_are_large() {
+        let mut bounds = PageBounds::new(PageSize::Usual);
+        let next = [8 << 20, 3 << 20, 1, 1, 1].map(|bytes| {
+            let changes = vec![Change { key: "k".into(), state: vec![0; bytes].into() }];
+            let page = FeedPage {
+                changes,
+                next: String::new(),
+                reset: false,
+                caught_up: false,
+                revision: None,
+            };
+            bounds = bounds.after(Some(&page));
+            (bounds.size == PageSize::Large, bounds.keys)
+        });
+        assert_eq!(next, [(true, 2), (false, 2), (false, 16), (false, 128), (false, 1_000)]);
+    }
 }

@@ -27,7 +27,7 @@ pub(super) struct EntrySender {
 impl EntrySender {
     /// Sends an entry, and waits until the next one may be read. Returns false if the writer has stopped.
     pub(super) async fn send(&mut self, found: FoundEntry) -> bool {
-        self.sent_bytes += found.sent_bytes;
+        self.sent_bytes += found.memory_bytes();
         self.entries.send(Ok(found)).await.is_ok()
             && self.allowed_bytes.wait_for(|allowed| self.sent_bytes <= *allowed).await.is_ok()
     }

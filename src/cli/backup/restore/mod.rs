@@ -364,7 +364,7 @@ impl Restoring<'_> {
         let (mut read, so_far) = (0, &mut *counts);
         // The sender stops waiting when `allowing` is dropped with this closure.
         let written = writing.write_all(found, 0, move |batch| {
-            allowing.send_modify(|bytes| *bytes += batch.sent_bytes);
+            allowing.send_modify(|bytes| *bytes += batch.memory_bytes);
             for (_, key) in (so_far.deleted..NAMED_DELETIONS).zip(&batch.deleted) {
                 bar.suspend(|| {
                     tell!("starling: key {} of {destination} stays deleted", quoted_key(key))

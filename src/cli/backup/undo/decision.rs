@@ -18,6 +18,8 @@ use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
 const CHANGED_LATER: &str = "it was changed after --to";
+const NO_FIELDS: &str =
+    "it was changed after --to, and was not always one JSON object of up to 50,000 fields";
 const EXPIRED_LATER: &str = "it expired or was deleted after --to; --with-deleted puts it back";
 const MAYBE_DELETED: &str =
     "a client may have deleted it again after --to; --with-deleted puts it back";
@@ -209,7 +211,7 @@ impl UndoRules<'_> {
             _ if self.fields.is_empty() && now.is_none() => {
                 KeyPlan::skipping(key, now, "it was deleted after --to")
             }
-            _ if self.fields.is_empty() => KeyPlan::skipping(key, now, CHANGED_LATER),
+            _ if self.fields.is_empty() => KeyPlan::skipping(key, now, NO_FIELDS),
             _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
             _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),
         };

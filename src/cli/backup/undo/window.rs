@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 
 use super::decision::object_in;
 use super::fields::ChangedFields;
-use crate::backup::history::feed::{PageSize, page_in, page_request};
+use crate::backup::history::feed::{PageBounds, PageSize, page_in, page_request};
 use crate::backup::history::file::{Change, HistoryFile, KeyState, has_value};
 use crate::backup::history::moment::Moment;
 use crate::backup::history::timeline::Timeline;
@@ -130,12 +130,14 @@ impl Window {
 
     /// Adds the changes after the end of the history. A read can't show that a deleted key was deleted once more.
     pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+        let mut bounds = PageBounds::new(PageSize::Large);
         while let Some(position) = self.position.take().filter(|_| self.may_revive) {
             let response =
-                send_again(|| Ok(page_request(client, bucket, &position, PageSize::Large, 30)))
-                    .await?;
+                send_again(|| Ok(page_request(client, bucket, &position, bounds, 30))).await?;
             ensure!(response.status.is_success(), problem(&response));
             let page = page_in(response.body)?;
+            bounds = bounds.after(Some(&page));
+            bounds.size = PageSize::Large;
             if page.reset {
                 self.has_later_reset.set(true);
                 break;
