@@ -54,7 +54,7 @@ def shop():
 
 
 def test_the_example_prints_its_output(capsys):
-    exec(blocks("py"))
+    exec(blocks("py"), {})
     assert capsys.readouterr().out == blocks("text")
 
 
@@ -106,6 +106,33 @@ def test_a_session_stays_ended_although_a_concurrent_save_wins():
         assert stored.put(live.key, live.value, context="none") and stored.get(live.key)
         assert SessionStore(key).get("user") is None
         assert list(stored.keys()) == [marker.key]
+
+
+@pytest.mark.parametrize(("faster", "user"), [("flush", None), ("cycle_key", "ada")])
+def test_a_new_key_does_not_undo_a_logout(faster, user):
+    slower = SessionStore(new_session())
+    assert slower["user"] == "ada"
+    getattr(SessionStore(slower.session_key), faster)()
+    slower.cycle_key()
+    assert SessionStore(slower.session_key).get("user") == user
+
+
+def test_an_exact_cache_stays_exact_after_a_drop():
+    with only_cache(bucket="dropped", exact=True):
+        assert cache.add("lock", 1)
+        subprocess.check_call(
+            [os.environ["CLUSTER_BINARY"], "bucket", "drop", "dropped", "--yes", "--node", NODES]
+        )
+        cache.delete_many(["lock"])
+        assert cache.add("lock", 1) and db.bytes("dropped").get(":1:lock").revision
+
+
+def test_a_bucket_with_foreign_keys_keeps_its_siblings():
+    for item in ("tea", "milk"):
+        db.text("foreign").put("cart", item, context="none")
+    with only_cache(bucket="foreign"), pytest.raises(ImproperlyConfigured, match="it has keys"):
+        cache.get("k")
+    assert len(next(db.text("foreign").list()).siblings) == 2
 
 
 def test_an_outage_or_a_cleared_cache_logs_nobody_out():

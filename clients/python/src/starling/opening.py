@@ -117,7 +117,9 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
         `encode` turns a value into dictionaries, lists and scalars, and `decode` turns those into a value.
         Edits and queries use neither.
         """
-        return self._open(name, Values(ConvertedJson(encode, decode), default, merge), options, "encode", "decode")
+        return self._open(
+            name, Values(ConvertedJson(encode, decode), default, merge), options, "encode", "decode"
+        )
 
     @overload
     def text(

@@ -82,6 +82,7 @@ class ConvertedJson(Json):
     """JSON that the application converts from and to its own types."""
 
     def __init__(self, to_plain: Hook | None, from_plain: Hook | None) -> None:
+        self.name = "the type of its bucket" if from_plain else Json.name
         self._to_plain = to_plain
         self._from_plain = from_plain
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+import os
 import ssl
 from collections.abc import Iterable, Mapping
 from functools import cache
@@ -47,10 +48,35 @@ class PreparedBucket:
     def open(self) -> Bucket[bytes, None]:
         """Raises `ImproperlyConfigured` if the bucket can't get its properties."""
         if monotonic() > self._checked + _CHECK_EVERY_SECONDS:
-            if not self._is_ready():
-                self._configure()
-            self._checked = monotonic()
+            self._check()
         return self._bucket
+
+    def write(self, key: bytes, data: bytes, ttl: Ttl, *, creates: bool = False) -> None:
+        """Writes a key. With `creates`, raises `Conflict` if it exists."""
+        bucket = self.open()
+        if not self.is_exact:
+            (bucket.create if creates else bucket.put)(key, data, ttl=ttl)
+            return
+        # After a drop, a plain write would succeed, and keep the bucket from becoming exact again.
+        batch = bucket.atomic()
+        (batch.create if creates else batch.put)(key, data, ttl=ttl)
+        try:
+            batch.commit()
+        except Refused as refusal:
+            if refusal.code != "not-exact":
+                raise
+            self._check()
+            batch.commit()
+
+    def _check(self) -> None:
+        try:
+            # Another process may be setting the bucket up too.
+            if not self._is_ready() and (obstacle := self._configure()) and not self._is_ready():
+                raise ImproperlyConfigured(f"can't set up the bucket {self._name}: {obstacle}")
+        except Refused as refusal:
+            advice = 'check LOCATION, and "token" and "ca" in OPTIONS'
+            raise ImproperlyConfigured(f"can't use the bucket {self._name}: {advice}") from refusal
+        self._checked = monotonic()
 
     def _is_ready(self) -> bool:
         present = self._client.request("GET", f"/v1/buckets/{self._name}").json()
@@ -58,19 +84,21 @@ class PreparedBucket:
             raise ImproperlyConfigured(f"{self._name} is a document bucket: name another one in OPTIONS")
         return bool(present.get("exact") or (present.get("resolve") == "lww" and not self.is_exact))
 
-    def _configure(self) -> None:
+    def _configure(self) -> str | None:
+        """Gives the bucket its properties. If it can't, returns the reason and the advice."""
+        flag = "--exact true" if self.is_exact else "--resolve lww"
+        command = f"an administrator has to run: starling bucket set {self._name} {flag}"
+        if self._checked == -math.inf and not self.is_exact and any(self._bucket.keys()):
+            return f"it has keys, whose siblings lww would hide. If they are not another program's, {command}"
         try:
-            self._bucket.configure(**({"exact": True} if self.is_exact else {"resolve": "lww"}))
+            # `configure` would hold up a request for 30 s while a node is down.
+            properties = {"exact": True} if self.is_exact else {"resolve": "lww"}
+            self._client.request("PATCH", f"/v1/buckets/{self._name}", json=properties)
         except Refused as refusal:
-            if self._is_ready():  # Another process was faster.
-                return
-            flag = "--exact true" if self.is_exact else "--resolve lww"
-            advice = "Name an unused bucket in OPTIONS"
             if refusal.code == "forbidden":
-                advice = f"An administrator has to run: starling bucket set {self._name} {flag}"
-            raise ImproperlyConfigured(
-                f"can't set up the bucket {self._name} ({refusal}). {advice}"
-            ) from refusal
+                return f"the token lacks the right admin, so {command}"
+            return f"name an unused one in OPTIONS ({refusal})"
+        return None
 
 
 class Buckets(NamedTuple):
@@ -95,6 +123,10 @@ def _connect(nodes: str, options: CacheOptions) -> Buckets:
     name = options.bucket or ("django-cache-exact" if options.exact else "django-cache")
     if name == options.session_bucket:
         raise ValueError("bucket and session_bucket have to differ, or clear() would end all sessions")
+    if not isinstance(options.exact, bool):
+        raise TypeError(f"exact is True or False, not {options.exact!r}")
+    if options.ca and not os.path.exists(options.ca):
+        raise ValueError(f"ca names {options.ca}, which does not exist")
     if options.exact and options.consistency != "quorum":
         raise ValueError("an exact bucket needs the consistency level quorum")
     verify = ssl.create_default_context(cafile=options.ca) if options.ca else True

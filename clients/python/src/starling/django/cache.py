@@ -63,17 +63,19 @@ class Cache(BaseCache):
         return _decode(entry.value) if entry else default
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
+        seconds = self.get_backend_timeout(timeout)
         if seconds == 0:
-            self._bucket.delete(name)
+            self.delete(key, version)
         else:
-            self._bucket.put(name, _encode(value), ttl=ttl_of(seconds))
+            self.buckets.cache.write(self._key(key, version), _encode(value), ttl_of(seconds))
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
         if seconds == 0:
             return not self._bucket.get(name)
-        return _succeeds(lambda: self._bucket.create(name, _encode(value), ttl=ttl_of(seconds)))
+        return _succeeds(
+            lambda: self.buckets.cache.write(name, _encode(value), ttl_of(seconds), creates=True)
+        )
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         seconds = self.get_backend_timeout(timeout)
@@ -92,7 +94,8 @@ class Cache(BaseCache):
             except Conflict:
                 raise missing from None
             except Refused as refusal:
-                if refusal.code != "wrong-type":  # Python can add other numbers too.
+                # Python can add other numbers too. A bucket that was just dropped takes no edits.
+                if refusal.code not in ("wrong-type", "documents-off"):
                     raise
 
         def add(draft: Draft[bytes | None]) -> None:
@@ -117,14 +120,15 @@ class Cache(BaseCache):
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         seconds = self.get_backend_timeout(timeout)
-        if seconds == 0:
-            self.delete_many(data, version)
-        else:
-            items = {self._key(key, version): _encode(value) for key, value in data.items()}
-            self._bucket.put_many(items, ttl=ttl_of(seconds))
+        if seconds == 0 or self.buckets.cache.is_exact:
+            return super().set_many(dict(data), timeout, version)
+        items = {self._key(key, version): _encode(value) for key, value in data.items()}
+        self._bucket.put_many(items, ttl=ttl_of(seconds))
         return []
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        if self.buckets.cache.is_exact:  # See `PreparedBucket.write`.
+            return super().delete_many(keys, version)
         self._bucket.delete_many([self._key(key, version) for key in keys])
 
     def clear(self) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.core.cache import caches
@@ -23,6 +24,9 @@ from .cache import Cache
 
 # A marker lasts this much longer than its session could. Another site may extend the session meanwhile.
 _MARGIN_SECONDS = 24 * 3600
+
+# The values of markers.
+_DELETED, _RENAMED = b"deleted", b"renamed"
 
 
 def _cache() -> Cache:
@@ -110,13 +114,30 @@ class SessionStore(SessionBase):
 
     def delete(self, session_key: str | None = None) -> None:
         session_key = self.session_key if session_key is None else session_key
-        if not session_key:
-            return
+        if session_key:
+            self._end(session_key, _DELETED)
+
+    def cycle_key(self) -> None:
+        """Moves the data to a new key, unless another request has deleted the session meanwhile."""
+        self.keys()  # Loads the data.
+        old_key = self.session_key
+        if old_key and _read(old_key)[1].value == _DELETED:
+            self.clear()
+        self.create()
+        if old_key:
+            self._end(old_key, _RENAMED)
+
+    async def acycle_key(self) -> None:
+        await sync_to_async(self.cycle_key)()
+
+    def _end(self, session_key: str, reason: bytes) -> None:
         live, marker = _read(session_key)
-        if not marker:
-            seconds = max(_lifetime_seconds(live), self.get_session_cookie_age()) + _MARGIN_SECONDS
-            _bucket().put(marker.key, b"", ttl=ttl_of(seconds))
-            _bucket().delete(live.key)
+        if marker.value not in (reason, _DELETED):
+            seconds = max(_lifetime_seconds(live), _lifetime_seconds(marker), self.get_session_cookie_age())
+            try:
+                _bucket().put(marker.key, reason, ttl=ttl_of(seconds + _MARGIN_SECONDS))
+            finally:  # A full quota or disk refuses the marker, but takes the deletion.
+                _bucket().delete(live.key)
 
     @classmethod
     def clear_expired(cls) -> None:
