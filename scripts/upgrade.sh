@@ -31,7 +31,7 @@ upgrade() {
     ! has_sites || die "$DIR holds several sites; upgrade each one, with its folder in CLUSTER_DIR"
     check_cluster
     [[ -z "$(network_faults)" ]] || die "an upgrade needs all nodes to reach each other, but $(network_faults)"
-    ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/topology.md says how to upgrade without it"
+    ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/upgrades.md says how to upgrade without it"
     BINARY="$(realpath "$1")"
     [[ "$("$BINARY" --version </dev/null 2>/dev/null)" == "starling "* ]] || die "$1 is not a binary of starling"
     say "to $("$BINARY" --version)"

@@ -14,7 +14,8 @@ WORK="$(mktemp -d)"
 trap 'as_root rm -rf --one-file-system "$WORK"' EXIT
 SYSTEM="$WORK/system"
 
-PACKAGE_COMPRESSION=1 "$ROOT/scripts/package.sh" --binary "$1" "$WORK/packages"
+PACKAGE_COMPRESSION=1 "$ROOT/scripts/release-files.sh" --binary "$1" "$WORK/packages"
+[[ "$(cd "$WORK/packages" && sha256sum --check SHA256SUMS | grep -c ': OK$')" == 5 ]] || die "a release needs five files with checksums"
 cp "$ROOT/tests/packages/debian.sh" "$WORK/packages"
 fresh_debian "$SYSTEM"
 
