@@ -7,6 +7,7 @@ just above it must be rejected.
 import argparse
 import json
 import re
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
@@ -208,8 +209,10 @@ def check_readme(limits: str) -> None:
     performance = read("docs/performance.md")
     for figure in re.findall(r"\d+,\d+", section(readme, "Speed")):
         expect(figure in performance, f"README.md: docs/performance.md has no {figure}")
+    chart = subprocess.check_output([ROOT / "benches/chart.py"], input=performance, text=True)
+    expect(chart == read("docs/pictures/speed.svg"), "speed.svg is not of the run in docs/performance.md")
     # The examples of the clients' pages are run by their tests.
-    for name, language in re.findall(r"\(clients/(\w+)/README.md\)[^`]*```(\w+)", readme):
+    for name, language in re.findall(r"\(clients/(\w+)/README.md\):\s*```(\w+)", readme):
         client = {line.strip() for line in read(f"clients/{name}/README.md").splitlines()}
         code = readme.split(f"```{language}\n")[1].split("```")[0]
         for line in filter(None, map(str.strip, code.splitlines())):

@@ -32,14 +32,14 @@ rust-cluster       slow           the Rust client against real nodes
 django             slow           the adapters for Django, from a wheel: Django's own tests, and an application while nodes die
 express            slow           the stores for Express, Fastify and Keyv, from a tarball: the same with Keyv's own tests
 patterns           slow           the programs of docs/patterns.md, while nodes die
-go                 slow           the Go program of docs/clients.md, against real nodes
+go                 slow           the Go program of docs/client-authors.md, against real nodes
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
 s3                 slow           backups in S3
 instructions       slow           the instructions of a GET, a PUT and batches, in the release build
 limits             slow           the limits of docs/limits.md in pairs, on a node with 512 MiB, in the release build
 browser            slow           the web UI, and pages that use the TypeScript client
 processors         slow           the binary on old x86-64 processors
-packages           slow           the Debian package and the tarball, in a fresh Debian 12
+packages           slow           the files of a release, and the Debian package and the tarball in a fresh Debian 12
 cargo-install      slow           cargo install, and the Rust client from a crate and from git"
 
 readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
@@ -255,6 +255,7 @@ step_pages() {
     start_cluster
     run_pages
     python3 "$CHECKS/check-reference.py" "$NODE"
+    python3 "$CHECKS/check-links.py"
 }
 
 # ---- slow

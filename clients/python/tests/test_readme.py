@@ -1,4 +1,4 @@
-"""Runs the README's code blocks in order."""
+"""Runs the code blocks of the README and of the guide in order."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from .test_packaging import assert_installs
 
 ROOT = Path(__file__).parents[3]
 README = (ROOT / "clients" / "python" / "README.md").read_text(encoding="utf-8")
-BLOCKS = re.findall(r"^```(\w+)\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)
+GUIDE = (ROOT / "docs" / "guide.md").read_text(encoding="utf-8")
+BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+BLOCKS = BLOCK.findall(README)
 
 
 def test_all_blocks_are_known() -> None:
@@ -23,9 +25,11 @@ def test_all_blocks_are_known() -> None:
 
 
 @pytest.mark.cluster
-def test_python_blocks_print_what_follows_them(cluster: Cluster) -> None:
+@pytest.mark.parametrize("page", [README, GUIDE], ids=["readme", "guide"])
+def test_python_blocks_print_what_follows_them(cluster: Cluster, page: str) -> None:
+    blocks = BLOCK.findall(page)
     names: dict[str, object] = {}
-    for index, (language, code) in enumerate(BLOCKS):
+    for index, (language, code) in enumerate(blocks):
         if language != "python":
             continue
         for number, url in enumerate(cluster.urls):
@@ -34,8 +38,8 @@ def test_python_blocks_print_what_follows_them(cluster: Cluster) -> None:
         code = re.sub(r'(Client\("[^"]*")', r"\1, timeout=60", code)
         printed = io.StringIO()
         with contextlib.redirect_stdout(printed):
-            exec(compile(code, f"README.md, block {index}", "exec", dont_inherit=True), names)
-        following = BLOCKS[index + 1] if index + 1 < len(BLOCKS) else ("", "")
+            exec(compile(code, f"block {index}", "exec", dont_inherit=True), names)
+        following = blocks[index + 1] if index + 1 < len(blocks) else ("", "")
         assert printed.getvalue() == (following[1] if following[0] == "text" else ""), code
 
 
