@@ -1,4 +1,5 @@
 // The addresses of nodes, as users write them.
+import { shown } from "./options.js";
 /** Reads URLs, in a list or with commas between them. */
 export function parseNodes(nodes) {
     const texts = typeof nodes === "string" ? nodes.split(",") : [nodes].flat();
@@ -27,5 +28,5 @@ function parseNode(text) {
     return url.origin + url.pathname.replace(/\/+$/, "");
 }
 function wrong(text) {
-    return new TypeError(`${JSON.stringify(text)} is not a node's address: write it as "http://localhost:7070"`);
+    return new TypeError(`${shown(text)} is not a node's address: write it as in new Client("http://localhost:7070", { token })`);
 }

@@ -1,5 +1,6 @@
 // Keys are bytes. As text they are UTF-8, with a lone surrogate for each byte that is not (PEP 383), so that every
 // key that was listed can be passed back.
+import { shown } from "./options.js";
 import { toBase64Url } from "./values/base64.js";
 const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
@@ -14,7 +15,7 @@ export function checkBucket(name) {
 /** Throws unless this can be the name of a bucket or an index. */
 export function checkName(kind, name) {
     if (typeof name !== "string" || !BUCKET.test(name)) {
-        throw new TypeError(`${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`);
+        throw new TypeError(`${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${shown(name)}`);
     }
 }
 /** The bytes of a key. Throws a `TypeError` for an invalid key. */

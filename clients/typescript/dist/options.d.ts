@@ -116,6 +116,8 @@ export declare const TAKEN: {
 export declare function checkOptions(call: string, options: object, taken: readonly string[]): void;
 /** Throws a `TypeError` for a value that this option can't have. */
 export declare function checkKind(name: string, value: unknown): void;
+/** Formats an argument for an error. Hides objects, because they may hold a token. */
+export declare function shown(value: unknown): string;
 /** From the largest unit to the smallest. */
 export declare const UNITS_MS: {
     d: number;

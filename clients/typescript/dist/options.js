@@ -54,7 +54,9 @@ const KINDS = {
 /** Throws a `TypeError` for options that a call does not have, or that are of a wrong kind. */
 export function checkOptions(call, options, taken) {
     if (typeof options !== "object" || options === null) {
-        throw new TypeError(`${call} takes options as { timeout: "5s" }, not ${JSON.stringify(options)}`);
+        // A string in this place may be a token.
+        const kind = options === null ? "null" : typeof options;
+        throw new TypeError(`${call} takes options as { ${taken.join(", ")} }, not ${kind}`);
     }
     for (const [name, value] of Object.entries(options)) {
         // `undefined` counts as omitted.
@@ -73,6 +75,10 @@ export function checkKind(name, value) {
     if (fits?.(value) === false)
         throw new TypeError(`${name} is ${description}, not ${value}`);
 }
+/** Formats an argument for an error. Hides objects, because they may hold a token. */
+export function shown(value) {
+    return Object(value) === value ? "an object" : JSON.stringify(value);
+}
 /** From the largest unit to the smallest. */
 export const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 /** The milliseconds of a time. */
@@ -80,7 +86,7 @@ export function milliseconds(name, duration) {
     const [, digits, unit] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(duration) ?? [];
     const ms = Number(digits) * UNITS_MS[unit];
     if (!(ms > 0)) {
-        throw new TypeError(`${name} is a time such as "500ms" or "5s", not ${JSON.stringify(duration)}`);
+        throw new TypeError(`${name} is a time such as "500ms" or "5s", not ${shown(duration)}`);
     }
     return ms;
 }

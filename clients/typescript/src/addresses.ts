@@ -1,5 +1,7 @@
 // The addresses of nodes, as users write them.
 
+import { shown } from "./options.js";
+
 /** Reads URLs, in a list or with commas between them. */
 export function parseNodes(nodes: string | readonly string[]): string[] {
   const texts = typeof nodes === "string" ? nodes.split(",") : [nodes].flat();
@@ -30,6 +32,6 @@ function parseNode(text: string): string {
 
 function wrong(text: unknown): TypeError {
   return new TypeError(
-    `${JSON.stringify(text)} is not a node's address: write it as "http://localhost:7070"`,
+    `${shown(text)} is not a node's address: write it as in new Client("http://localhost:7070", { token })`,
   );
 }

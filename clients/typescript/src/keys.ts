@@ -1,6 +1,7 @@
 // Keys are bytes. As text they are UTF-8, with a lone surrogate for each byte that is not (PEP 383), so that every
 // key that was listed can be passed back.
 
+import { shown } from "./options.js";
 import { toBase64Url } from "./values/base64.js";
 
 /** A text, or any bytes. */
@@ -22,7 +23,7 @@ export function checkBucket(name: string): void {
 export function checkName(kind: string, name: string): void {
   if (typeof name !== "string" || !BUCKET.test(name)) {
     throw new TypeError(
-      `${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`,
+      `${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${shown(name)}`,
     );
   }
 }

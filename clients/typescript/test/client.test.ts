@@ -457,7 +457,7 @@ test("wrong arguments are told with what is right", async () => {
       [() => numbers.get("a", { signal: new AbortController() } as never), /^signal is the/],
       [
         () => numbers.get("a", "5s" as never),
-        /^get takes options as \{ timeout: "5s" \}, not "5s"$/,
+        /^get takes options as \{ timeout, .* \}, not string$/,
       ],
       [() => new Client(undefined as never), /^undefined is not a node's address/],
     ];

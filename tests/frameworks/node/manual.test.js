@@ -44,3 +44,10 @@ test("CommonJS can require all entry points", async () => {
   await writeFile("example.cjs", program);
   assert.equal((await run("node", ["example.cjs"])).stdout, "null null\n");
 });
+
+test("TypeScript 5 finds the types with the module commonjs", async () => {
+  const lines = ["", "/keyv", "/express-session"].map((path) => `export * from "starling${path}";`);
+  await writeFile("example.ts", lines.join("\n"));
+  const options = "--noEmit --strict --skipLibCheck --module commonjs --target es2022";
+  await run("node", ["node_modules/typescript5/bin/tsc", ...options.split(" "), "example.ts"]);
+});

@@ -24,7 +24,7 @@ archive="$(npm pack --silent "$REPOSITORY/clients/typescript")"
 # @keyv/test-suite depends on sqlite3, whose install script compiles for minutes.
 npm install --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error "starling@./$archive"
 
-node_modules/.bin/tsc --noEmit --strict --skipLibCheck --module nodenext types.ts
+node_modules/typescript/bin/tsc --noEmit --strict --skipLibCheck --module nodenext types.ts
 node_modules/.bin/vitest run --testTimeout=60000 --hookTimeout=60000 keyv-suite.spec.js
 secure_cluster up 1 --secure
 NODE_EXTRA_CA_CERTS=secure/certs/authority.pem \

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { StarlingError } from "starling";
+import { Unavailable } from "starling";
 import { SessionStore } from "starling/express-session";
 import { call, client, DAY_MS, db, interrupted, lose, run, unique } from "./support.js";
 
@@ -33,6 +33,7 @@ test("a session lives as long as its cookie, or for the default ttl", async () =
   assert.equal(await daysLeft(`live/${id}`), 1);
   await call(store, "touch", id, lasting(9_000));
   assert.equal(await daysLeft(`live/${id}`), 3_650);
+  await raw.touch(`live/${id}`, "1h");
   await call(store, "compareAndSet", id, id, { cookie: { expires: null } });
   assert.equal(await daysLeft(`live/${id}`), 1);
   await call(store, "set", id, lasting(-1));
@@ -65,7 +66,35 @@ for (const [outer, request, inner] of [
 }
 
 test("a retried touch that finds no value is no error", async () => {
-  await call(storeOf(interrupted(/^PATCH .*live/, lose)), "touch", unique(), lasting(1));
+  const id = await saved();
+  const nodes = interrupted(/^PATCH .*live/, () => call(store, "destroy", id).then(lose));
+  await call(storeOf(nodes), "touch", id, lasting(2));
+  assert.equal(await raw.value(`live/${id}`), undefined);
+});
+
+test("a stale touch does not shorten a session", async () => {
+  const id = await saved(lasting(30));
+  await call(store, "touch", id, lasting(1));
+  assert.equal(await daysLeft(`live/${id}`), 30);
+});
+
+for (const other of ["set", "touch"]) {
+  test(`a touch does not shorten a session that a concurrent ${other} extends`, async () => {
+    const id = await saved();
+    const nodes = interrupted(/^PATCH .*live/, () => call(store, other, id, lasting(30)));
+    await call(storeOf(nodes), "touch", id, lasting(2));
+    assert.equal(await daysLeft(`live/${id}`), 30);
+  });
+}
+
+test("destroy deletes the session even if its marker is refused, and reports that", async () => {
+  const id = await saved();
+  const full = client({
+    fetch: (url, init) =>
+      init.method === "PUT" ? Response.json({}, { status: 403 }) : fetch(url, init),
+  });
+  await assert.rejects(call(storeOf(full), "destroy", id), { status: 403 });
+  assert.equal(await call(store, "get", id), null);
 });
 
 test("a retried compareAndSet outlasts another save, but not a logout", async () => {
@@ -84,7 +113,7 @@ test("an unreachable cluster is an error, not a missing session", async () => {
   for (const fetch of [lose, lookup]) {
     await assert.rejects(
       call(storeOf(client({ timeout: "200ms", fetch })), "get", "a"),
-      StarlingError,
+      Unavailable,
     );
   }
 });

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Client } from "starling";
 import { SessionStore } from "starling/express-session";
 import { KeyvStore } from "starling/keyv";
-import { call, db, run, unique, without } from "./support.js";
+import { call, db, interrupted, run, unique, without } from "./support.js";
 
 const { CLUSTER_BINARY, SECURE_NODE, NODE_EXTRA_CA_CERTS } = process.env;
 const admin = new Client(SECURE_NODE, { token: readFileSync("secure/token"), timeout: "30s" });
@@ -101,3 +101,47 @@ for (const isOn of [false, true]) {
     });
   });
 }
+
+test("a bucket with foreign keys is refused until it is set to lww", async () => {
+  await admin.json("carts").put("a", 1);
+  const store = new KeyvStore(admin, { bucket: "carts" });
+  const command = "bucket set carts --resolve lww";
+  for (const _ of [1, 2]) await assert.rejects(store.get("a"), new RegExp(`has keys.*${command}$`));
+  assert.equal(await resolveOf("carts"), "siblings");
+  await starling(command);
+  await store.set("a", "1");
+});
+
+test("the keys of a store that starts at the same time are not foreign", async () => {
+  const bucket = unique();
+  const nodes = interrupted(/^GET .*v1\/keys/, () => new KeyvStore(db, { bucket }).set("a", "1"));
+  assert.equal(await new KeyvStore(nodes, { bucket }).get("a"), "1");
+});
+
+test("argument errors show the right call, and no token", () => {
+  const token = "SECRET";
+  const isSafe = (error) => error instanceof TypeError && !error.message.includes(token);
+  for (const Class of [Client, SessionStore, KeyvStore]) {
+    for (const wrong of [
+      { client: new Client(SECURE_NODE, { token }) },
+      { nodes: SECURE_NODE, token },
+    ]) {
+      for (const nodes of [wrong, [wrong]]) assert.throws(() => new Class(nodes), isSafe);
+      for (const options of [token, { bucket: wrong }, { ttl: wrong }, { timeout: wrong }]) {
+        assert.throws(() => new Class(SECURE_NODE, options), isSafe);
+      }
+      assert.throws(() => new Class(wrong), new RegExp(`new ${Class.name}\\(`));
+    }
+  }
+});
+
+test("option errors advise only values that the store accepts", () => {
+  for (const Store of [SessionStore, KeyvStore]) {
+    for (const options of [{ ttl: 86_400 }, "name", null]) {
+      assert.throws(
+        () => new Store(db, options),
+        ({ message }) => !/none|timeout/.test(message),
+      );
+    }
+  }
+});

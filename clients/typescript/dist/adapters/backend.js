@@ -1,20 +1,21 @@
 // The bucket of a framework's store, and its set-up.
 import { Client } from "../client.js";
 import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
+import { shown } from "../options.js";
 import { LONGEST_TTL_MS } from "../properties.js";
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend {
-    name;
     client;
+    name;
     bucket;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
-    constructor(nodes, name, open) {
+    constructor(client, name, open) {
+        this.client = client;
         this.name = name;
-        this.client = nodes instanceof Client ? nodes : new Client(nodes);
-        this.bucket = open(this.client);
+        this.bucket = open(client);
     }
     /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
     async use(work) {
@@ -36,14 +37,28 @@ export class Backend {
         }
     }
     async check() {
+        if (!(await this.isReady())) {
+            if (this.checkedAt === Number.NEGATIVE_INFINITY)
+                await this.refuseForeignKeys();
+            await this.configure({ resolve: "lww" });
+        }
+        this.checkedAt = performance.now();
+    }
+    async isReady() {
         const response = await this.client.request("GET", `/v1/buckets/${this.name}`);
         const { documents, exact, resolve } = (await response.json());
         if (documents) {
             throw new Refused(`the bucket ${this.name} holds documents: give the store another bucket`);
         }
-        if (!exact && resolve !== "lww")
-            await this.configure({ resolve: "lww" });
-        this.checkedAt = performance.now();
+        return exact === true || resolve === "lww";
+    }
+    async refuseForeignKeys() {
+        for await (const _ of this.bucket.keys()) {
+            // Another process may just have set the bucket up.
+            if (await this.isReady())
+                return;
+            throw new Refused(`the bucket ${this.name} has keys, whose siblings lww would hide. If they are not another program's, run: starling bucket set ${this.name} --resolve lww`);
+        }
     }
     async configure(properties) {
         try {
@@ -55,6 +70,14 @@ export class Backend {
             throw new Refused(`the token may not set up the bucket ${this.name}. Ask an administrator to run: starling bucket set ${this.name} --resolve lww`, error);
         }
     }
+}
+/** Converts the first argument of a store to a client. */
+export function clientOf(store, nodes) {
+    if (nodes instanceof Client)
+        return nodes;
+    if (typeof nodes === "string" || Array.isArray(nodes))
+        return new Client(nodes);
+    throw new TypeError(`the first argument is the nodes or a Client, not ${shown(nodes)}: write new ${store}(new Client("http://localhost:7070", { token }))`);
 }
 function isUndeclared(error) {
     if (error instanceof SomeFailed)

@@ -1,7 +1,7 @@
 // The store for express-session and @fastify/session.
 import expressSession from "express-session";
 import { checkOptions, milliseconds } from "../options.js";
-import { Backend, merge } from "./backend.js";
+import { Backend, clientOf, merge } from "./backend.js";
 import { StoredSession } from "./sessions.js";
 /** Keeps sessions in Starling. A destroyed session stays destroyed, even if a slower request saves it. */
 export class SessionStore extends expressSession.Store {
@@ -9,11 +9,12 @@ export class SessionStore extends expressSession.Store {
     ttlMs;
     constructor(nodes, options = {}) {
         super();
+        // This comes first, because the error of `checkOptions` advises "none", which sessions don't allow.
+        this.ttlMs = milliseconds("ttl", options?.ttl ?? "1d");
         checkOptions("SessionStore", options, ["bucket", "ttl"]);
-        const { bucket = "express-sessions", ttl = "1d" } = options;
-        this.ttlMs = milliseconds("ttl", ttl);
+        const { bucket = "express-sessions" } = options;
         // `db.json` would refuse some sessions that `JSON.stringify` accepts.
-        this.backend = new Backend(nodes, bucket, (db) => db.text(bucket, { consistency: "quorum", merge }));
+        this.backend = new Backend(clientOf("SessionStore", nodes), bucket, (db) => db.text(bucket, { consistency: "quorum", merge }));
     }
     get(id, callback) {
         this.run(id, callback, (stored) => stored.get());

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { Conflict } from "../errors.js";
 import { checkOptions } from "../options.js";
-import { Backend, merge, retryFailedCondition, ttlOf } from "./backend.js";
+import { Backend, clientOf, merge, retryFailedCondition, ttlOf } from "./backend.js";
 /** A namespace and a key have to fit in 2,048 bytes together. */
 const MOST_PART_BYTES = 1_000;
 /** More calls would use up their timeouts while they wait for connections. */
@@ -18,7 +18,7 @@ export class KeyvStore {
     constructor(nodes, options = {}) {
         checkOptions("KeyvStore", options, ["bucket"]);
         const { bucket = "keyv" } = options;
-        this.backend = new Backend(nodes, bucket, (db) => db.json(bucket, { merge }));
+        this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, (db) => db.json(bucket, { merge }));
     }
     /** @internal Only Keyv 6 reads this property, and nothing else tells the versions apart. */
     get capabilities() {

@@ -21,6 +21,7 @@ export declare class StoredSession {
     set(json: string): Promise<void>;
     /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
     compareAndSet(expected: string, json: string): Promise<void>;
+    /** Only extends the expiry, because a slow request may have an outdated cookie. */
     touch(session: SessionFields): Promise<void>;
     /** Writes the marker first. A concurrent save then either sees the marker, or precedes the delete. */
     destroy(): Promise<void>;

@@ -1,4 +1,5 @@
 // Web sessions in a bucket. With `lww`, a slow save could undo a logout, so markers hide ended sessions.
+import { Conflict, SomeFailed } from "../errors.js";
 import { UNITS_MS } from "../options.js";
 import { retryFailedCondition, ttlOf } from "./backend.js";
 /** The time by which a marker outlives its session, for slow requests and late replication. */
@@ -19,7 +20,9 @@ export class StoredSession {
         this.ended = `ended/${id}`;
     }
     async get() {
-        const [live, marker] = await this.bucket.getMany([this.live, this.ended]);
+        const [live, marker] = await this.bucket.getMany([this.live, this.ended]).catch((error) => {
+            throw error instanceof SomeFailed ? [...error.errors.values()][0] : error;
+        });
         if (!live?.exists)
             return null;
         if (marker?.exists) {
@@ -51,19 +54,29 @@ export class StoredSession {
         if (await this.deleteIfEnded())
             throw gone();
     }
+    /** Only extends the expiry, because a slow request may have an outdated cookie. */
     async touch(session) {
+        const live = await this.bucket.get(this.live);
+        const ms = this.remainingMs(session);
+        if (!live.expires || Date.now() + ms <= live.expires.getTime())
+            return;
         try {
-            await this.bucket.touch(this.live, ttlOf(this.remainingMs(session)));
+            await this.bucket.touch(this.live, ttlOf(ms), { replaces: live });
         }
         catch (error) {
-            if (!retryFailedCondition(error))
+            if (!(error instanceof Conflict || retryFailedCondition(error)))
                 throw error;
         }
     }
     /** Writes the marker first. A concurrent save then either sees the marker, or precedes the delete. */
     async destroy() {
-        await this.mark(this.ended, await this.bucket.get(this.live));
-        await this.bucket.delete(this.live);
+        try {
+            await this.mark(this.ended, await this.bucket.get(this.live));
+        }
+        finally {
+            // A full quota refuses the marker, but allows the delete.
+            await this.bucket.delete(this.live);
+        }
     }
     /** Returns the entry that was replaced. */
     async replace(expected, json) {

@@ -3,7 +3,7 @@
 import type { Bucket } from "../bucket.js";
 import { Client } from "../client.js";
 import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
-import type { Duration } from "../options.js";
+import { type Duration, shown } from "../options.js";
 import { LONGEST_TTL_MS, type Properties } from "../properties.js";
 
 /** A client, or the URLs of nodes: in a list, or with commas between them. */
@@ -14,18 +14,16 @@ const CHECK_EVERY_MS = 10_000;
 
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend<T> {
-  private readonly client: Client;
   private readonly bucket: Bucket<T, T | undefined>;
   private checking: Promise<void> | undefined;
   private checkedAt = Number.NEGATIVE_INFINITY;
 
   constructor(
-    nodes: Nodes,
+    private readonly client: Client,
     private readonly name: string,
     open: (client: Client) => Bucket<T, T | undefined>,
   ) {
-    this.client = nodes instanceof Client ? nodes : new Client(nodes);
-    this.bucket = open(this.client);
+    this.bucket = open(client);
   }
 
   /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
@@ -47,13 +45,30 @@ export class Backend<T> {
   }
 
   private async check(): Promise<void> {
+    if (!(await this.isReady())) {
+      if (this.checkedAt === Number.NEGATIVE_INFINITY) await this.refuseForeignKeys();
+      await this.configure({ resolve: "lww" });
+    }
+    this.checkedAt = performance.now();
+  }
+
+  private async isReady(): Promise<boolean> {
     const response = await this.client.request("GET", `/v1/buckets/${this.name}`);
     const { documents, exact, resolve } = (await response.json()) as Properties;
     if (documents) {
       throw new Refused(`the bucket ${this.name} holds documents: give the store another bucket`);
     }
-    if (!exact && resolve !== "lww") await this.configure({ resolve: "lww" });
-    this.checkedAt = performance.now();
+    return exact === true || resolve === "lww";
+  }
+
+  private async refuseForeignKeys(): Promise<void> {
+    for await (const _ of this.bucket.keys()) {
+      // Another process may just have set the bucket up.
+      if (await this.isReady()) return;
+      throw new Refused(
+        `the bucket ${this.name} has keys, whose siblings lww would hide. If they are not another program's, run: starling bucket set ${this.name} --resolve lww`,
+      );
+    }
   }
 
   private async configure(properties: Properties): Promise<void> {
@@ -67,6 +82,15 @@ export class Backend<T> {
       );
     }
   }
+}
+
+/** Converts the first argument of a store to a client. */
+export function clientOf(store: string, nodes: Nodes): Client {
+  if (nodes instanceof Client) return nodes;
+  if (typeof nodes === "string" || Array.isArray(nodes)) return new Client(nodes);
+  throw new TypeError(
+    `the first argument is the nodes or a Client, not ${shown(nodes)}: write new ${store}(new Client("http://localhost:7070", { token }))`,
+  );
 }
 
 function isUndeclared(error: unknown): boolean {

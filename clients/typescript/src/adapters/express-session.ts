@@ -2,7 +2,7 @@
 
 import expressSession from "express-session";
 import { checkOptions, type Duration, milliseconds } from "../options.js";
-import { Backend, merge, type Nodes } from "./backend.js";
+import { Backend, clientOf, merge, type Nodes } from "./backend.js";
 import { StoredSession } from "./sessions.js";
 
 /** The options of a `SessionStore`. */
@@ -23,11 +23,12 @@ export class SessionStore extends expressSession.Store {
 
   constructor(nodes: Nodes, options: SessionStoreOptions = {}) {
     super();
+    // This comes first, because the error of `checkOptions` advises "none", which sessions don't allow.
+    this.ttlMs = milliseconds("ttl", options?.ttl ?? "1d");
     checkOptions("SessionStore", options, ["bucket", "ttl"]);
-    const { bucket = "express-sessions", ttl = "1d" } = options;
-    this.ttlMs = milliseconds("ttl", ttl);
+    const { bucket = "express-sessions" } = options;
     // `db.json` would refuse some sessions that `JSON.stringify` accepts.
-    this.backend = new Backend(nodes, bucket, (db) =>
+    this.backend = new Backend(clientOf("SessionStore", nodes), bucket, (db) =>
       db.text(bucket, { consistency: "quorum", merge }),
     );
   }

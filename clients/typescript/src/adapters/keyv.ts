@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { Conflict } from "../errors.js";
 import { checkOptions } from "../options.js";
-import { Backend, merge, type Nodes, retryFailedCondition, ttlOf } from "./backend.js";
+import { Backend, clientOf, merge, type Nodes, retryFailedCondition, ttlOf } from "./backend.js";
 
 /** The options of a `KeyvStore`. */
 export interface KeyvStoreOptions {
@@ -38,7 +38,9 @@ export class KeyvStore {
   constructor(nodes: Nodes, options: KeyvStoreOptions = {}) {
     checkOptions("KeyvStore", options, ["bucket"]);
     const { bucket = "keyv" } = options;
-    this.backend = new Backend(nodes, bucket, (db) => db.json<Stored>(bucket, { merge }));
+    this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, (db) =>
+      db.json<Stored>(bucket, { merge }),
+    );
   }
 
   /** @internal Only Keyv 6 reads this property, and nothing else tells the versions apart. */

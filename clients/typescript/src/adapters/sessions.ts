@@ -2,6 +2,7 @@
 
 import type { Bucket } from "../bucket.js";
 import type { Entry } from "../entry.js";
+import { Conflict, SomeFailed } from "../errors.js";
 import { UNITS_MS } from "../options.js";
 import type { Draft } from "../update.js";
 import { retryFailedCondition, ttlOf } from "./backend.js";
@@ -32,7 +33,9 @@ export class StoredSession {
   }
 
   async get(): Promise<SessionFields | null> {
-    const [live, marker] = await this.bucket.getMany([this.live, this.ended]);
+    const [live, marker] = await this.bucket.getMany([this.live, this.ended]).catch((error) => {
+      throw error instanceof SomeFailed ? [...error.errors.values()][0] : error;
+    });
     if (!live?.exists) return null;
     if (marker?.exists) {
       await this.bucket.delete(this.live);
@@ -61,18 +64,26 @@ export class StoredSession {
     if (await this.deleteIfEnded()) throw gone();
   }
 
+  /** Only extends the expiry, because a slow request may have an outdated cookie. */
   async touch(session: SessionFields): Promise<void> {
+    const live = await this.bucket.get(this.live);
+    const ms = this.remainingMs(session);
+    if (!live.expires || Date.now() + ms <= live.expires.getTime()) return;
     try {
-      await this.bucket.touch(this.live, ttlOf(this.remainingMs(session)));
+      await this.bucket.touch(this.live, ttlOf(ms), { replaces: live });
     } catch (error) {
-      if (!retryFailedCondition(error)) throw error;
+      if (!(error instanceof Conflict || retryFailedCondition(error))) throw error;
     }
   }
 
   /** Writes the marker first. A concurrent save then either sees the marker, or precedes the delete. */
   async destroy(): Promise<void> {
-    await this.mark(this.ended, await this.bucket.get(this.live));
-    await this.bucket.delete(this.live);
+    try {
+      await this.mark(this.ended, await this.bucket.get(this.live));
+    } finally {
+      // A full quota refuses the marker, but allows the delete.
+      await this.bucket.delete(this.live);
+    }
   }
 
   /** Returns the entry that was replaced. */
