@@ -39,6 +39,8 @@ pub(super) struct BegunRestore {
     pub cluster_id: String,
     /// Set if the restore writes to a single bucket.
     pub destination: Option<Bucket>,
+    /// Set if it restores a moment: the prefix of its keys, which may be empty.
+    pub moment_prefix: Option<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -150,12 +152,14 @@ impl Workspace {
         }
     }
 
-    /// Keeps other interrupted restores from continuing in a bucket in which this one begins.
-    pub(super) fn displace_others(&self, cluster_id: &str, destination: &Bucket) {
-        for (other, folder) in
-            self.others().into_iter().filter(|(it, _)| it.cluster_id == cluster_id)
-        {
+    /// Keeps interrupted restores of moments from continuing among the keys that this restore begins to write.
+    pub(super) fn displace_others(&self, cluster_id: &str, destination: &Bucket, prefix: &[u8]) {
+        for (other, folder) in self.others() {
+            let overlaps = other
+                .moment_prefix
+                .is_some_and(|it| it.starts_with(prefix) || prefix.starts_with(&it));
             match other.destination {
+                _ if !overlaps || other.cluster_id != cluster_id => {}
                 None => drop(fs::remove_file(folder.join(progress_name(destination)))),
                 Some(only) if only == *destination => remove_unless_locked(&folder),
                 Some(_) => {}

@@ -297,7 +297,7 @@ fn of_exact_bucket(own: &BucketProperties) -> Result<BucketProperties, ChangeErr
     if !has_majorities || own.resolve == Some(Resolve::Lww) || own.sloppy == Some(true) {
         return Err(ChangeError::Properties(
             "an exact bucket has no r, w, resolve or sloppy: it always uses a majority and never has siblings. Leave \
-             them out, or set them to null"
+             them out. If the bucket has one already, set it to null, or run `starling bucket reset` first"
                 .into(),
         ));
     }

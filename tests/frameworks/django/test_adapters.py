@@ -108,11 +108,15 @@ def test_a_session_stays_ended_although_a_concurrent_save_wins():
         assert list(stored.keys()) == [marker.key]
 
 
-@pytest.mark.parametrize(("faster", "user"), [("flush", None), ("cycle_key", "ada")])
+@pytest.mark.parametrize(
+    ("faster", "user"), [("flush", None), ("cycle_key", "ada"), ("cycle_key flush", None)]
+)
 def test_a_new_key_does_not_undo_a_logout(faster, user):
     slower = SessionStore(new_session())
     assert slower["user"] == "ada"
-    getattr(SessionStore(slower.session_key), faster)()
+    other = SessionStore(slower.session_key)
+    for call in faster.split():
+        getattr(other, call)()
     slower.cycle_key()
     assert SessionStore(slower.session_key).get("user") == user
 

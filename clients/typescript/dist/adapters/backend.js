@@ -5,6 +5,8 @@ import { shown } from "../options.js";
 import { LONGEST_TTL_MS } from "../properties.js";
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
+/** Keys in these buckets are not foreign: another process may have written them after a drop. */
+const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend {
     client;
@@ -38,7 +40,8 @@ export class Backend {
     }
     async check() {
         if (!(await this.isReady())) {
-            if (this.checkedAt === Number.NEGATIVE_INFINITY)
+            const isOwn = Number.isFinite(this.checkedAt) || DEFAULT_BUCKETS.includes(this.name);
+            if (!isOwn)
                 await this.refuseForeignKeys();
             await this.configure({ resolve: "lww" });
         }

@@ -12,6 +12,9 @@ export type Nodes = Client | string | readonly string[];
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
 
+/** Keys in these buckets are not foreign: another process may have written them after a drop. */
+const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
+
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend<T> {
   private readonly bucket: Bucket<T, T | undefined>;
@@ -46,7 +49,8 @@ export class Backend<T> {
 
   private async check(): Promise<void> {
     if (!(await this.isReady())) {
-      if (this.checkedAt === Number.NEGATIVE_INFINITY) await this.refuseForeignKeys();
+      const isOwn = Number.isFinite(this.checkedAt) || DEFAULT_BUCKETS.includes(this.name);
+      if (!isOwn) await this.refuseForeignKeys();
       await this.configure({ resolve: "lww" });
     }
     this.checkedAt = performance.now();

@@ -9,6 +9,7 @@ mod past;
 mod share;
 mod source;
 
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
@@ -112,6 +113,35 @@ pub(crate) struct RestoreArgs {
 }
 
 impl RestoreArgs {
+    fn prefix(&self) -> &[u8] {
+        self.part.prefix.as_deref().unwrap_or_default().as_bytes()
+    }
+
+    /// Describes this restore of a backup or a time for other restores.
+    fn begun(&self, source: &str, cluster_id: &str) -> BegunRestore {
+        BegunRestore {
+            backup: source.into(),
+            cluster_id: cluster_id.into(),
+            destination: self.new_name.clone().or_else(|| self.part.bucket.clone()),
+            moment_prefix: self.at.map(|_| self.prefix().into()),
+        }
+    }
+
+    /// Notes that the restore begins to change the cluster.
+    fn begin(
+        &self,
+        workspace: &Workspace,
+        own: &BegunRestore,
+        jobs: &[BucketJob],
+    ) -> anyhow::Result<()> {
+        for job in
+            jobs.iter().filter(|job| self.at.is_none() || workspace.progress(&job.source).is_none())
+        {
+            workspace.displace_others(&own.cluster_id, &job.destination, self.prefix());
+        }
+        workspace.begin(own)
+    }
+
     /// Whether it puts back only some keys of its buckets.
     const fn is_selective(&self) -> bool {
         self.only_missing || self.part.prefix.is_some()
@@ -144,11 +174,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let identity = json!([plan.id.to_string(), cluster_id, args.part.bucket, args.new_name]);
     let identity = format!("{identity}{}", args.only.map_or_else(String::new, |it| it.to_string()));
     let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
-    let own = BegunRestore {
-        backup: backup.name.clone(),
-        cluster_id: cluster_id.clone(),
-        destination: args.new_name.clone().or_else(|| args.part.bucket.clone()),
-    };
+    let own = args.begun(&backup.name, &cluster_id);
     let prepared = async {
         if args.backup.is_none() && !args.fresh {
             consent::refuse_other_backup(&target, &workspace, &own).await?;
@@ -165,7 +191,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             let introduction = format!("{} ({whose} cluster)", introduce(&backup.name, &plan));
             consent::obtain(&introduction, &jobs).await?;
         }
-        workspace.begin(&own)?;
+        args.begin(&workspace, &own, &jobs)?;
         anyhow::Ok((restoring, jobs, asked.elapsed()))
     };
     let (restoring, jobs, waited) = match prepared.await {

@@ -1,7 +1,6 @@
 //! `starling backup restore --at`: finds each bucket's moment in its history, and reads its keys.
 
 use std::collections::BTreeMap;
-use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Context as _, bail, ensure};
 use futures_util::TryStreamExt;
@@ -23,7 +22,7 @@ use crate::backup::history::reading::Point;
 use crate::backup::history::timeline::Timeline;
 use crate::backup::history::times::{TimeArg, shown_time};
 use crate::backup::list::rfc3339_with_ms;
-use crate::backup::workspace::{BegunRestore, BucketProgress, RestoreStage, Workspace};
+use crate::backup::workspace::{BucketProgress, RestoreStage, Workspace};
 use crate::bucket_drop::last_drop;
 use crate::exit::{Outcome, in_one_line};
 use crate::import::{Cluster, counted};
@@ -90,11 +89,7 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave().and(Err(error)),
     };
-    for job in jobs.iter().filter(|job| workspace.progress(&job.source).is_none()) {
-        workspace.displace_others(&cluster_id, &job.destination);
-    }
-    let destination = args.new_name.clone().or_else(|| args.part.bucket.clone());
-    workspace.begin(&BegunRestore { backup: name.clone(), cluster_id, destination })?;
+    args.begin(&workspace, &args.begun(&name, &cluster_id), &jobs)?;
     let restored = restoring.restore_all(&jobs, &workspace).await;
     restoring.tell_of_deleted(&jobs, &restored);
     let lacks_keys = restored.sum(|it| it.deleted) > 0;
@@ -246,7 +241,7 @@ impl Restoring<'_> {
             };
             tell!(
                 "starling: {destination} LACKS {} that somebody has deleted, before or since this restore began. To \
-                 restore all keys, repeat the command with `--bucket {source} --at {} --with-deleted`. If the deletions are \
+                 restore all keys, replace --at and any --bucket in the command with `--bucket {source} --at {} --with-deleted`. If the deletions are \
                  right, only run `starling bucket set {destination} --changes true`",
                 counted(counts.deleted, "key", "keys"),
                 shown_time(buckets[source].moment.mark.ended_ms)
@@ -327,7 +322,7 @@ impl PastBucket<'_> {
                 "its moment is no longer in the history; `starling backup list` shows the earliest one"
             );
         };
-        let prefix = args.part.prefix.as_deref().unwrap_or_default().as_bytes();
+        let prefix = args.prefix();
         let mut state = timeline.state_at(Point { file, changes }, prefix, seen);
         while let Some(changes) = state.try_next().await? {
             for change in changes {

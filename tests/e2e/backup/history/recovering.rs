@@ -188,3 +188,21 @@ async fn a_restore_does_not_continue_after_that_of_another_moment() {
     site.backup(0, &restores[1]).await;
     assert!(site.backup(1, &restores[0]).await.1.contains("there are keys in c"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_continues_beside_another_prefix_but_not_after_a_backup() {
+    let site = Site::start(1, &["b"]).await;
+    for key in ["b/k", "b/n"] {
+        site.put(key, json!(1)).await;
+    }
+    site.backup(0, "create").await;
+    let at = format!("--at {}", site.moment("b").await);
+    for (name, other, code) in
+        [("c", format!("{at} --prefix n"), 0), ("d", "--only-missing".into(), 1)]
+    {
+        let restore = format!("restore --bucket b --as {name}");
+        site.interrupt_at("k", &format!("{restore} {at} --prefix k")).await;
+        site.backup(0, &format!("{restore} {other}")).await;
+        site.backup(code, &format!("{restore} {at} --prefix k")).await;
+    }
+}

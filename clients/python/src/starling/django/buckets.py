@@ -88,7 +88,8 @@ class PreparedBucket:
         """Gives the bucket its properties. If it can't, returns the reason and the advice."""
         flag = "--exact true" if self.is_exact else "--resolve lww"
         command = f"an administrator has to run: starling bucket set {self._name} {flag}"
-        if self._checked == -math.inf and not self.is_exact and any(self._bucket.keys()):
+        is_own = self._checked > -math.inf or self._name in ("django-cache", "django-sessions")
+        if not is_own and not self.is_exact and any(self._bucket.keys()):
             return f"it has keys, whose siblings lww would hide. If they are not another program's, {command}"
         try:
             # `configure` would hold up a request for 30 s while a node is down.

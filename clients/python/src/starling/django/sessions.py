@@ -25,8 +25,8 @@ from .cache import Cache
 # A marker lasts this much longer than its session could. Another site may extend the session meanwhile.
 _MARGIN_SECONDS = 24 * 3600
 
-# The values of markers.
-_DELETED, _RENAMED = b"deleted", b"renamed"
+# The value of a marker. If the data has moved to a new session, the value is the key of that one's marker.
+_DELETED = b"deleted"
 
 
 def _cache() -> Cache:
@@ -66,6 +66,14 @@ def _stored(session_key: str | None) -> bytes | None:
         return None
     live, marker = _read(session_key)
     return None if marker else live.value
+
+
+def _was_deleted(session_key: str) -> bool:
+    """Whether a session was deleted, under this key or a later one."""
+    marker: bytes | None = _key("ended", session_key)
+    while marker and marker != _DELETED:
+        marker = _bucket().get(marker).value
+    return marker is not None
 
 
 def _lifetime_seconds(entry: Entry[Any]) -> float:
@@ -121,18 +129,18 @@ class SessionStore(SessionBase):
         """Moves the data to a new key, unless another request has deleted the session meanwhile."""
         self.keys()  # Loads the data.
         old_key = self.session_key
-        if old_key and _read(old_key)[1].value == _DELETED:
+        if old_key and _was_deleted(old_key):
             self.clear()
         self.create()
         if old_key:
-            self._end(old_key, _RENAMED)
+            self._end(old_key, _key("ended", str(self.session_key)))
 
     async def acycle_key(self) -> None:
         await sync_to_async(self.cycle_key)()
 
     def _end(self, session_key: str, reason: bytes) -> None:
         live, marker = _read(session_key)
-        if marker.value not in (reason, _DELETED):
+        if not marker or (reason == _DELETED and marker.value != _DELETED):
             seconds = max(_lifetime_seconds(live), _lifetime_seconds(marker), self.get_session_cookie_age())
             try:
                 _bucket().put(marker.key, reason, ttl=ttl_of(seconds + _MARGIN_SECONDS))
