@@ -46,7 +46,7 @@ pub enum PageSize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageBounds {
     pub size: PageSize,
-    /// A node reads the values of this many changes, even if only one fits into the page.
+    /// A node reads the records of at least this many changes, even if only one fits into the page.
     keys: usize,
 }
 
