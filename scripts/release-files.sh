@@ -13,7 +13,7 @@ FOLDER (packages/ in the clone), which has to be empty. It needs npm, and publis
 
   --binary FILE  package this binary. Default: build one with scripts/release.sh
 
-It takes the environment of scripts/package.sh.
+It takes the environment of scripts/release.sh and scripts/package.sh.
 USAGE
 }
 

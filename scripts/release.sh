@@ -16,6 +16,8 @@ Builds starling twice, with a minute of load on three nodes in between, and writ
 ($TARGET/dist/starling). Quorum writes and reads cost it a tenth to a fifth
 less than a build with the profile "dist" alone. Takes more than half an hour on 2 cores, and longer the first
 time, for RocksDB.
+
+  LLVM_PROFDATA  the path of an llvm-profdata with the LLVM version of \`rustc -vV\`. Default: install it with rustup
 USAGE
 }
 
@@ -38,10 +40,10 @@ build_with() {
 
 ensure_build_tools
 HOST="$(rustc -vV | sed -n 's/^host: //p')"
-PROFDATA="$(dirname "$(rustc --print target-libdir)")/bin/llvm-profdata"
+PROFDATA="${LLVM_PROFDATA:-$(dirname "$(rustc --print target-libdir)")/bin/llvm-profdata}"
 if [[ ! -x "$PROFDATA" ]]; then
-    command -v rustup >/dev/null || die "llvm-profdata of this Rust is missing, and there is no rustup to get it"
-    rustup component add llvm-tools
+    [[ -z "${LLVM_PROFDATA:-}" ]] || die "LLVM_PROFDATA must be the path of a program, and $PROFDATA is not"
+    rustup component add llvm-tools || die "can't get llvm-profdata from rustup: install it, and set LLVM_PROFDATA"
 fi
 
 mkdir -p "$CACHE_DIR"
@@ -54,7 +56,9 @@ heading "a build that counts"
 build_with "-Cprofile-generate=$TARGET/counts"
 rm -rf "$TARGET/counts"
 heading "load"
-CLUSTER_BINARY="$TARGET/dist/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
+# Without LLVM_PROFILE_FILE, starling skips the exit handler that writes the counts.
+LLVM_PROFILE_FILE="$TARGET/counts/%m.profraw" \
+    CLUSTER_BINARY="$TARGET/dist/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
 "$PROFDATA" merge -o "$PROFILE" "$TARGET/counts"
 heading "the build with the profile"
 # Functions that don't match the profile are compiled without it, which needs no warning.

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 use std::time::Duration;
-use std::{env, io, thread};
+use std::{env, io};
 
 use starling::cli::{Cli, run};
 use tokio::runtime::{Builder, Runtime};
@@ -20,18 +20,14 @@ fn runtime() -> io::Result<Runtime> {
     }
 }
 
-/// Forces the process to end if a normal exit stalls. At exit RocksDB joins its threads, and one may hang on the disk
-/// forever. Acknowledged writes are already in the log.
-#[expect(clippy::disallowed_methods, reason = "no runtime is left")]
-fn end_in_any_case(code: ExitCode) {
-    const PATIENCE: Duration = Duration::from_millis(500);
-    let code = i32::from(code != ExitCode::SUCCESS);
-    let end = move || {
-        thread::sleep(PATIENCE);
-        signal_hook::low_level::exit(code)
-    };
-    // Ignore a failure to start this watchdog thread. The process then exits normally, once the disk responds.
-    drop(thread::Builder::new().spawn(end));
+/// Ends the process without running its exit handlers, and without flushing stdout.
+///
+/// Those handlers destroy RocksDB's static objects, so a thread that is still opening or closing a store would crash.
+/// They also join RocksDB's threads, and one may hang on the disk forever. Acknowledged writes are already in the log.
+fn exit_at_once(code: ExitCode) -> ! {
+    // `ExitCode` has no method that returns its number.
+    let number = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap_or(1);
+    signal_hook::low_level::exit(number.into())
 }
 
 fn main() -> ExitCode {
@@ -44,8 +40,8 @@ fn main() -> ExitCode {
             let code = runtime.block_on(run(cli));
             // A disk that hangs must not keep the process from ending.
             runtime.shutdown_timeout(Duration::from_millis(500));
-            end_in_any_case(code);
-            code
+            // An instrumented build writes its profile in an exit handler. See `scripts/release.sh`.
+            if env::var_os("LLVM_PROFILE_FILE").is_some() { code } else { exit_at_once(code) }
         }
         Err(error) => {
             eprintln!("starling: can't start its threads: {error}");

@@ -29,6 +29,7 @@ mod edits;
 mod exact;
 mod exact_commands;
 mod examples;
+mod exits;
 mod failures;
 mod garbage;
 mod growing;
