@@ -94,6 +94,8 @@ where
     area.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&area)
         .margin(8)
+        // Half of the last label lies beyond the axis.
+        .margin_right(24)
         .x_label_area_size(36)
         .y_label_area_size(72)
         .build_cartesian_2d(0.0..end(points), y)?;
