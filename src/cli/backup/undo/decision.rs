@@ -21,6 +21,7 @@ const CHANGED_LATER: &str = "it was changed after --to";
 const NO_FIELDS: &str =
     "it was changed after --to, and was not always one JSON object of up to 50,000 fields";
 const EXPIRED_LATER: &str = "it expired or was deleted after --to; --with-deleted puts it back";
+const GONE_LATER: &str = "it was written or deleted after --to, and has no value now; `starling backup history` shows its states";
 const MAYBE_DELETED: &str =
     "a client may have deleted it again after --to; --with-deleted puts it back";
 
@@ -141,6 +142,29 @@ fn versions_of(entry: Option<&Entry>) -> Vec<&Entry> {
     entry.into_iter().flat_map(Entry::all_versions).collect()
 }
 
+/// Whether siblings have expired between two states, and nothing else has changed. An expired sibling becomes a
+/// deletion with the date of its write. A client's deletion has a date of its own.
+pub fn differs_only_by_expiry(earlier: &Entry, later: &Entry) -> bool {
+    let has_expired = |(old, new): (&Entry, &Entry)| {
+        old.expires.is_some() && !new.has_value() && old.modified == new.modified
+    };
+    let pairs = || earlier.versions.iter().zip(&later.versions);
+    earlier.versions.len() == later.versions.len()
+        && pairs().any(has_expired)
+        && pairs().all(|(old, new)| old == new || has_expired((old, new)))
+}
+
+/// Whether no client has written the key after `--to`.
+fn is_untouched(key: &WindowKey, now: Option<&KeyState>) -> bool {
+    let is_same = match (&key.to, now) {
+        (Some(to), Some(now)) => {
+            to.etag == now.etag || differs_only_by_expiry(&to.entry, &now.entry)
+        }
+        (to, now) => to.is_none() && now.is_none(),
+    };
+    is_same && key.later.is_none()
+}
+
 /// The rules of one undo.
 pub struct UndoRules<'a> {
     pub bucket: &'a Bucket,
@@ -182,8 +206,7 @@ impl UndoRules<'_> {
         }
         let objects = entries.and_then(object_in);
         let objects = objects.as_ref().and_then(|json| Some(json.as_str()));
-        let is_untouched =
-            key.later.is_none() && key.to.as_ref().map(|it| &it.etag) == now.map(|it| &it.etag);
+        let is_untouched = is_untouched(key, now);
         // Only an undo or a restore keeps the date of a value. It may have stopped between two siblings.
         let is_ours = |it: &&Entry| {
             from.iter()
@@ -208,9 +231,7 @@ impl UndoRules<'_> {
                 KeyPlan::skipping(key, now, CHANGED_LATER)
             }
             (Some(_), Some(_), Some(_), Some(now)) => self.by_fields(key, now, objects),
-            _ if self.fields.is_empty() && now.is_none() => {
-                KeyPlan::skipping(key, now, "it was deleted after --to")
-            }
+            _ if self.fields.is_empty() && now.is_none() => KeyPlan::skipping(key, now, GONE_LATER),
             _ if self.fields.is_empty() => KeyPlan::skipping(key, now, NO_FIELDS),
             _ if self.is_outside(&from, &to, objects) => KeyPlan::new(&key.key, KeyAction::Outside),
             _ => KeyPlan::skipping(key, now, "--field needs one JSON object at all three times"),

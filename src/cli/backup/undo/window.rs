@@ -7,7 +7,7 @@ use anyhow::ensure;
 use futures_util::TryStreamExt;
 use time::OffsetDateTime;
 
-use super::decision::object_in;
+use super::decision::{differs_only_by_expiry, object_in};
 use super::fields::ChangedFields;
 use crate::backup::history::feed::{PageBounds, PageSize, page_in, page_request};
 use crate::backup::history::file::{Change, HistoryFile, KeyState, has_value};
@@ -65,6 +65,15 @@ fn expiry_ms(state: &[u8]) -> Option<u64> {
     let entry = KeyState::decode(state).ok()??.entry;
     let mut values = entry.all_versions().iter().filter(|version| version.has_value());
     values.try_fold(0, |last, it| Some(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok()??.max(last)))
+}
+
+/// [`differs_only_by_expiry`] for encoded states.
+fn shows_expired_siblings(earlier: &[u8], later: &[u8]) -> bool {
+    memchr::memmem::find(earlier, b"\"expires\"").is_some()
+        && matches!(
+            [earlier, later].map(KeyState::decode),
+            [Ok(Some(earlier)), Ok(Some(later))] if differs_only_by_expiry(&earlier.entry, &later.entry)
+        )
 }
 
 impl Window {
@@ -171,7 +180,7 @@ impl Window {
         if may_be_expiry || (is_deletion && self.has_documents && may_repeat(&to)) {
             return Ok(self.map.put(&tagged(DOUBTFUL, key), state)?);
         }
-        if may_repeat(&to) {
+        if may_repeat(&to) || shows_expired_siblings(&to, state) {
             return Ok(());
         }
         let essence = |state| {

@@ -332,3 +332,28 @@ async fn an_undo_and_a_restore_leave_a_node_that_reaches_no_replicas() {
         [json!({"k": 1}), json!({"k": 1})]
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_expiry_of_a_sibling_is_no_later_write() {
+    let site = Site::start(1, &["b"]).await;
+    let keys = ["b/resolved", "b/untouched"];
+    for key in keys {
+        site.put(key, json!("good")).await;
+    }
+    let from = site.moment("b").await;
+    for key in keys {
+        site.put(key, json!("bad")).await;
+        let sibling = Request::put(format!("/v1/kv/{key}?ttl=15s"), "0").context("none");
+        site.cluster.ask(0, sibling).await.expect(204);
+    }
+    let undo = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    site.put("b/resolved", json!("bad")).await;
+    eventually("the sibling has expired", PATIENCE, || async {
+        let read = site.cluster.ask(0, Request::get("/v1/kv/b/untouched")).await;
+        read.text().contains(r#""deleted":true"#)
+    })
+    .await;
+    site.moment("b").await;
+    site.backup(4, &undo).await;
+    assert_eq!(site.values("b").await, json!({"resolved": "bad", "untouched": "good"}));
+}
