@@ -26,6 +26,9 @@ const FOLDER_PREFIX: &str = "starling-restore-";
 /// The file with a [`BegunRestore`].
 const BEGUN: &str = "begun";
 
+/// The file that identifies the moment of each source bucket.
+const MOMENTS: &str = "buckets";
+
 /// A restore counts as abandoned after a pause of this length.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
 
@@ -54,8 +57,8 @@ pub(super) enum BucketProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum RestoreStage {
     Begun,
-    /// The bucket has its properties except `changes`, and all keys except deleted ones.
-    LacksDeleted,
+    /// The bucket has its properties except `changes`, and all keys except deleted and refused ones.
+    LacksKeys,
     Finished,
 }
 
@@ -153,16 +156,31 @@ impl Workspace {
     }
 
     /// Keeps interrupted restores of moments from continuing among the keys that this restore begins to write.
-    pub(super) fn displace_others(&self, cluster_id: &str, destination: &Bucket, prefix: &[u8]) {
-        for (other, folder) in self.others() {
-            let overlaps = other
-                .moment_prefix
-                .is_some_and(|it| it.starts_with(prefix) || prefix.starts_with(&it));
-            match other.destination {
-                _ if !overlaps || other.cluster_id != cluster_id => {}
-                None => drop(fs::remove_file(folder.join(progress_name(destination)))),
-                Some(only) if only == *destination => remove_unless_locked(&folder),
-                Some(_) => {}
+    /// `buckets` maps its sources to their destinations.
+    pub(super) fn displace_others(
+        &self,
+        cluster_id: &str,
+        prefix: &[u8],
+        buckets: &BTreeMap<&Bucket, &Bucket>,
+    ) {
+        let ours = moments_in(&self.folder);
+        for (other, folder) in
+            self.others().into_iter().filter(|(it, _)| it.cluster_id == cluster_id)
+        {
+            let overlapping =
+                other.moment_prefix.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));
+            let Some(their_prefix) = overlapping else { continue };
+            let theirs = moments_in(&folder);
+            for (&source, &destination) in buckets {
+                let is_same_moment =
+                    ours.get(source).is_some_and(|it| theirs.get(source) == Some(it));
+                match &other.destination {
+                    // One of the two restores a part of the other's keys, with the same values.
+                    _ if is_same_moment && their_prefix != prefix => {}
+                    None => drop(fs::remove_file(folder.join(progress_name(destination)))),
+                    Some(only) if only == destination => remove_unless_locked(&folder),
+                    Some(_) => {}
+                }
             }
         }
     }
@@ -172,7 +190,7 @@ impl Workspace {
         self.write(&progress_name(bucket), &serde_json::to_string(progress)?)
     }
 
-    /// `None` if no run of this command has written to the bucket.
+    /// `None` if no run of this command has begun the bucket, or if another restore has displaced it.
     pub(super) fn progress(&self, bucket: &Bucket) -> Option<BucketProgress> {
         let stored = fs::read(self.folder.join(progress_name(bucket))).ok()?;
         serde_json::from_slice(&stored).ok()
@@ -183,24 +201,25 @@ impl Workspace {
     pub(super) fn adopt_progress(
         &self,
         identities: &BTreeMap<Bucket, String>,
+        prefix: &[u8],
     ) -> anyhow::Result<()> {
-        const WORK: &str = "buckets";
-        for (_, folder) in self.others().into_iter().filter(|(_, folder)| !is_locked(folder)) {
-            let theirs = fs::read(folder.join(WORK)).unwrap_or_default();
-            let theirs: BTreeMap<Bucket, String> =
-                serde_json::from_slice(&theirs).unwrap_or_default();
+        for (other, folder) in self.others() {
+            if other.moment_prefix.as_deref() != Some(prefix) || is_locked(&folder) {
+                continue;
+            }
+            let theirs = moments_in(&folder);
             for bucket in identities
                 .keys()
                 .filter(|it| theirs.get(*it) == identities.get(*it) && self.progress(it).is_none())
             {
-                // With a link, both commands see when the bucket is finished. The other one may not have reached it.
+                // With a link, both commands see when the bucket is finished. The other one may have been displaced.
                 drop(fs::hard_link(
                     folder.join(progress_name(bucket)),
                     self.folder.join(progress_name(bucket)),
                 ));
             }
         }
-        self.write(WORK, &serde_json::to_string(identities)?)
+        self.write(MOMENTS, &serde_json::to_string(identities)?)
     }
 
     /// Stores the id of the follower that uses this folder. Returns that of the one before it.
@@ -235,6 +254,11 @@ impl Workspace {
         let removed = fs::remove_dir_all(&self.folder);
         removed.with_context(|| format!("can't delete {}", self.folder.display()))
     }
+}
+
+/// Reads [`MOMENTS`]. The result is empty for the restore of a backup.
+fn moments_in(folder: &Path) -> BTreeMap<Bucket, String> {
+    serde_json::from_slice(&fs::read(folder.join(MOMENTS)).unwrap_or_default()).unwrap_or_default()
 }
 
 /// Downloads a file from S3, or links to it in a folder. Reuses an undamaged file from an earlier run.

@@ -29,6 +29,8 @@ pub(super) struct BucketJob {
     pub n: Option<u64>,
     /// The stage that the bucket has while this job writes its keys.
     pub stage: RestoreStage,
+    /// An earlier run has begun to restore the same moment.
+    pub continues: bool,
 }
 
 impl BucketJob {
@@ -82,6 +84,7 @@ impl Restoring<'_> {
             finished_drops: cluster.finished_drops,
             n: cluster.n_of(&destination),
             stage: RestoreStage::Begun,
+            continues: false,
             destination,
         })
     }

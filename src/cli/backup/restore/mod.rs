@@ -66,7 +66,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "without", "only", "only_missing", "fresh"])]
     at: Option<TimeArg>,
     /// With --at: leave out the buckets whose history has a gap at that time, or lacks a sound file
-    #[arg(long, requires = "at", conflicts_with_all = ["backup", "bucket"])]
+    #[arg(long, requires = "at", conflicts_with = "backup")]
     partial: bool,
     /// With --at: when an interrupted restore continues, also write the keys that are deleted now
     #[arg(long, requires = "at", conflicts_with = "backup")]
@@ -134,11 +134,10 @@ impl RestoreArgs {
         own: &BegunRestore,
         jobs: &[BucketJob],
     ) -> anyhow::Result<()> {
-        for job in
-            jobs.iter().filter(|job| self.at.is_none() || workspace.progress(&job.source).is_none())
-        {
-            workspace.displace_others(&own.cluster_id, &job.destination, self.prefix());
-        }
+        let is_new =
+            |job: &&BucketJob| self.at.is_none() || workspace.progress(&job.source).is_none();
+        let new = jobs.iter().filter(is_new).map(|job| (&job.source, &job.destination));
+        workspace.displace_others(&own.cluster_id, self.prefix(), &new.collect());
         workspace.begin(own)
     }
 
@@ -206,7 +205,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let restored = restoring.restore_all(&jobs, &workspace).await;
     let lacking = if args.part.without.is_empty() { Vec::new() } else { restoring.lacking() };
     drop(restoring);
-    if restored.failed.is_empty() && !args.is_selective() && args.only.is_none() {
+    let is_whole = !args.is_selective() && args.only.is_none() && !args.without_history;
+    if restored.failed.is_empty() && is_whole {
         workspace.remove_replaced(&own);
     }
     let cleaned = if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() };
@@ -257,13 +257,20 @@ impl Restoring<'_> {
         workspace: &Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
+        ensure!(
+            self.args.at.is_none() || workspace.progress(&planned.source).is_some(),
+            "another restore has begun to write it meanwhile, so this one leaves it alone"
+        );
         let has_other_n = planned.restores_properties
             && settled_properties(&self.client, &planned.destination).await?["n"].as_u64()
                 != planned.n;
         let mut drop_before = last_drop(&self.client, &planned.destination).await?;
         // Plan again if a transition or a drop has changed the bucket's properties since the first plan.
         let job = match has_other_n || drop_before > planned.finished_drops {
-            true => &self.job(&ClusterBuckets::ask(&self.client).await?, &planned.source).await?,
+            true => &BucketJob {
+                continues: planned.continues,
+                ..self.job(&ClusterBuckets::ask(&self.client).await?, &planned.source).await?
+            },
             false => planned,
         };
         let outcome = self.restore_bucket(job, &mut drop_before, counts, workspace, bar).await;
@@ -275,8 +282,8 @@ impl Restoring<'_> {
             );
         }
         outcome?;
-        let stage = if counts.deleted > 0 {
-            RestoreStage::LacksDeleted
+        let stage = if counts.lacking() > 0 {
+            RestoreStage::LacksKeys
         } else {
             job.properties.finish(&self.client, &job.destination).await?;
             RestoreStage::Finished
@@ -383,7 +390,7 @@ impl Restoring<'_> {
             keeps_dates: self.keeps_dates,
             is_lww: limits.is_lww,
             is_exact: limits.is_exact,
-            replacing: self.replacing(destination, workspace.progress(source).is_some()).await?,
+            replacing: self.replacing(destination, job.continues).await?,
         };
         let last_drop = last_drop(client, destination).await?;
         workspace.advance(source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
@@ -408,8 +415,9 @@ impl Restoring<'_> {
 
     async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {
         // A moment is restored into an empty bucket, so a value that differs is a client's later write.
-        if self.args.only_missing || (continues && self.args.at.is_some()) {
-            let revives = self.args.only_missing || self.args.with_deleted;
+        if self.args.only_missing || self.args.at.is_some() {
+            // The deletions that a first run meets may be those that have emptied the bucket.
+            let revives = !continues || self.args.with_deleted;
             return Ok(if revives { Replacing::Nothing } else { Replacing::NotEvenDeletions });
         }
         // A comparison needs a majority, and would only slow down the restore of an empty bucket.

@@ -35,6 +35,11 @@ const fn is_zero(count: &u64) -> bool {
 }
 
 impl RestoredKeys {
+    /// The number of keys that another run could still restore.
+    pub(super) const fn lacking(&self) -> u64 {
+        self.deleted + self.refused
+    }
+
     pub(super) const fn add(&mut self, batch: &WrittenBatch) {
         let deleted = batch.deleted.len() as u64;
         self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;

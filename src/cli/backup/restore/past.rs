@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::jobs::BucketJob;
 use super::keys::{EntrySender, KeyFilter};
 use super::newest::{LatestBackup, ends_before};
-use super::outcome::{Origin, Restored, report};
+use super::outcome::{Origin, Restored, RestoredKeys, report};
 use super::source::RestoreSource;
 use super::{RestoreArgs, Restoring};
 use crate::backup::history::History;
@@ -58,14 +58,7 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     };
     let (buckets, lacks_some) = find(args, histories, at_ms, clock, backup.as_ref()).await?;
     let identify = |it: &PastBucket<'_>| {
-        json!([
-            it.history.folder(),
-            it.moment.mark.state_id,
-            cluster_id,
-            args.new_name,
-            args.part.prefix
-        ])
-        .to_string()
+        json!([it.history.folder(), it.moment.mark.state_id, cluster_id, args.new_name]).to_string()
     };
     let identities: BTreeMap<Bucket, String> =
         buckets.iter().map(|(name, it)| (name.clone(), identify(it))).collect();
@@ -83,16 +76,18 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         keeps_dates,
     };
     let jobs = restoring.prepare().await?;
-    let workspace = Workspace::open(args.part.work_dir.as_deref(), &json!(identities).to_string())?;
-    workspace.adopt_progress(&identities)?;
+    let identity = json!([identities, args.prefix()]).to_string();
+    let workspace = Workspace::open(args.part.work_dir.as_deref(), &identity)?;
+    workspace.adopt_progress(&identities, args.prefix())?;
     let jobs = match restoring.unfinished(jobs, &workspace).await {
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave().and(Err(error)),
     };
     args.begin(&workspace, &args.begun(&name, &cluster_id), &jobs)?;
+    restoring.note_begun(&jobs, &workspace).await?;
     let restored = restoring.restore_all(&jobs, &workspace).await;
-    restoring.tell_of_deleted(&jobs, &restored);
-    let lacks_keys = restored.sum(|it| it.deleted) > 0;
+    restoring.tell_of_lacking(&jobs, &restored);
+    let lacks_keys = restored.sum(RestoredKeys::lacking) > 0;
     let cleaned = if restored.failed.is_empty() && !lacks_keys {
         workspace.remove()
     } else {
@@ -201,7 +196,7 @@ async fn find<'a>(
         }
         let moment = match timeline.sound_moment(at_ms).await {
             Ok(moment) => moment,
-            Err(error) if args.partial => {
+            Err(error) if args.partial && args.part.bucket.is_none() => {
                 bar.suspend(|| tell!("starling: {bucket} is left out, so restore it with --bucket, from another moment or a backup: {}", in_one_line(&error)));
                 lacks_some = true;
                 continue;
@@ -232,21 +227,39 @@ async fn find<'a>(
 }
 
 impl Restoring<'_> {
-    /// Says how to finish the buckets in which keys stay deleted.
-    fn tell_of_deleted(&self, jobs: &[BucketJob], restored: &Restored) {
+    /// Says how to finish the buckets that lack deleted or refused keys.
+    fn tell_of_lacking(&self, jobs: &[BucketJob], restored: &Restored) {
         let RestoreSource::History(buckets) = &self.source else { return };
         for BucketJob { source, destination, .. } in jobs {
-            let Some(counts) = restored.buckets.get(destination).filter(|it| it.deleted > 0) else {
-                continue;
-            };
-            tell!(
-                "starling: {destination} LACKS {} that somebody has deleted, before or since this restore began. To \
-                 restore all keys, replace --at and any --bucket in the command with `--bucket {source} --at {} --with-deleted`. If the deletions are \
-                 right, only run `starling bucket set {destination} --changes true`",
-                counted(counts.deleted, "key", "keys"),
-                shown_time(buckets[source].moment.mark.ended_ms)
-            );
+            let Some(counts) = restored.buckets.get(destination) else { continue };
+            let moment = shown_time(buckets[source].moment.mark.ended_ms);
+            let reasons = [
+                (
+                    counts.deleted,
+                    "somebody has deleted, before or since this restore began. To restore all keys,",
+                    " --with-deleted",
+                ),
+                (counts.refused, "the cluster can't take. Correct the causes above, and", ""),
+            ];
+            for (keys, why, flag) in reasons.into_iter().filter(|(keys, ..)| *keys > 0) {
+                tell!(
+                    "starling: {destination} LACKS {} that {why} replace --at and any --bucket in the command with \
+                     `--bucket {source} --at {moment}{flag}`. To use the bucket as it is, only run \
+                     `starling bucket set {destination} --changes true`",
+                    counted(keys, "key", "keys")
+                );
+            }
         }
+    }
+
+    /// Notes all buckets as begun. A later run then keeps the changes of clients, also where this one has written nothing.
+    async fn note_begun(&self, jobs: &[BucketJob], workspace: &Workspace) -> anyhow::Result<()> {
+        for job in jobs.iter().filter(|job| !job.continues) {
+            let last_drop = last_drop(&self.client, &job.destination).await?;
+            workspace
+                .advance(&job.source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
+        }
+        Ok(())
     }
 
     /// Leaves out the buckets that an interrupted run of this restore has finished. Fails if a bucket has other keys.
@@ -271,6 +284,7 @@ impl Restoring<'_> {
                 }
                 _ => None,
             };
+            job.continues = stage.is_some();
             let refills = self.args.part.bucket.is_some() || (self.args.with_deleted && !has_keys);
             match stage {
                 Some(RestoreStage::Finished) if !refills => {
@@ -282,12 +296,12 @@ impl Restoring<'_> {
                     tell!("starling: an earlier run has restored {name}{since}");
                 }
                 Some(RestoreStage::Finished) | None if has_keys => used.push(name.to_string()),
-                Some(RestoreStage::LacksDeleted) => {
+                Some(RestoreStage::LacksKeys) => {
                     // The bucket may be in use, with properties that were set since.
                     job.properties.keep_only_finish();
                     left.push(BucketJob {
                         restores_properties: false,
-                        stage: RestoreStage::LacksDeleted,
+                        stage: RestoreStage::LacksKeys,
                         ..job
                     });
                 }

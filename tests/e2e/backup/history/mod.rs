@@ -2,12 +2,14 @@
 
 mod faults;
 mod following;
+mod overlapping;
 mod recovering;
 mod undoing;
 
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -21,6 +23,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::net::TcpListener;
 use tokio::process::Child;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::block_in_place;
 
 use super::{Shell, files_below};
 use crate::cluster::Cluster;
@@ -105,13 +109,51 @@ impl Site {
 
     /// Runs a command like [`Self::backup`] through a proxy, which ends it by refusing the writes of this key.
     async fn interrupt_at(&self, key: &str, line: &str) {
-        let key = format!("\"key\":\"{key}\"");
-        let refuse = move |body: &str| {
-            (body.contains(&key) && !body.contains("GET"))
-                .then_some((StatusCode::FORBIDDEN, Vec::new()))
-        };
+        let key = key.to_owned();
+        let refuse =
+            move |body: &str| writes(body, &key).then_some((StatusCode::FORBIDDEN, Vec::new()));
         let shell = self.shell.clone().with("STARLING_NODE", self.proxy(refuse).await);
         assert!(shell.ends(1, &self.with_target(line)).await.1.contains("403"));
+    }
+
+    /// Runs a command like [`Self::backup`], and holds its write of this key until `meanwhile` has ended.
+    async fn pause_at(
+        &self,
+        key: &str,
+        code: i32,
+        line: &str,
+        meanwhile: impl Future,
+    ) -> (String, String) {
+        let key = key.to_owned();
+        let (gate, (arrive, mut arrived)) = (Arc::new(Mutex::new(())), mpsc::unbounded_channel());
+        let closed = Arc::clone(&gate).lock_owned().await;
+        let hold = move |body: &str| {
+            if writes(body, &key) && arrive.send(()).is_ok() {
+                block_in_place(|| drop(gate.blocking_lock()));
+            }
+            None
+        };
+        let shell = self.shell.clone().with("STARLING_NODE", self.proxy(hold).await);
+        let beside = async {
+            arrived.recv().await;
+            meanwhile.await;
+            drop(closed);
+        };
+        let line = self.with_target(line);
+        tokio::join!(shell.ends(code, &line), beside).0
+    }
+
+    /// Kills a command before its write of this key reaches the node.
+    async fn kill_at(&self, key: &str, line: &str) {
+        let (key, (arrive, mut arrived)) = (key.to_owned(), mpsc::unbounded_channel());
+        let delay = move |body: &str| {
+            let busy = writes(body, &key).then_some((StatusCode::SERVICE_UNAVAILABLE, Vec::new()));
+            busy.inspect(|_| arrive.send(()).unwrap_or_default())
+        };
+        let shell = self.shell.clone().with("STARLING_NODE", self.proxy(delay).await);
+        let mut command = shell.command(&self.with_target(line)).spawn().expect("it starts");
+        arrived.recv().await;
+        command.kill().await.expect("it ends");
     }
 
     /// Starts a proxy of the first node. It passes on the requests for whose bodies `own` has no response.
@@ -222,6 +264,10 @@ impl Site {
         let all = super::contents(&self.shell, bucket).await;
         all.into_iter().map(|(key, entry)| (key, json_in(&entry))).collect::<Map<_, _>>().into()
     }
+}
+
+fn writes(batch: &str, key: &str) -> bool {
+    batch.contains(&format!("\"key\":\"{key}\"")) && !batch.contains("GET")
 }
 
 fn json_in(entry: &Value) -> Value {

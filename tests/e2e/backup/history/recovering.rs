@@ -176,33 +176,19 @@ async fn half_written_siblings_are_completed_although_they_exceed_a_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_does_not_continue_after_that_of_another_moment() {
-    let site = Site::start(1, &["b"]).await;
-    let mut restores = Vec::new();
-    for key in ["b/first", "b/second"] {
-        site.put(key, json!(1)).await;
-        restores.push(format!("restore --at {} --bucket b --as c", site.moment("b").await));
-        site.delete(key).await;
+async fn a_refused_key_is_restored_once_the_cluster_takes_it() {
+    let (mut site, restore) =
+        (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    site.put("b/large", json!("x".repeat(200_000))).await;
+    site.put("b/small", json!(1)).await;
+    site.moment("b").await;
+    for (settings, code) in [("max_value_bytes = \"100KiB\"", 1), ("", 0)] {
+        site.cluster.sigterm_all().await;
+        site.cluster.write_settings(0, settings);
+        site.cluster.launch(0);
+        site.cluster.wait_ready().await;
+        site.backup(code, restore).await;
+        assert_eq!(site.shell.json("bucket get c").await["changes"], code == 0);
     }
-    site.interrupt_at("first", &restores[0]).await;
-    site.backup(0, &restores[1]).await;
-    assert!(site.backup(1, &restores[0]).await.1.contains("there are keys in c"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_continues_beside_another_prefix_but_not_after_a_backup() {
-    let site = Site::start(1, &["b"]).await;
-    for key in ["b/k", "b/n"] {
-        site.put(key, json!(1)).await;
-    }
-    site.backup(0, "create").await;
-    let at = format!("--at {}", site.moment("b").await);
-    for (name, other, code) in
-        [("c", format!("{at} --prefix n"), 0), ("d", "--only-missing".into(), 1)]
-    {
-        let restore = format!("restore --bucket b --as {name}");
-        site.interrupt_at("k", &format!("{restore} {at} --prefix k")).await;
-        site.backup(0, &format!("{restore} {other}")).await;
-        site.backup(code, &format!("{restore} {at} --prefix k")).await;
-    }
+    assert_eq!(site.values("c").await, site.values("b").await);
 }
