@@ -142,24 +142,10 @@ fn versions_of(entry: Option<&Entry>) -> Vec<&Entry> {
     entry.into_iter().flat_map(Entry::all_versions).collect()
 }
 
-/// Whether siblings have expired between two states, and nothing else has changed. An expired sibling becomes a
-/// deletion with the date of its write. A client's deletion has a date of its own.
-pub fn differs_only_by_expiry(earlier: &Entry, later: &Entry) -> bool {
-    let has_expired = |(old, new): (&Entry, &Entry)| {
-        old.expires.is_some() && !new.has_value() && old.modified == new.modified
-    };
-    let pairs = || earlier.versions.iter().zip(&later.versions);
-    earlier.versions.len() == later.versions.len()
-        && pairs().any(has_expired)
-        && pairs().all(|(old, new)| old == new || has_expired((old, new)))
-}
-
 /// Whether no client has written the key after `--to`.
 fn is_untouched(key: &WindowKey, now: Option<&KeyState>) -> bool {
     let is_same = match (&key.to, now) {
-        (Some(to), Some(now)) => {
-            to.etag == now.etag || differs_only_by_expiry(&to.entry, &now.entry)
-        }
+        (Some(to), Some(now)) => to.etag == now.etag || key.expiry.explains(&to.entry, &now.entry),
         (to, now) => to.is_none() && now.is_none(),
     };
     is_same && key.later.is_none()

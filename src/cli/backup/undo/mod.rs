@@ -6,6 +6,7 @@
 mod command;
 mod decision;
 mod exact;
+mod expiry;
 mod fields;
 mod report;
 #[cfg(test)]

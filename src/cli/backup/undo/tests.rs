@@ -56,6 +56,7 @@ fn plan(states: [Option<&Entry>; 3], fields: &[String], adjust: fn(&mut Limits))
             to,
             later: None,
             has_vanished: false,
+            expiry: <_>::default(),
             has_later_reset: false,
         },
         now.as_ref(),

@@ -7,7 +7,8 @@ use anyhow::ensure;
 use futures_util::TryStreamExt;
 use time::OffsetDateTime;
 
-use super::decision::{differs_only_by_expiry, object_in};
+use super::decision::object_in;
+use super::expiry::SiblingExpiry;
 use super::fields::ChangedFields;
 use crate::backup::history::feed::{PageBounds, PageSize, page_in, page_request};
 use crate::backup::history::file::{Change, HistoryFile, KeyState, has_value};
@@ -42,6 +43,7 @@ pub struct WindowKey {
     pub has_vanished: bool,
     /// A reset after `--to` may hide later deletions.
     pub has_later_reset: bool,
+    pub expiry: SiblingExpiry,
 }
 
 pub struct Window {
@@ -51,6 +53,7 @@ pub struct Window {
     has_later_reset: Cell<bool>,
     is_exact: bool,
     has_documents: bool,
+    expiry: SiblingExpiry,
     /// The position up to which later changes were read.
     position: Cell<Option<String>>,
 }
@@ -65,15 +68,6 @@ fn expiry_ms(state: &[u8]) -> Option<u64> {
     let entry = KeyState::decode(state).ok()??.entry;
     let mut values = entry.all_versions().iter().filter(|version| version.has_value());
     values.try_fold(0, |last, it| Some(it.left_ms(OffsetDateTime::UNIX_EPOCH).ok()??.max(last)))
-}
-
-/// [`differs_only_by_expiry`] for encoded states.
-fn shows_expired_siblings(earlier: &[u8], later: &[u8]) -> bool {
-    memchr::memmem::find(earlier, b"\"expires\"").is_some()
-        && matches!(
-            [earlier, later].map(KeyState::decode),
-            [Ok(Some(earlier)), Ok(Some(later))] if differs_only_by_expiry(&earlier.entry, &later.entry)
-        )
 }
 
 impl Window {
@@ -119,6 +113,10 @@ impl Window {
             has_later_reset,
             is_exact,
             has_documents,
+            expiry: SiblingExpiry {
+                to_ms: moments.end.mark.begun_ms,
+                is_lww: moments.end.properties["resolve"] == "lww" && !is_exact && !has_documents,
+            },
             position: Cell::new(None),
         };
         let mut files = timeline.read(points.end.file..timeline.files.len());
@@ -180,7 +178,7 @@ impl Window {
         if may_be_expiry || (is_deletion && self.has_documents && may_repeat(&to)) {
             return Ok(self.map.put(&tagged(DOUBTFUL, key), state)?);
         }
-        if may_repeat(&to) || shows_expired_siblings(&to, state) {
+        if may_repeat(&to) || self.expiry.explains_encoded(&to, state) {
             return Ok(());
         }
         let essence = |state| {
@@ -222,6 +220,7 @@ impl Window {
                         to: to?,
                         later,
                         has_vanished,
+                        expiry: self.expiry,
                         has_later_reset,
                     });
                 }
