@@ -2,7 +2,7 @@
 //! interrupted command continues.
 
 use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -44,6 +44,17 @@ pub(super) struct BegunRestore {
     pub destination: Option<Bucket>,
     /// Set if it restores a moment: the prefix of its keys, which may be empty.
     pub moment_prefix: Option<Vec<u8>>,
+}
+
+impl BegunRestore {
+    /// Whether it restores a moment into this cluster, and may write keys with this prefix.
+    fn overlaps(&self, cluster_id: &str, prefix: &[u8]) -> bool {
+        self.cluster_id == cluster_id
+            && self
+                .moment_prefix
+                .as_ref()
+                .is_some_and(|it| it.starts_with(prefix) || prefix.starts_with(it))
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -155,6 +166,24 @@ impl Workspace {
         }
     }
 
+    /// The buckets into which running restores write another moment of the same keys. Empty if `own` restores a backup.
+    pub(super) fn rivals(&self, own: &BegunRestore) -> BTreeSet<Bucket> {
+        let (ours, mut rivals) = (moments_in(&self.folder), BTreeSet::new());
+        for (other, folder) in self.others() {
+            if own.moment_prefix.as_ref().is_some_and(|it| other.overlaps(&own.cluster_id, it))
+                && is_locked(&folder)
+            {
+                let differing = moments_in(&folder)
+                    .into_iter()
+                    .filter(|(source, moment)| ours.get(source) != Some(moment));
+                rivals.extend(
+                    differing.map(|(source, _)| other.destination.clone().unwrap_or(source)),
+                );
+            }
+        }
+        rivals
+    }
+
     /// Keeps interrupted restores of moments from continuing among the keys that this restore begins to write.
     /// `buckets` maps its sources to their destinations.
     pub(super) fn displace_others(
@@ -165,18 +194,15 @@ impl Workspace {
     ) {
         let ours = moments_in(&self.folder);
         for (other, folder) in
-            self.others().into_iter().filter(|(it, _)| it.cluster_id == cluster_id)
+            self.others().into_iter().filter(|(it, _)| it.overlaps(cluster_id, prefix))
         {
-            let overlapping =
-                other.moment_prefix.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));
-            let Some(their_prefix) = overlapping else { continue };
             let theirs = moments_in(&folder);
             for (&source, &destination) in buckets {
                 let is_same_moment =
                     ours.get(source).is_some_and(|it| theirs.get(source) == Some(it));
                 match &other.destination {
                     // One of the two restores a part of the other's keys, with the same values.
-                    _ if is_same_moment && their_prefix != prefix => {}
+                    _ if is_same_moment && other.moment_prefix.as_deref() != Some(prefix) => {}
                     None => drop(fs::remove_file(folder.join(progress_name(destination)))),
                     Some(only) if only == destination => remove_unless_locked(&folder),
                     Some(_) => {}

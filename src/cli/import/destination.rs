@@ -43,6 +43,8 @@ pub(crate) struct WrittenBatch {
     pub left_alone: u64,
     /// The keys among those that stay deleted.
     pub deleted: Vec<Key>,
+    /// The keys among those that have another value, or have failed their condition.
+    pub differing: Vec<Key>,
     /// The sum of the entries' `memory_bytes`.
     pub memory_bytes: usize,
     /// How many entries met another value after a try whose outcome is unknown.
@@ -103,7 +105,8 @@ impl Destination {
             Ok(WrittenBatch {
                 entries,
                 expired,
-                left_alone: left_out.count + left_alone,
+                left_alone: left_out.count + left_alone.len() as u64,
+                differing: [left_out.differing, left_alone].concat(),
                 deleted: left_out.deleted,
                 memory_bytes,
                 in_doubt,

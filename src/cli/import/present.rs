@@ -26,9 +26,11 @@ pub(crate) enum Replacing {
     Differing,
     /// Only half-written keys.
     Nothing,
-    /// Like `Nothing`, but deleted keys stay deleted.
-    NotEvenDeletions,
-    /// Like `NotEvenDeletions`, but lists the keys that differ.
+    /// Like `Nothing`, but compares all keys, because an earlier run may have written them.
+    Continuing {
+        revives: bool,
+    },
+    /// Like `Nothing`, but deleted keys stay deleted. Lists the keys that differ.
     NothingButListing,
 }
 
@@ -55,6 +57,8 @@ pub(super) struct RemovedKeys {
     pub count: u64,
     /// The keys among them that stay deleted.
     pub deleted: Vec<Key>,
+    /// The keys among them that have another value.
+    pub differing: Vec<Key>,
 }
 
 impl Replacing {
@@ -78,13 +82,25 @@ impl Replacing {
         let level = level
             .filter(|level| self == Self::Differing && *level != Level::Any)
             .unwrap_or(Level::Quorum);
-        let decide = |key: &Key, found| {
+        let decide = |key: &Key, mut found: anyhow::Result<KeyInBucket>| {
             let Some(writes) = batch.writes.get_mut(key) else { return Ok(()) };
-            let is_deleted = matches!(found, Ok(KeyInBucket::Deleted));
-            if !self.prepare(writes, found)? {
+            if let (Self::Continuing { .. }, Ok(KeyInBucket::Present(present))) = (self, &mut found)
+            {
+                // A sibling that an earlier run has written becomes a deletion when it expires.
+                present.versions.retain(|it| !(it.deleted && writes[0].has_expired_sibling));
+            }
+            if !self.prepare(writes, &found)? {
+                match found {
+                    Ok(KeyInBucket::Deleted) => removed.deleted.push(key.clone()),
+                    Ok(KeyInBucket::Present(it))
+                        if self != Self::Differing && !it.begins(writes) =>
+                    {
+                        removed.differing.push(key.clone())
+                    }
+                    _ => {}
+                }
                 batch.writes.remove(key);
                 removed.count += 1;
-                removed.deleted.extend(is_deleted.then(|| key.clone()));
             }
             Ok(())
         };
@@ -96,7 +112,7 @@ impl Replacing {
     fn prepare(
         self,
         writes: &mut VecDeque<Write>,
-        found: anyhow::Result<KeyInBucket>,
+        found: &anyhow::Result<KeyInBucket>,
     ) -> anyhow::Result<bool> {
         if self == Self::Differing {
             return Ok(
@@ -104,15 +120,17 @@ impl Replacing {
             );
         }
         let (first, lists) = (&writes[0], self == Self::NothingButListing);
-        let condition = match found.map_err(|error| anyhow!("{}: {error}", first.place))? {
+        let condition = match found.as_ref().map_err(|error| anyhow!("{}: {error}", first.place))? {
             KeyInBucket::Deleted if lists => return list_key("deleted", first).map(|()| false),
-            KeyInBucket::Deleted if self == Self::NotEvenDeletions => return Ok(false),
+            KeyInBucket::Deleted if self == (Self::Continuing { revives: false }) => {
+                return Ok(false);
+            }
             KeyInBucket::Deleted | KeyInBucket::Unwritten => WriteCondition::NoValue,
             KeyInBucket::Present(present)
                 if present.is_half_written(writes)
                     || (self == Self::Older && present.modified()? <= first.modified) =>
             {
-                WriteCondition::Unchanged(present.etag)
+                WriteCondition::Unchanged(present.etag.clone())
             }
             KeyInBucket::Present(present) if lists && !present.begins(writes) => {
                 return list_key(DIFFERS, first).map(|()| false);

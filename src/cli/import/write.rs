@@ -30,7 +30,7 @@ pub(super) struct Write {
     number: u64,
     /// The index among the entry's versions. The first replaces the key's value, and the others become its siblings.
     version_number: usize,
-    key: Key,
+    pub(super) key: Key,
     version: Entry,
     /// Computed once, so that retries are identical.
     ttl: Option<String>,
@@ -39,6 +39,8 @@ pub(super) struct Write {
     pub(super) condition: Option<WriteCondition>,
     /// Whether a failed try may have been applied.
     pub(super) is_in_doubt: bool,
+    /// Whether a sibling in its entry has expired, and none is a deletion.
+    pub(super) has_expired_sibling: bool,
 }
 
 /// The precondition of a write.
@@ -83,6 +85,9 @@ impl Write {
         let mut versions = if entry.versions.is_empty() { vec![entry] } else { entry.versions };
         versions.sort_by_cached_key(|version| super::newer::modified(version).ok());
         let had_value = versions.iter().any(Entry::has_value);
+        let has_expired_sibling = versions.len() > 1
+            && versions.iter().all(Entry::has_value)
+            && versions.iter().any(|it| matches!(it.left_ms(now), Ok(Some(0))));
         let mut writes = VecDeque::new();
         for version in versions {
             let left_ms = version.left_ms(now)?;
@@ -102,6 +107,7 @@ impl Write {
                     modified,
                     condition: None,
                     is_in_doubt: false,
+                    has_expired_sibling,
                 });
             }
         }

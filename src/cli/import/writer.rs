@@ -20,16 +20,16 @@ use crate::limits::{self, RATE_LIMITED};
 use crate::output::tell;
 use crate::pages::{PASSING, WAITS, send_write_again};
 use starling_api::batch::{BatchResults, OperationResult};
-use starling_types::{Bucket, Level};
+use starling_types::{Bucket, Key, Level};
 
 /// The number of concurrent requests if a batch's keys are written one by one.
 const AT_ONCE: usize = 8;
 
-/// Counts the keys whose conditions have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The keys whose conditions have failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Conflicts {
     /// Certainly not written.
-    pub(super) left_alone: u64,
+    pub(super) left_alone: Vec<Key>,
     /// An earlier try may have been applied.
     pub(super) in_doubt: u64,
 }
@@ -134,7 +134,7 @@ impl Writer {
                 );
                 conflicts.in_doubt += 1;
             } else {
-                conflicts.left_alone += 1;
+                conflicts.left_alone.push(write.key.clone());
             }
         }
         conflicts

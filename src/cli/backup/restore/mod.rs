@@ -47,8 +47,8 @@ use starling_types::{Bucket, Level};
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
 
-/// How many keys of a bucket are named if they stay deleted.
-const NAMED_DELETIONS: u64 = 20;
+/// How many keys of a bucket are named if they stay deleted, and if they have another value.
+const NAMED_KEYS: u64 = 20;
 
 /// The advice after a unique index has refused a key.
 const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and has stopped at that key. Change the other key, \
@@ -134,11 +134,20 @@ impl RestoreArgs {
         own: &BegunRestore,
         jobs: &[BucketJob],
     ) -> anyhow::Result<()> {
+        // This comes first, so that of two restores that begin together, at least one sees the other.
+        workspace.begin(own)?;
+        let rivals = workspace.rivals(own);
+        if let Some(job) = jobs.iter().find(|job| rivals.contains(&job.destination)) {
+            bail!(
+                "nothing was restored, because another moment is being restored into {}. Stop that restore, or use --as",
+                job.destination
+            );
+        }
         let is_new =
             |job: &&BucketJob| self.at.is_none() || workspace.progress(&job.source).is_none();
         let new = jobs.iter().filter(is_new).map(|job| (&job.source, &job.destination));
         workspace.displace_others(&own.cluster_id, self.prefix(), &new.collect());
-        workspace.begin(own)
+        Ok(())
     }
 
     /// Whether it puts back only some keys of its buckets.
@@ -396,12 +405,19 @@ impl Restoring<'_> {
         workspace.advance(source, &BucketProgress::Restore { stage: job.stage, last_drop })?;
         let (mut read, so_far) = (0, &mut *counts);
         // The sender stops waiting when `allowing` is dropped with this closure.
-        let written = writing.write_all(found, 0, move |batch| {
+        let written = writing.write_all(found, 0, move |mut batch| {
             allowing.send_modify(|bytes| *bytes += batch.memory_bytes);
-            for (_, key) in (so_far.deleted..NAMED_DELETIONS).zip(&batch.deleted) {
-                bar.suspend(|| {
-                    tell!("starling: key {} of {destination} stays deleted", quoted_key(key))
-                });
+            // `--only-missing` expects other values.
+            batch.differing.retain(|_| self.args.at.is_some());
+            for (named, keys, why) in [
+                (so_far.deleted, &batch.deleted, "stays deleted"),
+                (so_far.differing, &batch.differing, "keeps what somebody else has written"),
+            ] {
+                for (_, key) in (named..NAMED_KEYS).zip(keys) {
+                    bar.suspend(|| {
+                        tell!("starling: key {} of {destination} {why}", quoted_key(key))
+                    });
+                }
             }
             read += batch.entries;
             so_far.add(&batch);
@@ -415,10 +431,12 @@ impl Restoring<'_> {
 
     async fn replacing(&self, bucket: &Bucket, continues: bool) -> anyhow::Result<Replacing> {
         // A moment is restored into an empty bucket, so a value that differs is a client's later write.
+        if continues {
+            return Ok(Replacing::Continuing { revives: self.args.with_deleted });
+        }
+        // The deletions that a first run meets may be those that have emptied the bucket.
         if self.args.only_missing || self.args.at.is_some() {
-            // The deletions that a first run meets may be those that have emptied the bucket.
-            let revives = !continues || self.args.with_deleted;
-            return Ok(if revives { Replacing::Nothing } else { Replacing::NotEvenDeletions });
+            return Ok(Replacing::Nothing);
         }
         // A comparison needs a majority, and would only slow down the restore of an empty bucket.
         let compares = !self.args.fresh

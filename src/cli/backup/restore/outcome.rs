@@ -23,6 +23,9 @@ pub(super) struct RestoredKeys {
     /// A restore that continues has found them deleted, so they were left alone.
     #[serde(skip_serializing_if = "is_zero")]
     pub deleted: u64,
+    /// Somebody else has written them during the restore of a moment, so they were left alone.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub differing: u64,
     /// The cluster's limits or the bucket don't allow them.
     pub refused: u64,
     /// They have another value, but a try whose outcome is unknown may have written them too.
@@ -41,9 +44,10 @@ impl RestoredKeys {
     }
 
     pub(super) const fn add(&mut self, batch: &WrittenBatch) {
-        let deleted = batch.deleted.len() as u64;
+        let (deleted, differing) = (batch.deleted.len() as u64, batch.differing.len() as u64);
         self.keys += batch.entries - batch.expired - batch.left_alone - batch.in_doubt;
-        self.present += batch.left_alone - deleted;
+        self.present += batch.left_alone - deleted - differing;
+        self.differing += differing;
         self.expired += batch.expired;
         self.deleted += deleted;
         self.in_doubt += batch.in_doubt;
@@ -81,7 +85,7 @@ pub(super) fn report(
     let Restored { buckets, failed } = restored;
     let (keys, present) = (restored.sum(|it| it.keys), restored.sum(|it| it.present));
     let (expired, refused) = (restored.sum(|it| it.expired), restored.sum(|it| it.refused));
-    let deleted = restored.sum(|it| it.deleted);
+    let (deleted, differing) = (restored.sum(|it| it.deleted), restored.sum(|it| it.differing));
     let origin = match moments {
         Some(_) if name == "latest" => "history".into(),
         Some(_) => format!("history at {name}"),
@@ -90,7 +94,7 @@ pub(super) fn report(
     if args.json {
         output::write_json(&json!({
             "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
-            "failed": failed, "seconds": seconds, "moments": moments, "deleted": deleted
+            "failed": failed, "seconds": seconds, "moments": moments, "deleted": deleted, "differing": differing
         }))?;
     } else {
         for (bucket, restored) in buckets {
@@ -125,7 +129,7 @@ pub(super) fn report(
             "starling: this was share {share}. The restore is complete once all shares have ended"
         );
     }
-    if keys + deleted == 0 {
+    if keys + deleted + differing == 0 {
         warn_of_no_keys(args, &origin, restored);
     }
     Ok(())

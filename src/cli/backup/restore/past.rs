@@ -102,7 +102,8 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
     if at_ms.is_none() && args.part.bucket.is_none() {
         LatestBackup::tell_next_step(backup.as_ref(), &target);
     }
-    cleaned.map(|()| if lacks_some || lacks_keys { Outcome::Code(LEFT_OUT) } else { Outcome::Done })
+    let is_whole = !lacks_some && !lacks_keys && restored.sum(|it| it.differing) == 0;
+    cleaned.map(|()| if is_whole { Outcome::Done } else { Outcome::Code(LEFT_OUT) })
 }
 
 /// The reasons why a restore of all buckets leaves one out.
@@ -227,12 +228,19 @@ async fn find<'a>(
 }
 
 impl Restoring<'_> {
-    /// Says how to finish the buckets that lack deleted or refused keys.
+    /// Says how to get the keys that were left out.
     fn tell_of_lacking(&self, jobs: &[BucketJob], restored: &Restored) {
         let RestoreSource::History(buckets) = &self.source else { return };
         for BucketJob { source, destination, .. } in jobs {
             let Some(counts) = restored.buckets.get(destination) else { continue };
             let moment = shown_time(buckets[source].moment.mark.ended_ms);
+            if counts.differing > 0 {
+                tell!(
+                    "starling: somebody else has written {} of {destination}, which may lack saved data. To compare them, \
+                     restore a copy with `--bucket {source} --at {moment} --as NAME`",
+                    counted(counts.differing, "key", "keys")
+                );
+            }
             let reasons = [
                 (
                     counts.deleted,

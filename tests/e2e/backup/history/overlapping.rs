@@ -24,7 +24,11 @@ async fn a_running_restore_overwrites_no_write_of_a_client() {
             new.put("a/first", json!({"n": 2})).await;
             new.put("z/k", json!({"n": 2})).await;
         };
-        new.pause_at("first", 0, "restore --at latest", writing).await;
+        let (_, told) = new.pause_at("first", 4, "restore --at latest", writing).await;
+        assert!(
+            told.contains(r#""first" of a keeps"#) && told.contains(r#""k" of z keeps"#),
+            "{told}"
+        );
         assert_eq!(new.values("a").await, json!({"first": {"n": 2}}));
         assert_eq!(new.values("z").await, json!({"k": {"n": 2}, "n": {"n": 1}}));
     }
@@ -99,4 +103,16 @@ async fn a_restore_continues_beside_another_prefix_but_not_after_a_backup() {
         site.backup(0, &format!("{restore} {other}")).await;
         site.backup(code, &format!("{restore} {at} --prefix k")).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_moments_are_not_restored_into_one_bucket_at_once() {
+    let site = Site::start(1, &["b"]).await;
+    let mut restores = Vec::new();
+    for key in ["b/first", "b/second"] {
+        site.put(key, json!(1)).await;
+        restores.push(format!("restore --at {} --bucket b --as c", site.moment("b").await));
+    }
+    site.pause_at("first", 0, &restores[0], site.backup(1, &restores[1])).await;
+    assert_eq!(site.values("c").await, json!({"first": 1}));
 }

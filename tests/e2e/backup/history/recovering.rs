@@ -1,11 +1,14 @@
 //! Restores of all buckets, from histories and backups together.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::json;
+use tokio::time::sleep;
 
-use super::Site;
+use super::{PATIENCE, Site};
 use crate::http::Request;
+use crate::process::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_takes_each_bucket_from_its_newest_source() {
@@ -77,7 +80,7 @@ async fn a_restore_that_continues_keeps_the_writes_of_clients() {
     new.delete("a/deleted").await;
     // The follower stores the same state once more.
     old.moment("b").await;
-    new.backup(0, &format!("{restore} --bucket b")).await;
+    assert_eq!(new.json(4, &format!("{restore} --bucket b")).await["differing"], 1);
     for site in [&old, &new] {
         site.delete("b/8").await;
     }
@@ -191,4 +194,28 @@ async fn a_refused_key_is_restored_once_the_cluster_takes_it() {
         assert_eq!(site.shell.json("bucket get c").await["changes"], code == 0);
     }
     assert_eq!(site.values("c").await, site.values("b").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_written_siblings_are_completed_after_one_has_expired() {
+    let (site, restore) = (Site::start(1, &["b"]).await, "restore --at latest --bucket b --as c");
+    let write_siblings = async |bucket: &str, ttls: &[&str]| {
+        for (value, ttl) in ttls.iter().enumerate() {
+            let sibling = Request::put(format!("/v1/kv/{bucket}/k?ttl={ttl}"), value.to_string());
+            site.cluster.ask(0, sibling.context("none")).await.expect(204);
+        }
+    };
+    let siblings = async |bucket| {
+        site.cluster.ask(0, Request::get(format!("/v1/kv/{bucket}/k"))).await.text().to_owned()
+    };
+    write_siblings("b", &["15s", "none", "none"]).await;
+    site.moment("b").await;
+    site.interrupt_at("k", restore).await;
+    write_siblings("c", &["1ms", "none"]).await;
+    let has_expired = || async { siblings("b").await.contains(r#""deleted":true"#) };
+    eventually("the sibling has expired", PATIENCE, has_expired).await;
+    // The command's estimate of the nodes' clock may lag.
+    sleep(Duration::from_secs(2)).await;
+    site.backup(0, restore).await;
+    assert_eq!(siblings("c").await.matches(r#""deleted":false"#).count(), 2);
 }
