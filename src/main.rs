@@ -22,7 +22,7 @@ fn runtime() -> io::Result<Runtime> {
 
 /// Ends the process without running its exit handlers, and without flushing stdout.
 ///
-/// Those handlers destroy RocksDB's static objects, so a thread that is still opening or closing a store would crash.
+/// The handlers destroy RocksDB's static objects, so a thread that is still opening or closing a store would crash.
 /// They also join RocksDB's threads, and one may hang on the disk forever. Acknowledged writes are already in the log.
 fn exit_at_once(code: ExitCode) -> ! {
     // `ExitCode` has no method that returns its number.
