@@ -55,7 +55,8 @@ cluster down
 
 heading "the clients of $1"
 mkdir "$WORK/old"
-git -C "$ROOT" archive "$1" | tar --extract --directory "$WORK/old"
+# New dates make cargo build the test again. Its cached program has the path of an earlier run.
+git -C "$ROOT" archive "$1" | tar --extract --touch --directory "$WORK/old"
 python3 -m venv "$WORK/venv"
 "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check "$WORK/old/clients/python" pytest
 (cd "$WORK/old/clients/python" && "$WORK/venv/bin/pytest" -q -m cluster)
