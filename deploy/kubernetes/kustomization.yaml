@@ -13,4 +13,4 @@ configMapGenerator:
 images:
   - name: starling
     newName: registry.example/starling
-    newTag: 0.5.0
+    newTag: 0.6.0

@@ -118,7 +118,8 @@ pub const PAGE_REVISIONS_SINCE: FeatureLevel = FeatureLevel(4);
 
 impl FeatureLevel {
     /// The oldest release that supports each level.
-    const RELEASES: [&'static str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+    const RELEASES: [&'static str; 7] =
+        ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
 
     pub const fn new(level: u8) -> Self {
         Self(level)
@@ -214,11 +215,11 @@ pub struct Release {
 
 impl Release {
     /// The release of this build.
-    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 4);
+    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 5);
 
     /// A mock next release without new features, for testing upgrades.
     #[cfg(feature = "sim")]
-    const NEXT: Self = Self::with_level("0.6.0", 5);
+    const NEXT: Self = Self::with_level("0.7.0", 6);
 
     /// Release 0.1.0, for simulated nodes.
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
@@ -231,6 +232,9 @@ impl Release {
 
     /// Release 0.4.0, for simulated nodes.
     pub const FOURTH: Self = Self::with_level("0.4.0", 3);
+
+    /// Release 0.5.0, for simulated nodes.
+    pub const FIFTH: Self = Self::with_level("0.5.0", 4);
 
     /// The release that this process reports. A build with the simulator poses as the next release if `STARLING_CLAIMS`
     /// is `next`.
