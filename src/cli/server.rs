@@ -14,7 +14,7 @@ use super::exit::{self, Outcome, WrongUsage};
 use super::node_signals::NodeSignals;
 use super::output::tell;
 use starling_config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
-use starling_server::{Controls, NewCluster, Start, invited, return_freed_memory};
+use starling_server::{Controls, NewCluster, Start, StartOptions, invited, return_freed_memory};
 use starling_telemetry::AuditLog;
 use starling_tls::invitation::Invitation;
 use starling_types::NodeId;
@@ -63,6 +63,10 @@ pub(super) struct ServerArgs {
     /// out of later starts
     #[arg(long)]
     rebuild: bool,
+    /// Go on without the files that the data directory lacks, even if no other node has their keys. Leave it out of later
+    /// starts
+    #[arg(long, conflicts_with = "rebuild")]
+    accept_loss: bool,
     /// Open a copied data directory as part of a new cluster, which sends nothing to the old one. Give all copies the
     /// same NAME. Later starts with that NAME change nothing
     #[arg(long, value_name = "NAME", conflicts_with_all = ["rebuild", "invitation"])]
@@ -100,7 +104,7 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
     if let Some(parent) = args.parent_pid {
         end_with(parent)?;
     }
-    let start = args.start();
+    let start = StartOptions { start: args.start(), accepts_loss: args.accept_loss };
     let invitation = args.invitation.as_deref().map(read_invitation).transpose()?;
     let flags = args.flags();
     let mut loaded = match &invitation {

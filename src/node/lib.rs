@@ -132,6 +132,11 @@ impl Node {
         self.doubts.are_settled()
     }
 
+    /// Whether the files that the store has given up may hold keys that no replica has. `None` until that is known.
+    pub async fn may_have_lost_keys(&self) -> Option<bool> {
+        self.overview.may_have_lost_keys().await
+    }
+
     /// Counts a finished client request. `operation` and `outcome` are as in the metrics.
     pub fn request_finished(&self, operation: &str, outcome: &str, took: Duration) {
         self.runtime.tally.count(operation, outcome, took);

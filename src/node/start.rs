@@ -138,6 +138,11 @@ impl Node {
         Directory::new(store).owner().await
     }
 
+    /// Whether all data of a store has another replica, by the cluster state in that store.
+    pub async fn knows_other_replicas(store: &dyn Store) -> bool {
+        Directory::new(store).knows_other_replicas().await
+    }
+
     /// Detaches a data directory from its cluster, so that the next start forms a new cluster from it. Idempotent for
     /// the same cluster name.
     ///
@@ -174,7 +179,9 @@ impl Node {
         if has_lost_data && opened.previous.is_none() {
             return Err(StartError::LostIdentity);
         }
-        if let Some(end) = opened.lineage.ends.first_mut().filter(|_| has_lost_data) {
+        // Without a whole log, the directory is an old copy indeed, and may have keys that were purged since.
+        let is_log_cut = has_lost_data && !store.lacks_log();
+        if let Some(end) = opened.lineage.ends.first_mut().filter(|_| is_log_cut) {
             // Keep peers from treating this directory as an old copy. The node already knows of the loss, and marks its
             // vnodes as incomplete itself.
             end.position = u64::MAX;
@@ -384,7 +391,7 @@ impl Node {
         match self.first_state.form().await {
             // The node's disk was lost: it asks to replace itself.
             Err(StartError::Formation(error @ FormationError::FormedWithout(_))) => {
-                tracing::error!(%error, "this node has lost its disk, and has to be rebuilt");
+                tracing::error!(%error, "this node's disk is not mounted, or was lost");
                 self.first_state.wait_to_be_applied(self.runtime.settings.auto_join).await
             }
             // The node was away while its cluster formed and moved on.

@@ -82,7 +82,7 @@ pub enum StartError {
     Duplicate(Duplicate),
     /// The store's log was damaged, and the node's identity was lost with it.
     #[error(
-        "the log of the store was damaged, and the data directory's identity was lost with it; keep a \
+        "the log of the store was damaged or missing, and the data directory's identity was lost with it; keep a \
          copy for analysis, then start with --rebuild, which copies all data from the peers"
     )]
     LostIdentity,
@@ -95,6 +95,9 @@ pub enum StartError {
     /// The stored data could not be made to fit the cluster state.
     #[error("the roles of this node could not be worked out: {0}")]
     Roles(#[from] RolesError),
+    /// The node was given its place while it waited for its disk, with its store closed.
+    #[error("this node has its place in the cluster again, and opens its store")]
+    AppliedWhileParked,
     /// The founding nodes can't agree.
     #[error("the cluster can't form: {0}")]
     Formation(#[from] FormationError),
@@ -103,7 +106,7 @@ pub enum StartError {
 impl StartError {
     /// Whether the node is to be opened and started again at once.
     pub const fn starts_again(&self) -> bool {
-        matches!(self, Self::Behind { .. } | Self::LacksDrop)
+        matches!(self, Self::Behind { .. } | Self::LacksDrop | Self::AppliedWhileParked)
     }
 }
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options};
+use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, LiveFile, Options};
 
 use super::RocksStore;
 use super::options::{self, RocksOptions, SharedOptions};
-use super::read::checked;
-use super::values::{Pointer, Row, ValueFiles};
+use super::read::{checked, classified};
+use super::values::{FileId, Pointer, Row, ValueFiles, lengths_of_rows};
 use starling_storage::PageBuilder;
 use starling_storage::{
     Batch, BoxFuture, Cached, CommitError, EngineError, KeyRange, Page, ReadError, ScanLimit,
@@ -31,6 +31,9 @@ impl RocksStore {
     /// The store is closed, or the disk fails. A part of the folder may be left.
     pub async fn checkpoint(&self, folder: PathBuf) -> Result<(), EngineError> {
         let made = self.inner.read(move |database| {
+            if let Err(error) = database.set_returned_files_aside() {
+                return Ok(Err(failed(error)));
+            }
             let _pin = database.values().pin();
             let made = Checkpoint::new(database.db()).and_then(|it| it.create_checkpoint(&folder));
             let link = |()| database.values().link_into(&folder).map_err(failed);
@@ -49,7 +52,7 @@ impl RocksStore {
 
 /// Removes the files that a [`CheckpointReader`] does not need.
 fn trim(folder: &Path) -> Result<(), EngineError> {
-    let live = CheckpointReader::open(folder, 16)?.db.live_files().map_err(failed)?;
+    let live = CheckpointReader::open(folder, 16)?.live_files()?;
     let live: BTreeSet<&str> = live.iter().map(|file| file.name.trim_start_matches('/')).collect();
     for entry in fs::read_dir(folder).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -77,24 +80,62 @@ impl CheckpointReader {
     /// # Errors
     /// A file is missing or damaged.
     pub fn open(folder: &Path, open_files: i32) -> Result<Self, EngineError> {
-        let settings = RocksOptions {
-            block_cache_bytes: 16 << 20,
-            max_open_files: open_files,
-            ..RocksOptions::default()
-        };
-        let shared = SharedOptions::new(&settings);
         let mut database = Options::default();
-        database.set_max_open_files(settings.max_open_files);
+        database.set_max_open_files(open_files);
         // The log's last record may be incomplete, because the log was copied while the node was writing to it.
         database.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        let present = DB::list_cf(&database, folder).map_err(failed)?;
-        let kept = KEPT.into_iter().filter(|space| present.iter().any(|it| it == space.name()));
+        Self::open_spaces(folder, &KEPT, &database)
+    }
+
+    /// Opens some spaces of a closed store, even if files are missing or damaged. Reads that need such a file fail.
+    pub(crate) fn open_incomplete(folder: &Path, spaces: &[Space]) -> Result<Self, EngineError> {
+        let mut database = Options::default();
+        database.set_max_open_files(64);
+        database.set_paranoid_checks(false);
+        database.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
+        Self::open_spaces(folder, spaces, &database)
+    }
+
+    fn open_spaces(
+        folder: &Path,
+        spaces: &[Space],
+        database: &Options,
+    ) -> Result<Self, EngineError> {
+        let settings = RocksOptions { block_cache_bytes: 16 << 20, ..RocksOptions::default() };
+        let shared = SharedOptions::new(&settings);
+        let present = DB::list_cf(database, folder).map_err(failed)?;
+        let kept =
+            spaces.iter().copied().filter(|space| present.iter().any(|it| it == space.name()));
         let families = kept.map(|space| {
             ColumnFamilyDescriptor::new(space.name(), options::family(space, &shared))
         });
-        let db = DB::open_cf_descriptors_read_only(&database, folder, families, false);
+        let db = DB::open_cf_descriptors_read_only(database, folder, families, false);
         let (db, values) = (db.map_err(failed)?, ValueFiles::new(folder, &shared).map_err(failed)?);
         Ok(Self { db: Arc::new(db), values: Arc::new(values) })
+    }
+
+    pub(crate) fn live_files(&self) -> Result<Vec<LiveFile>, EngineError> {
+        self.db.live_files().map_err(failed)
+    }
+
+    /// The value files whose rows can be read, with the lengths that they need.
+    pub(crate) fn value_file_lengths(&self) -> impl Iterator<Item = (FileId, u64)> {
+        let last = |range| self.read(Space::Values, &[range], Order::Descending, ScanLimit::ONE);
+        lengths_of_rows(last).map_while(Result::ok)
+    }
+
+    /// Whether a value file has a live record.
+    pub(crate) fn points_into(&self, file: FileId) -> Result<bool, EngineError> {
+        let Some(records) = self.db.cf_handle(Space::Records.name()) else { return Ok(false) };
+        let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
+        for (_, key) in self.page(Space::Values, &Row::range(file), all).map_err(failed)?.entries {
+            let stored = self.db.get_pinned_cf(&records, key).map_err(failed)?;
+            let pointer = stored.and_then(|stored| Pointer::of(Space::Records, &stored));
+            if pointer.is_some_and(|pointer| pointer.row.file == file) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The first page of a range, in key order. A space that the checkpoint lacks is empty.
@@ -145,7 +186,7 @@ impl CheckpointReader {
 
     /// Reads all blocks of data files, so that RocksDB checks them.
     fn verify_blocks(&self, is_new: impl Fn(&str) -> bool) -> Result<(), EngineError> {
-        let mut files = self.db.live_files().map_err(failed)?;
+        let mut files = self.live_files()?;
         files.retain(|file| is_new(file.name.trim_start_matches('/')));
         files.sort_by(|one, other| one.start_key.cmp(&other.start_key));
         for space in KEPT {
@@ -189,8 +230,7 @@ impl CheckpointReader {
                 Order::Descending => IteratorMode::End,
             };
             for entry in self.db.iterator_cf_opt(&family, options, from) {
-                let (key, value) =
-                    entry.map_err(|error| ReadError::Io { space, cause: failed(error) })?;
+                let (key, value) = entry.map_err(|error| classified(space, &error))?;
                 if !self.values.push_to(&mut page, space, (&key, &value))? {
                     return Ok(page.finish());
                 }

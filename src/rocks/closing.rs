@@ -1,7 +1,7 @@
 //! How a store is closed.
 
 use super::RocksStore;
-use super::open::Database;
+use super::database::Database;
 use rocksdb::FlushOptions;
 use starling_storage::{CommitError, EngineError};
 
@@ -14,6 +14,8 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 pub(super) fn flush(database: &Database) -> Result<(), CommitError> {
+    let is_ours = database.folder().check();
+    is_ours.map_err(|error| CommitError::Unknown { cause: EngineError::new(&error) })?;
     let families = database.families();
     database
         .db()

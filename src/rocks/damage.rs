@@ -53,7 +53,7 @@ impl RocksStore {
             });
             match needed.await {
                 Ok(Some(needed_bytes)) => {
-                    let free_bytes = free_bytes(&self.inner.dir).unwrap_or_default();
+                    let free_bytes = free_bytes(self.inner.folder.held()).unwrap_or_default();
                     if free_bytes >= needed_bytes {
                         return broken;
                     }

@@ -48,7 +48,8 @@ impl Inner {
     ) -> Result<PreparedFile, CommitError> {
         static PREPARED: AtomicU64 = AtomicU64::new(0);
         let number = PREPARED.fetch_add(1, Ordering::Relaxed);
-        let file = PreparedFile { space, path: self.dir.join(format!("{number:06}{ENDING}")) };
+        let file =
+            PreparedFile { space, path: self.folder.held().join(format!("{number:06}{ENDING}")) };
         let options = options::prepared_file(space, &self.shared);
         let write = move || {
             let mut writer = SstFileWriter::create(&options);

@@ -11,7 +11,11 @@
 mod checkpoint;
 mod closing;
 mod damage;
+mod data_folder;
+mod database;
+mod file_names;
 mod ingest;
+mod inventory;
 mod large_reads;
 mod log_format;
 mod manifest;
@@ -21,6 +25,7 @@ mod monitor;
 mod open;
 mod operator_files;
 mod options;
+mod parking;
 mod queue;
 mod read;
 mod readable;
@@ -29,6 +34,7 @@ mod recent_syncs;
 mod record_cache;
 mod salvage;
 mod scratch;
+mod set_aside;
 mod snapshot;
 mod statistics;
 mod stop;
@@ -39,7 +45,7 @@ mod values;
 mod writer;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
@@ -54,24 +60,27 @@ use tokio::time::{Instant, timeout};
 
 use starling_storage::{
     Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
-    FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page, Prepared, ReadError, ScanLimit,
-    Snapshot, Space, Store, StoreStatistics, Syncing,
+    FileCondition, FileNotice, FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page,
+    Prepared, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
+pub use data_folder::DataFolder;
+pub use inventory::Inventory;
 pub use open::Recovery;
 pub use options::RocksOptions;
 pub use scratch::ScratchMap;
 pub use values::is_value_file;
 
 use closing::{blocking, flush};
+use database::Database;
 use large_reads::LargeReads;
 use monitor::Monitor;
-use open::Database;
 use options::SharedOptions;
 use queue::{Queue, Waiting};
 use readers::{HitRate, Readers, Shift, ValueRead, Wanted};
 use record_cache::{Known, RecordCache};
+use set_aside::SetAside;
 use starling_types::{FeatureLevel, Order};
 use statistics::ReadCounters;
 use tidy::Tidying;
@@ -86,7 +95,8 @@ pub struct RocksStore {
 }
 
 struct Inner {
-    dir: PathBuf,
+    folder: DataFolder,
+    set_aside: Arc<SetAside>,
     /// `None` once closed.
     database: ArcSwapOption<Database>,
     inlets: Inlets,
@@ -130,25 +140,45 @@ impl RocksStore {
         options: &RocksOptions,
         damaged: Option<u64>,
     ) -> Result<Self, OpenError> {
+        Self::open_after(Inventory::take(&DataFolder::hold(dir)?)?, options, damaged)
+    }
+
+    /// Like [`RocksStore::open_without`], for a caller that has seen which files are missing. They are given up.
+    ///
+    /// # Errors
+    /// [`OpenError`], which says what to do.
+    pub fn open_after(
+        inventory: Inventory,
+        options: &RocksOptions,
+        damaged: Option<u64>,
+    ) -> Result<Self, OpenError> {
+        let folder = &inventory.folder;
+        let dir = folder.named();
         let shared = SharedOptions::new(options);
         let (database, recovery) =
-            open::open(dir, options, &shared, damaged.into_iter().collect())?;
+            open::open(&inventory, options, &shared, damaged.into_iter().collect())
+                .map_err(|error| error.in_dir(dir))?;
         if let Recovery::CutShort(cause) = &recovery {
             tracing::error!(%cause, dir = %dir.display(), "the store's log is damaged: commits are lost");
         }
         let (database, inlets) = (Arc::new(database), Inlets::default());
+        for file in &inventory.missing {
+            let path = dir.join(&file.name);
+            inlets.notices.lock().push(FileNotice { condition: FileCondition::GivenUp, path });
+        }
         let writes = Arc::new(WriteCounters::default());
         let records = Arc::new(RecordCache::new(options.record_cache_bytes()));
         let failed = |error: io::Error| open::io_error(dir, &error);
-        let doubts = salvage::doubts(dir).map_err(failed)?;
-        let monitor = Arc::new(Monitor::new(dir).map_err(failed)?);
+        let doubts = salvage::doubts(folder.held()).map_err(failed)?;
+        let monitor = Arc::new(Monitor::new(folder).map_err(failed)?);
         let tidying = Tidying::start(&database, &monitor, options.min_free_bytes);
         let writers =
             WriterThreads::start(&database, options, &inlets, &records, &writes, &monitor);
         let threads = (writers.map_err(failed)?, tidying.map_err(failed)?);
         monitor.start(&inlets.queue).map_err(failed)?;
         let inner = Inner {
-            dir: dir.into(),
+            folder: folder.clone(),
+            set_aside: Arc::clone(&inventory.set_aside),
             damaged: Arc::clone(database.damaged()),
             database: ArcSwapOption::new(Some(database)),
             inlets,
@@ -171,7 +201,26 @@ impl RocksStore {
 
     /// Whether a directory has a store.
     pub fn is_in(dir: &Path) -> bool {
-        open::is_in(dir)
+        dir.join(file_names::CURRENT).exists()
+    }
+
+    pub fn folder(&self) -> &DataFolder {
+        &self.inner.folder
+    }
+
+    /// Whether the store as it was before files were given up is kept, and awaits [`RocksStore::settle_kept_store`].
+    /// Blocks on the disk.
+    pub fn has_kept_store(&self) -> bool {
+        !self.inner.set_aside.undecided().is_empty()
+    }
+
+    /// Leaves the kept store to the operator if it `is_needed`, and otherwise frees its space. Blocks on the disk.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn settle_kept_store(&self, is_needed: bool) -> io::Result<()> {
+        let set_aside = &self.inner.set_aside;
+        if is_needed { set_aside.keep_for_good() } else { set_aside.release() }
     }
 
     /// Deletes a store's files in a directory, damaged or not, and no others. Blocks on the disk.
@@ -195,7 +244,7 @@ impl RocksStore {
     /// # Errors
     /// An I/O error. Later starts may then still report the truncation.
     pub fn forget_cut(&self) -> io::Result<()> {
-        open::forget(&self.inner.dir, open::CUT_SHORT_FILE)
+        open::forget(self.folder().held(), open::CUT_SHORT_FILE)
     }
 
     /// The key ranges whose values may be missing or outdated, because a damaged data file was replaced at this or an
@@ -209,7 +258,7 @@ impl RocksStore {
     /// # Errors
     /// An I/O error. Later starts may then still report the ranges.
     pub fn forget_doubts(&self) -> io::Result<()> {
-        open::forget(&self.inner.dir, salvage::DOUBTS_FILE)
+        open::forget(self.folder().held(), salvage::DOUBTS_FILE)
     }
 }
 
@@ -564,13 +613,40 @@ impl Store for RocksStore {
     }
 
     fn write_file(&self, name: &str, part: FilePart) -> BoxFuture<'_, io::Result<()>> {
-        let (dir, name) = (self.inner.dir.clone(), name.to_owned());
-        Box::pin(async { spawn_blocking(move || operator_files::write(&dir, &name, &part)).await? })
+        let (dir, name) = (self.folder().clone(), name.to_owned());
+        Box::pin(async {
+            spawn_blocking(move || operator_files::write(dir.held(), &name, &part)).await?
+        })
     }
 
     fn file_names(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        let dir = self.inner.dir.clone();
-        Box::pin(async { spawn_blocking(move || operator_files::names(&dir)).await? })
+        let dir = self.folder().clone();
+        Box::pin(async { spawn_blocking(move || operator_files::names(dir.held())).await? })
+    }
+
+    fn file_notices(&self) -> Vec<FileNotice> {
+        self.inner.inlets.notices.lock().clone()
+    }
+
+    fn lacks_log(&self) -> bool {
+        self.recovery == Recovery::CutShort(EngineError::new(&open::LOG_IS_MISSING))
+    }
+
+    fn park(&self) -> BoxFuture<'_, bool> {
+        let folder = self.folder().clone();
+        let park = move || {
+            // The inventory refuses a directory into which files are being copied already.
+            let _locked = Inventory::take(&folder)?;
+            parking::park(folder.held()).map_err(|error| folder.error(&error))
+        };
+        Box::pin(async {
+            // After a failed flush, the log still has all writes.
+            drop(self.close().await);
+            if let Ok(Err(error)) = spawn_blocking(park).await {
+                tracing::warn!(%error, "the empty store stays in the data directory");
+            }
+            true
+        })
     }
 
     fn end_upkeep(&self) {

@@ -2,11 +2,12 @@
 //! its source).
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 
-use super::open::{is_data, sync_dir};
+use super::file_names::is_data;
+use super::open::replace_file;
 
 /// A log consists of blocks of this size. Records are split into *pieces* that each fit within a block, header
 /// included.
@@ -67,7 +68,7 @@ fn next_piece(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 /// The intact part of a log.
 pub(super) struct Sound {
     /// The intact records, in order. A damaged record is left out, with the rest of its block.
-    records: Vec<Vec<u8>>,
+    pub(super) records: Vec<Vec<u8>>,
     /// Where the last record ends.
     pub(super) end: usize,
 }
@@ -119,13 +120,9 @@ pub(super) fn repair_logs(dir: &Path) -> io::Result<()> {
         if damaged.starts_with(&log) && damaged[log.len()..].iter().all(|byte| *byte == 0) {
             continue;
         }
-        let new = path.with_extension("dbtmp");
-        let mut file = File::create(&new)?;
-        file.write_all(&log)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
+        replace_file(&path, &log)?;
     }
-    sync_dir(dir)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,14 +1,18 @@
-//! Removes data files from a database that is not open.
+//! Reads the manifest of a database that is not open, and removes data files from it.
 //!
 //! RocksDB's manifest is a log of changes to the set of data files. Appending a record "this file is
 //! deleted" removes a file for good; the `rocksdb` crate offers no call for that. The format of records is
 //! in `db/version_edit.cc` of RocksDB's source.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+mod contents;
+
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use super::log_format::{append, sound_part};
+use super::open::replace_file;
+pub(crate) use contents::ManifestContents;
 
 const DELETED_FILE: u32 = 6;
 const COLUMN_FAMILY: u32 = 200;
@@ -35,12 +39,7 @@ pub(super) fn remove_files(dir: &Path, files: &[Removed]) -> io::Result<()> {
     for file in files {
         append(&mut log, &record_of(*file));
     }
-    let new = manifest.with_extension("dbtmp");
-    let mut written = File::create(&new)?;
-    written.write_all(&log)?;
-    written.sync_all()?;
-    fs::rename(&new, &manifest)?;
-    File::open(dir)?.sync_all()
+    replace_file(&manifest, &log)
 }
 
 fn record_of(file: Removed) -> Vec<u8> {

@@ -8,13 +8,19 @@ use std::path::Path;
 use rocksdb::{ColumnFamilyDescriptor, DB, Options};
 
 use super::RocksStore;
-use super::open::Database;
+use super::database::Database;
 use super::options::unused;
 use starling_storage::{CommitError, EngineError, Space};
 use starling_types::{FeatureLevel, Release};
 
 fn name(level: FeatureLevel) -> Option<String> {
     level.release_needed().map(|release| format!("needs starling {release}"))
+}
+
+/// Whether a column family is a space or a marker of this release.
+pub(super) fn is_known_family(family: &str) -> bool {
+    Space::ALL.iter().any(|space| space.name() == family)
+        || Release::claimed().level.up_to().filter_map(name).any(|marker| marker == family)
 }
 
 /// Finds the directory's marker column families that this release knows. Returns their highest feature level, and their

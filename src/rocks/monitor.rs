@@ -9,7 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -24,7 +24,8 @@ use tokio::time::Instant;
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, Broken, EngineError, Health, Space, Syncing};
 
-use super::open::Database;
+use super::data_folder::DataFolder;
+use super::database::Database;
 use super::queue::{Queue, Waiting};
 use super::recent_syncs::RecentSyncs;
 use super::{salvage, statistics};
@@ -59,7 +60,7 @@ pub(super) const NO_ROOM: &str =
 pub(super) const TRIAL_FILE: &str = "TRIAL";
 
 pub(super) struct Monitor {
-    dir: PathBuf,
+    folder: DataFolder,
     opened: Instant,
     free_bytes: AtomicU64,
     /// When the write in progress began, by [`Monitor::now`]; 0 if there is none.
@@ -98,7 +99,7 @@ struct Outage {
 
 impl Monitor {
     /// Creates the monitor, and reads the initial free space.
-    pub(super) fn new(dir: &Path) -> io::Result<Self> {
+    pub(super) fn new(folder: &DataFolder) -> io::Result<Self> {
         let state = MonitorState {
             is_stopped: false,
             refusal: None,
@@ -107,9 +108,9 @@ impl Monitor {
             sound_trials: 0,
         };
         Ok(Self {
-            dir: dir.into(),
+            folder: folder.clone(),
             opened: Instant::now(),
-            free_bytes: AtomicU64::new(free_bytes(dir)?),
+            free_bytes: AtomicU64::new(free_bytes(folder.held())?),
             writing_since: AtomicU64::new(0),
             appending_since: AtomicU64::new(0),
             trying_since: AtomicU64::new(0),
@@ -232,7 +233,7 @@ impl Monitor {
         let (mut next_trial, mut is_logged) = (Instant::now() + TRY_EVERY, false);
         loop {
             self.trying_since.store(self.now(), Ordering::Relaxed);
-            match free_bytes(&self.dir) {
+            match free_bytes(self.folder.held()) {
                 Ok(free) => {
                     self.free_bytes.store(free, Ordering::Relaxed);
                     is_logged = false;
@@ -245,7 +246,7 @@ impl Monitor {
             }
             if Instant::now() >= next_trial {
                 let begun = Instant::now();
-                self.note_trial(try_disk(&self.dir).as_ref().copied());
+                self.note_trial(try_disk(self.folder.held()).as_ref().copied());
                 self.recent_syncs.add(begun.elapsed());
                 self.try_store(queue);
                 let is_sound = self.health() == Health::Sound;
@@ -321,12 +322,20 @@ impl Monitor {
 /// The number of the unreadable data file that a RocksDB error names.
 pub(super) fn damaged_file(error: &rocksdb::Error) -> Option<u64> {
     let text: &str = error.as_ref();
-    if error.kind() != rocksdb::ErrorKind::Corruption && !is_unreadable(text) {
+    let is_damage = error.kind() == rocksdb::ErrorKind::Corruption || is_unreadable(text);
+    if !is_damage || is_inaccessible(text) {
         return None;
     }
     let (before, _) = text.split_once(".sst")?;
     let digits = before.rsplit(|c: char| !c.is_ascii_digit()).next()?;
     digits.parse().ok()
+}
+
+/// Whether RocksDB could not open a file that may be intact. An opening reports that as corruption too.
+pub(super) fn is_inaccessible(text: &str) -> bool {
+    let causes =
+        ["No such file", "Permission denied", "Operation not permitted", "Too many open files"];
+    causes.iter().any(|cause| text.contains(cause))
 }
 
 /// Whether RocksDB reports a bad sector, which appears as an I/O error and not as a checksum mismatch.

@@ -1,31 +1,27 @@
-//! Opens a data directory: creates it durably, locks it, recovers its log, and classifies errors.
+//! Opens a data directory: gives up missing files, recovers its log, and classifies errors.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use arc_swap::ArcSwapOption;
-use parking_lot::Mutex;
 use rocksdb::DBRecoveryMode::{
     self, PointInTime, SkipAnyCorruptedRecord, TolerateCorruptedTailRecords,
 };
-use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, Snapshot,
-};
-use self_cell::self_cell;
+use rocksdb::{ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind};
 
-use starling_storage::{Broken, EngineError, OpenError, Space};
+use starling_storage::{EngineError, OpenError, Space};
 
-use super::ingest::{is_prepared_file, remove_prepared_files};
+use super::database::Database;
+use super::file_names::{CURRENT, Numbered, is_of_a_store};
+use super::ingest::remove_prepared_files;
+use super::inventory::Inventory;
 use super::log_format;
 use super::marker;
-use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
+use super::monitor::{damaged_file, free_bytes, is_inaccessible, is_unreadable};
 use super::options::{self, RocksOptions, SharedOptions};
-use super::salvage::{self, DOUBTS_FILE};
+use super::salvage;
 use super::values::{ValueFiles, is_value_file};
 
 /// How much of the write-ahead log could be replayed when the store was opened.
@@ -33,7 +29,7 @@ use super::values::{ValueFiles, is_value_file};
 pub enum Recovery {
     /// The whole log. Only a torn last commit may be lost, and that was never acknowledged.
     Whole,
-    /// The log was replayed only up to a damaged record. Later commits are lost, even acknowledged ones, so the vnodes
+    /// A log is missing, or was replayed only up to a damaged record. Later commits are lost, even acknowledged ones, so the vnodes
     /// of this directory are incomplete. Reported at every startup until `forget_cut` is called.
     CutShort(EngineError),
 }
@@ -42,146 +38,19 @@ pub enum Recovery {
 /// a crash in between would leave an intact-looking log, and the loss would go unnoticed.
 pub(super) const CUT_SHORT_FILE: &str = "CUT_SHORT";
 
-/// Data that is kept with an open database.
-pub(super) struct Families<'a> {
-    /// The handles, in the order of [`Space::ALL`]. A space's column family is created only once the space's feature
-    /// level is reached, because older releases refuse a directory with an unknown family.
-    handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
-    /// An empty family that is read in place of one that does not exist yet.
-    empty: Arc<BoundColumnFamily<'a>>,
-    /// Held while column families are created, because RocksDB refuses to create one twice.
-    creating: Mutex<()>,
-    /// Held while a prepared file is added, and while the files of dropped data are chosen and deleted.
-    adding_files: Mutex<()>,
-    /// The snapshots that are held, by their numbers.
-    snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
-    /// The number of memtable entries that reads have had to sort. Above `MAX_SORTED`, a read triggers a flush and
-    /// resets this counter.
-    sorted: AtomicU64,
-    /// Automatic compactions are disabled.
-    is_held: AtomicBool,
-    /// How many ranges were deleted since the database was opened.
-    deleted_ranges: AtomicU64,
-    /// The last data file that a read found damaged. Replacing it also detects other damaged files in its key range.
-    damaged: Arc<ArcSwapOption<Broken>>,
-    values: Arc<ValueFiles>,
-}
+/// The text of that file if a whole log is missing.
+pub(super) const LOG_IS_MISSING: &str = "a log is missing";
 
-self_cell! {
-    /// An open database with the handles of its column families, looked up once.
-    pub(super) struct Database {
-        owner: DB,
-        #[not_covariant]
-        dependent: Families,
-    }
-}
-
-impl Database {
-    pub(super) fn db(&self) -> &DB {
-        self.borrow_owner()
-    }
-
-    pub(super) fn family(&self, space: Space) -> &Arc<BoundColumnFamily<'_>> {
-        self.with_dependent(|_, it| it.handles[space as usize].get().unwrap_or(&it.empty))
-    }
-
-    /// The spaces that have a column family.
-    pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
-        Space::ALL.into_iter().filter(|space| self.has(*space))
-    }
-
-    pub(super) fn has(&self, space: Space) -> bool {
-        self.with_dependent(|_, it| it.handles[space as usize].get().is_some())
-    }
-
-    pub(super) fn values(&self) -> &ValueFiles {
-        self.with_dependent(|_, it| &it.values)
-    }
-
-    /// The column families of all spaces.
-    pub(super) fn families(&self) -> Vec<&Arc<BoundColumnFamily<'_>>> {
-        self.spaces().map(|space| self.family(space)).collect()
-    }
-
-    /// See [`Families::creating`].
-    pub(super) fn creating(&self) -> &Mutex<()> {
-        self.with_dependent(|_, it| &it.creating)
-    }
-
-    /// See [`Families::adding_files`].
-    pub(super) fn adding_files(&self) -> &Mutex<()> {
-        self.with_dependent(|_, it| &it.adding_files)
-    }
-
-    /// Creates the column family of a space, unless it is there.
-    pub(super) fn add(&self, space: Space, shared: &SharedOptions) -> Result<(), rocksdb::Error> {
-        self.with_dependent(|db, it| {
-            if db.cf_handle(space.name()).is_none() {
-                let mut family = options::family(space, shared);
-                family.set_disable_auto_compactions(it.is_held.load(Ordering::Relaxed));
-                db.create_cf(space.name(), &family)?;
-            }
-            let handle = || db.cf_handle(space.name()).expect("it was created");
-            it.handles[space as usize].get_or_init(handle);
-            Ok(())
-        })
-    }
-
-    /// Takes a snapshot, and returns its number.
-    pub(super) fn take_snapshot(&self) -> u64 {
-        self.with_dependent(|db, it| {
-            let mut snapshots = it.snapshots.lock();
-            let number = snapshots.last_key_value().map_or(0, |(last, _)| last + 1);
-            snapshots.insert(number, Arc::new(db.snapshot()));
-            number
-        })
-    }
-
-    pub(super) fn snapshot(&self, number: u64) -> Option<Arc<Snapshot<'_>>> {
-        self.with_dependent(|_, it| it.snapshots.lock().get(&number).cloned())
-    }
-
-    pub(super) fn has_snapshots(&self) -> bool {
-        self.with_dependent(|_, it| !it.snapshots.lock().is_empty())
-    }
-
-    pub(super) fn release_snapshot(&self, number: u64) {
-        self.with_dependent(|_, it| {
-            it.snapshots.lock().remove(&number);
-        });
-    }
-
-    /// See [`Families::damaged`].
-    pub(super) fn damaged(&self) -> &Arc<ArcSwapOption<Broken>> {
-        self.with_dependent(|_, it| &it.damaged)
-    }
-
-    /// See [`Families::is_held`].
-    pub(super) fn is_held(&self) -> &AtomicBool {
-        self.with_dependent(|_, it| &it.is_held)
-    }
-
-    /// See [`Families::deleted_ranges`].
-    pub(super) fn deleted_ranges(&self) -> &AtomicU64 {
-        self.with_dependent(|_, it| &it.deleted_ranges)
-    }
-
-    /// See [`Families::sorted`].
-    pub(super) fn sorted(&self) -> &AtomicU64 {
-        self.with_dependent(|_, it| &it.sorted)
-    }
-}
-
-/// Opens the directory, creating it if necessary. First replaces data files that are known to be damaged or that
+/// Opens the directory. First gives up its missing files, and replaces data files that are known to be damaged or that
 /// prevent opening: see [`salvage`].
 pub(super) fn open(
-    dir: &Path,
+    inventory: &Inventory,
     options: &RocksOptions,
     shared: &SharedOptions,
     mut damaged: BTreeSet<u64>,
 ) -> Result<(Database, Recovery), OpenError> {
-    create_durably(dir).map_err(|error| io_error(dir, &error))?;
-    refuse_headless(dir)?;
+    let dir = inventory.folder.held();
+    give_up_missing(inventory)?;
     let free = free_bytes(dir).map_err(|error| io_error(dir, &error))?;
     let (is_full, mut given_up) = (free < options.min_free_bytes, BTreeSet::new());
     let values = ValueFiles::new(dir, shared).map_err(|error| io_error(dir, &error))?;
@@ -189,7 +58,7 @@ pub(super) fn open(
     let database = loop {
         // A damaged file must not be compacted before it is replaced, and a full disk has no room for compactions.
         let merging = if damaged.is_empty() && !is_full { Merging::Allowed } else { Merging::Held };
-        let open = |mode| open_with(dir, options, shared, (mode, merging), &values);
+        let open = |mode| open_with(inventory, options, shared, (mode, merging), &values);
         match open_with_log(dir, open)? {
             Ok(database) if damaged.is_empty() => {
                 salvage::clear(dir).map_err(|error| io_error(dir, &error))?;
@@ -197,7 +66,7 @@ pub(super) fn open(
             }
             Ok(database) => salvage::replace(dir, database, shared, std::mem::take(&mut damaged))?,
             Err(error) => match damaged_file(&error) {
-                Some(number) if given_up.insert(number) => salvage::give_up(dir, shared, number)?,
+                Some(number) if given_up.insert(number) => salvage::give_up(dir, &[number].into())?,
                 _ => return Err(open_error(dir, &error)),
             },
         }
@@ -205,8 +74,36 @@ pub(super) fn open(
     remove_prepared_files(dir).map_err(|error| io_error(dir, &error))?;
     sync_dir(dir).map_err(|error| io_error(dir, &error))?;
     values.load().map_err(|error| io_error(dir, &error))?;
+    // A value file that has returned is swept too, so that it can be set aside.
+    let present = values.needed_files().into_iter().map(|(file, _)| file.to_string());
+    for name in present.chain(inventory.missing.iter().map(|file| file.name.clone())) {
+        if inventory.set_aside.has_missed(&name) {
+            values.give_up(&name);
+        }
+    }
     let recovery = noted_cut(dir).map_err(|error| io_error(dir, &error))?;
     Ok((database, recovery))
+}
+
+/// Prepares the closed store to go on without its missing files. After a crash, the next opening repeats the rest.
+fn give_up_missing(inventory: &Inventory) -> Result<(), OpenError> {
+    let Inventory { folder, set_aside, .. } = inventory;
+    let failed = |error: io::Error| folder.error(&error);
+    set_aside.forget(&inventory.whole).map_err(failed)?;
+    let new = inventory.missing();
+    if !new.is_empty() {
+        set_aside.give_up(&new)?;
+    }
+    set_aside.collect(is_value_file).map_err(failed)?;
+    let names: Vec<String> = inventory.missing.iter().map(|file| file.name.clone()).collect();
+    if Numbered::Log.among(&names).next().is_some() {
+        note_cut(folder.held(), LOG_IS_MISSING).map_err(failed)?;
+    }
+    let data_files: BTreeSet<u64> = Numbered::Data.among(&names).collect();
+    if !data_files.is_empty() {
+        salvage::give_up(folder.held(), &data_files)?;
+    }
+    Ok(())
 }
 
 /// Whether RocksDB may compact data files by itself.
@@ -232,14 +129,14 @@ fn open_with_log(
     open: impl Fn(DBRecoveryMode) -> Result<Database, rocksdb::Error>,
 ) -> Result<Result<Database, rocksdb::Error>, OpenError> {
     let is_of_log = |error: &rocksdb::Error| {
-        error.kind() == ErrorKind::Corruption && damaged_file(error).is_none()
+        error.kind() == ErrorKind::Corruption && !error.as_ref().contains(".sst")
     };
     let opened = open(TolerateCorruptedTailRecords);
     let Err(error) = &opened else { return Ok(opened) };
     if !is_of_log(error) {
         return Ok(opened);
     }
-    note_cut(dir, error).map_err(|error| io_error(dir, &error))?;
+    note_cut(dir, error.as_ref()).map_err(|error| io_error(dir, &error))?;
     Ok(match open(PointInTime) {
         Err(error) if is_of_log(&error) => match open(SkipAnyCorruptedRecord) {
             Err(error) if is_of_log(&error) => {
@@ -252,11 +149,8 @@ fn open_with_log(
     })
 }
 
-fn note_cut(dir: &Path, cause: &rocksdb::Error) -> io::Result<()> {
-    let mut file = File::create(dir.join(CUT_SHORT_FILE))?;
-    file.write_all(cause.as_ref().as_bytes())?;
-    file.sync_all()?;
-    sync_dir(dir)
+fn note_cut(dir: &Path, cause: &str) -> io::Result<()> {
+    replace_file(&dir.join(CUT_SHORT_FILE), cause.as_bytes())
 }
 
 fn noted_cut(dir: &Path) -> io::Result<Recovery> {
@@ -289,7 +183,7 @@ pub(super) fn destroy(dir: &Path) -> io::Result<()> {
         let path = entry?.path();
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         let Some(name) = name.filter(|name| is_of_a_store(name)) else { continue };
-        if name == "CURRENT" {
+        if name == CURRENT {
             last = Some(path);
         } else {
             fs::remove_file(path)?;
@@ -299,33 +193,14 @@ pub(super) fn destroy(dir: &Path) -> io::Result<()> {
     sync_dir(dir)
 }
 
-/// Whether this is the name of one of the store's files. The directory may have other files too, such as the node's
-/// log.
-fn is_of_a_store(name: &str) -> bool {
-    let own = ["CURRENT", "IDENTITY", "LOG", CUT_SHORT_FILE, DOUBTS_FILE, TRIAL_FILE];
-    let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
-    let rest = numbered.iter().find_map(|begin| name.strip_prefix(begin));
-    let rest = rest.map(|rest| rest.strip_suffix(".dbtmp").unwrap_or(rest));
-    own.contains(&name) || is_data(name) || is_prepared_file(name) || rest.is_some_and(is_number)
-}
-
-/// Whether this is the name of a store file that contains data.
-pub(super) fn is_data(name: &str) -> bool {
-    let ends = [".sst", ".log", ".dbtmp", ".blob"];
-    ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number) || is_value_file(name)
-}
-
-fn is_number(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
-}
-
 fn open_with(
-    dir: &Path,
+    inventory: &Inventory,
     options: &RocksOptions,
     shared: &SharedOptions,
     (recovery, merging): (DBRecoveryMode, Merging),
     values: &Arc<ValueFiles>,
 ) -> Result<Database, rocksdb::Error> {
+    let dir = inventory.folder.held();
     let (level, markers) = marker::known_in(dir);
     let families = Space::ALL.into_iter().filter(|space| space.since() <= level).map(|space| {
         let mut family = options::family(space, shared);
@@ -337,46 +212,11 @@ fn open_with(
     let families = families.chain([unused]).chain(markers);
     let database = options::database(options, shared, recovery);
     let db = DB::open_cf_descriptors(&database, dir, families)?;
-    Ok(Database::new(db, |db| {
-        let handle = |space: Space| db.cf_handle(space.name()).map(OnceLock::from);
-        Families {
-            handles: Space::ALL.map(|space| handle(space).unwrap_or_default()),
-            empty: db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("opened above"),
-            snapshots: Mutex::default(),
-            sorted: AtomicU64::default(),
-            creating: Mutex::default(),
-            adding_files: Mutex::default(),
-            is_held: AtomicBool::new(merging == Merging::Held),
-            deleted_ranges: AtomicU64::default(),
-            damaged: Arc::default(),
-            values: Arc::clone(values),
-        }
-    }))
-}
-
-/// Whether there is a store in a directory.
-pub(super) fn is_in(dir: &Path) -> bool {
-    dir.join("CURRENT").exists()
-}
-
-/// Rejects a directory that has data but no `CURRENT` file. RocksDB would treat it as empty, and create a new database
-/// beside the data.
-fn refuse_headless(dir: &Path) -> Result<(), OpenError> {
-    if is_in(dir) {
-        return Ok(());
-    }
-    for entry in fs::read_dir(dir).map_err(|error| io_error(dir, &error))? {
-        let path = entry.map_err(|error| io_error(dir, &error))?.path();
-        if path.file_name().and_then(OsStr::to_str).is_some_and(is_data) {
-            let cause = EngineError::new(&format!("CURRENT is missing beside {}", path.display()));
-            return Err(OpenError::Corrupt { dir: dir.into(), cause });
-        }
-    }
-    Ok(())
+    Ok(Database::of(db, inventory, values, merging == Merging::Held))
 }
 
 /// Classifies an error by its text, because RocksDB reports causes only as text. Tests pin the matched texts.
-fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
+pub(super) fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
     let (dir, cause) = (PathBuf::from(dir), EngineError::new(error));
     let text: &str = error.as_ref();
     match error.kind() {
@@ -394,9 +234,7 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
             OpenError::Locked { dir }
         }
         ErrorKind::NotSupported => OpenError::Newer { dir, cause },
-        ErrorKind::InvalidArgument if text.contains("Column families not opened") => {
-            OpenError::Newer { dir, cause }
-        }
+        _ if is_inaccessible(text) => OpenError::Io { dir, cause },
         ErrorKind::Corruption | ErrorKind::InvalidArgument => OpenError::Corrupt { dir, cause },
         _ if is_unreadable(text) => OpenError::Unreadable { dir, cause },
         _ => OpenError::Io { dir, cause },
@@ -407,20 +245,14 @@ pub(super) fn io_error(dir: &Path, error: &io::Error) -> OpenError {
     OpenError::Io { dir: dir.into(), cause: EngineError::new(error) }
 }
 
-/// Creates the directory and its missing parents. A new directory is durable only once its parent is fsynced.
-fn create_durably(dir: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = dir.ancestors().take_while(|path| is_missing(path)).collect();
-    fs::create_dir_all(dir)?;
-    for created in missing {
-        let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
-        sync_dir(parent.unwrap_or(Path::new(".")))?;
-    }
-    Ok(())
-}
-
-/// The empty path stands for the working directory.
-fn is_missing(path: &Path) -> bool {
-    !path.as_os_str().is_empty() && !path.exists()
+/// Writes a file atomically and durably.
+pub(super) fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("dbtmp");
+    let mut file = File::create(&new)?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    sync_dir(path.parent().expect("a file is in a directory"))
 }
 
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -149,6 +149,8 @@ pub(super) fn database(
     db.set_auto_tuned_ratelimiter(BACKGROUND_BYTES_PER_SECOND, 10_000, 10);
     // Iterators are dropped on runtime threads, which must not delete files.
     db.set_avoid_unnecessary_blocking_io(true);
+    // A search for unknown files could delete one that has just returned. Replaced files are deleted without a search.
+    db.set_delete_obsolete_files_period_micros(u64::MAX / 2);
     // Only one thread writes, and vector memtables don't support concurrent writes.
     db.set_allow_concurrent_memtable_write(false);
     // Pipelined and unordered writes must stay off, so that a commit becomes visible only after its fsync.

@@ -16,8 +16,8 @@ use starling_storage::{
 };
 use starling_types::Order;
 
+use super::database::Database;
 use super::monitor::damaged_file;
-use super::open::Database;
 use super::options::{self, begin_with_bucket};
 use super::values::Pointer;
 
@@ -289,11 +289,15 @@ impl<'a> SharedIterator<'a> {
 }
 
 fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> ReadError {
-    let cause = EngineError::new(error);
     if let Some(file) = damaged_file(error) {
-        let broken = Broken { cause: cause.clone(), damaged: Some(file) };
+        let broken = Broken { cause: EngineError::new(error), damaged: Some(file) };
         database.damaged().store(Some(Arc::new(broken)));
     }
+    classified(space, error)
+}
+
+pub(super) fn classified(space: Space, error: &rocksdb::Error) -> ReadError {
+    let cause = EngineError::new(error);
     match error.kind() {
         ErrorKind::Corruption => ReadError::Corrupt { space, cause },
         _ => ReadError::Io { space, cause },
@@ -324,9 +328,9 @@ pub(super) async fn blocking<T: Send + 'static>(
 mod tests {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
-    use super::super::open::open;
     use super::super::options::{RocksOptions, SharedOptions};
     use super::*;
+    use crate::tests::open_database;
     use starling_storage::schema::{bucket_range, record_key};
     use starling_types::{Bucket, Key, KeyPath, PartitionId, ReplicationFactor, VnodeId};
 
@@ -335,7 +339,7 @@ mod tests {
         const VNODES: u32 = 24;
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
         let shared = SharedOptions::new(&options);
-        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let database = open_database(dir.path(), &options, &shared);
         let vnode = |partition| VnodeId {
             table: ReplicationFactor::new(3).expect("a factor"),
             partition: PartitionId::new(partition),
@@ -377,7 +381,7 @@ mod tests {
     fn many_short_ranges_skip_each_deleted_key_once() {
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
         let shared = SharedOptions::new(&options);
-        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let database = open_database(dir.path(), &options, &shared);
         let (db, trees) = (database.db(), database.family(Space::Trees));
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         for number in 0..10_000 {

@@ -9,8 +9,8 @@ use rocksdb::{DB, DBRawIteratorWithThreadMode};
 
 use starling_storage::Space;
 
+use super::database::Database;
 use super::monitor::damaged_file;
-use super::open::Database;
 use super::read;
 
 type Key = Vec<u8>;

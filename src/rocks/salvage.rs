@@ -10,21 +10,22 @@
 //! 3. The file is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use rocksdb::{
-    ColumnFamilyDescriptor, DB, IngestExternalFileOptions, LiveFile, Options, SstFileWriter,
-};
+use rocksdb::{DB, IngestExternalFileOptions, LiveFile, Options, SstFileWriter};
 use serde::{Deserialize, Serialize};
 
 use starling_storage::{Doubtful, EngineError, OpenError, Space, frame};
 
+use super::CheckpointReader;
+use super::database::Database;
+use super::file_names::Numbered;
 use super::manifest::{self, Removed};
 use super::monitor;
-use super::open::{Database, io_error, sync_dir};
+use super::open::{io_error, replace_file};
 use super::options::{self, SharedOptions};
 use super::readable::Readable;
 
@@ -121,19 +122,14 @@ pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
     (!is_own).then(|| bytes_beside(database, number))
 }
 
-/// Removes a completely unreadable file that keeps the database from being opened.
-pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result<(), OpenError> {
-    let mut lenient = Options::default();
-    lenient.set_paranoid_checks(false);
-    let (level, _) = super::marker::known_in(dir);
-    let families = (Space::ALL.into_iter().filter(|space| space.since() <= level))
-        .map(|space| ColumnFamilyDescriptor::new(space.name(), options::family(space, shared)));
-    let live = DB::open_cf_descriptors_read_only(&lenient, dir, families, false)
-        .and_then(|database| database.live_files())
-        .map_err(|error| engine_error(dir, &error))?;
-    let file = live.iter().find(|file| number_of(file) == Some(number));
-    tracing::warn!(file = number, "a data file can't be opened, and is removed");
-    take_out(dir, file)
+/// Removes files that are missing or completely unreadable from a closed database.
+pub(super) fn give_up(dir: &Path, numbers: &BTreeSet<u64>) -> Result<(), OpenError> {
+    let mut files = CheckpointReader::open_incomplete(dir, &Space::ALL)
+        .and_then(|reader| reader.live_files())
+        .map_err(|cause| OpenError::Corrupt { dir: dir.into(), cause })?;
+    files.retain(|file| number_of(file).is_some_and(|number| numbers.contains(&number)));
+    tracing::warn!(files = ?numbers, "data files can't be opened, and are removed from the store");
+    take_out(dir, &files)
 }
 
 /// Notes the files' ranges as doubtful, and removes the files from the closed database.
@@ -172,7 +168,7 @@ fn doubt_of(dir: &Path, file: &LiveFile) -> Result<Doubtful, OpenError> {
 }
 
 fn number_of(file: &LiveFile) -> Option<u64> {
-    file.name.trim_start_matches('/').strip_suffix(".sst")?.parse().ok()
+    Numbered::Data.number(&file.name)
 }
 
 /// Copies the readable entries of a range into a new file of the database. Returns the files that could not be read.
@@ -225,12 +221,7 @@ fn note(dir: &Path, more: Vec<Doubtful>) -> io::Result<()> {
         last: doubt.last,
     };
     let kept: Vec<KeptDoubt> = doubts.into_iter().map(keep).collect();
-    let (path, new) = (dir.join(DOUBTS_FILE), dir.join(DOUBTS_FILE).with_extension("dbtmp"));
-    let mut file = File::create(&new)?;
-    file.write_all(&frame::encode(DOUBTS_FORMAT, &kept))?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    sync_dir(dir)
+    replace_file(&dir.join(DOUBTS_FILE), &frame::encode(DOUBTS_FORMAT, &kept))
 }
 
 /// The ranges that are doubtful.

@@ -10,7 +10,7 @@ use rocksdb::properties::{
 
 use starling_storage::{Cached, Space, StoreStatistics};
 
-use super::open::Database;
+use super::database::Database;
 use super::queue::Fill;
 use super::writer::WriteCounters;
 

@@ -24,8 +24,8 @@ use rocksdb::properties::{ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE};
 
 use starling_storage::Space;
 
+use super::database::Database;
 use super::monitor::Monitor;
-use super::open::Database;
 use super::stop::Stop;
 use cramped::Cramped;
 
@@ -166,7 +166,7 @@ fn flush_all(database: &Database, waits: bool) {
 fn delete_replaced(database: &Database, before: u64) -> u64 {
     let found = database.db().property_int_value(REPLACED_BYTES);
     let bytes = found.ok().flatten().unwrap_or_default();
-    if bytes == 0 || bytes != before {
+    if bytes == 0 || bytes != before || database.set_returned_files_aside().is_err() {
         return bytes;
     }
     // This call is made for its side effect: nothing else makes RocksDB search for obsolete files. File deletions were
@@ -181,16 +181,16 @@ fn delete_replaced(database: &Database, before: u64) -> u64 {
 mod tests {
     use std::fs;
 
-    use super::super::open::open;
     use super::super::options::{RocksOptions, SharedOptions};
     use super::*;
+    use crate::tests::open_database;
 
     /// Disabling file deletions imitates a read that keeps replaced files alive.
     #[test]
     fn replaced_files_are_deleted_without_another_write() {
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
         let shared = SharedOptions::new(&options);
-        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let database = open_database(dir.path(), &options, &shared);
         let (db, records) = (database.db(), database.family(Space::Records));
         db.disable_file_deletions().expect("it can be asked for");
         // Interleave the keys. If the files did not overlap, the compaction would move them instead of replacing them.

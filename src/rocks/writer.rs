@@ -14,8 +14,9 @@ use tokio::time::Instant;
 
 use starling_storage::{Batch, BatchEntry, CommitError, Durability, EngineError, Syncing};
 
+use super::database::Database;
+use super::inventory::{FileNotices, FileWatch};
 use super::monitor::Monitor;
-use super::open::Database;
 use super::options::RocksOptions;
 use super::queue::{Queue, Waiting};
 use super::record_cache::RecordCache;
@@ -74,6 +75,7 @@ pub(super) struct Inlets {
     pub(super) values: Arc<ValueWriter>,
     /// Ends the sweeps of value files.
     pub(super) sweeps: Arc<Stop>,
+    pub(super) notices: FileNotices,
 }
 
 /// The threads behind a store's commits.
@@ -82,6 +84,7 @@ pub(super) struct WriterThreads {
     writer: JoinHandle<()>,
     value_writer: JoinHandle<()>,
     upkeep: (Arc<Stop>, JoinHandle<()>),
+    file_watch: (Arc<Stop>, JoinHandle<()>),
     syncer: Option<JoinHandle<()>>,
     dirty: Arc<Dirty>,
 }
@@ -90,7 +93,7 @@ impl WriterThreads {
     pub(super) fn start(
         database: &Arc<Database>,
         &RocksOptions { durability, min_free_bytes, .. }: &RocksOptions,
-        Inlets { queue, values, sweeps }: &Inlets,
+        Inlets { queue, values, sweeps, notices }: &Inlets,
         records: &Arc<RecordCache>,
         counters: &Arc<WriteCounters>,
         monitor: &Arc<Monitor>,
@@ -104,6 +107,8 @@ impl WriterThreads {
             dirty: Arc::clone(&dirty),
             turn: Mutex::default(),
         });
+        let stop = Arc::<Stop>::default();
+        let file_watch = (Arc::clone(&stop), FileWatch::start(&committer, notices, &stop)?);
         let upkeep =
             (Arc::clone(sweeps), Upkeep::start(&committer, monitor, sweeps, min_free_bytes)?);
         let value_writer = values.start(database, queue, monitor)?;
@@ -118,15 +123,24 @@ impl WriterThreads {
         let runtime = Handle::try_current().ok();
         let writer = Writer { committer, runtime, durability, queue: Arc::clone(queue) };
         let writer = thread::Builder::new().name("store-write".into()).spawn(|| writer.run())?;
-        Ok(Self { queue: Arc::clone(queue), writer, value_writer, upkeep, syncer, dirty })
+        Ok(Self {
+            queue: Arc::clone(queue),
+            writer,
+            value_writer,
+            upkeep,
+            file_watch,
+            syncer,
+            dirty,
+        })
     }
 
     /// Waits until the queues are drained and all threads are gone. The queue of the value writer must be closed.
     pub(super) fn join(self) {
-        let (stop, upkeep) = self.upkeep;
-        stop.set();
-        // A thread that panicked has printed the panic, and its dropped senders have notified every caller.
-        let _ = upkeep.join();
+        for (stop, thread) in [self.upkeep, self.file_watch] {
+            stop.set();
+            // A thread that panicked has printed the panic, and its dropped senders have notified every caller.
+            let _ = thread.join();
+        }
         let _ = self.value_writer.join();
         self.queue.close();
         let _ = self.writer.join();

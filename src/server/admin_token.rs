@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use starling_node::{AdminFile, Randomness};
 use starling_protocol::bearer::{AdminToken, BearerToken};
+use starling_rocks::DataFolder;
 use starling_storage::BoxFuture;
 use starling_types::TokenId;
 
@@ -23,7 +24,7 @@ const MODE: u32 = 0o600;
 pub(super) struct AdminTokenFile(Arc<TokenFile>);
 
 struct TokenFile {
-    dir: PathBuf,
+    folder: DataFolder,
     random: Randomness,
     present: Mutex<Present>,
 }
@@ -36,19 +37,20 @@ struct Present {
 
 impl AdminTokenFile {
     /// Reads the file in a data directory, or creates it if it is missing.
-    pub(super) fn open(dir: &Path, random: Randomness) -> anyhow::Result<Self> {
-        let path = dir.join(NAME);
-        let kept = read(&path).with_context(|| format!("can't read {}", path.display()))?;
+    pub(super) fn open(folder: &DataFolder, random: Randomness) -> anyhow::Result<Self> {
+        let path = folder.named().join(NAME);
+        let kept = read(&folder.held().join(NAME))
+            .with_context(|| format!("can't read {}", path.display()))?;
         let present = match kept {
             Some(token) => Present { token: token.as_admin(), is_new: false },
             None => {
-                let made = make(dir, &random);
+                let made = make(folder.held(), &random);
                 let token = made.with_context(|| format!("can't write {}", path.display()))?;
                 Present { token, is_new: true }
             }
         };
         let present = Mutex::new(present);
-        Ok(Self(Arc::new(TokenFile { dir: dir.into(), random, present })))
+        Ok(Self(Arc::new(TokenFile { folder: folder.clone(), random, present })))
     }
 }
 
@@ -65,7 +67,7 @@ impl AdminFile for AdminTokenFile {
         let shared = Arc::clone(&self.0);
         Box::pin(async move {
             let renewing = tokio::task::spawn_blocking(move || {
-                let token = make(&shared.dir, &shared.random)?;
+                let token = make(shared.folder.held(), &shared.random)?;
                 *shared.present.lock() = Present { token, is_new: true };
                 Ok(token)
             });
@@ -82,12 +84,15 @@ fn read(path: &Path) -> io::Result<Option<BearerToken>> {
         Err(error) => return Err(error),
     };
     if fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
-        tracing::warn!(file = %path.display(), "the admin token was readable by other users; access is now restricted to its owner");
+        tracing::warn!(
+            file = NAME,
+            "the admin token was readable by other users; access is now restricted to its owner"
+        );
         fs::set_permissions(path, Permissions::from_mode(MODE))?;
     }
     let token = str::from_utf8(&text).ok().and_then(|text| BearerToken::parse(text.trim()));
     if token.is_none() {
-        tracing::warn!(file = %path.display(), "the file contains no token; creating a new one");
+        tracing::warn!(file = NAME, "the file contains no token; creating a new one");
     }
     Ok(token)
 }
@@ -114,7 +119,8 @@ mod tests {
     use super::*;
 
     fn open(dir: &Path) -> AdminTokenFile {
-        AdminTokenFile::open(dir, Randomness::from_system().expect("there is some"))
+        let folder = DataFolder::hold(dir).expect("it can be opened");
+        AdminTokenFile::open(&folder, Randomness::from_system().expect("there is some"))
             .expect("opened")
     }
 

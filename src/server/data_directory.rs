@@ -1,18 +1,20 @@
-//! Opens a node's store, and empties it for a rebuild.
+//! Holds a node's data directory, opens its store, and empties it for a rebuild.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::missing_files::{FilesAreMissing, MissingFiles};
 use crate::store_limits::StoreLimits;
 use starling_config::Settings;
 use starling_http::Opening;
@@ -20,16 +22,34 @@ use starling_node::{Node, Randomness, StartError};
 use starling_peer::PeerAddress;
 use starling_peer::http::takes_connections;
 use starling_protocol::cluster::renewal::NewCluster;
-use starling_rocks::{Recovery, RocksOptions, RocksStore};
+use starling_rocks::{DataFolder, Inventory, Recovery, RocksOptions, RocksStore};
 use starling_storage::{OpenError, Store};
 use starling_types::NodeId;
 
 /// How long a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(3);
 
+/// Opens the folder that `data_dir` names now. The process uses no other one afterwards.
+pub(super) async fn hold(settings: &Settings) -> anyhow::Result<DataFolder> {
+    let dir = settings.data_dir.clone();
+    Ok(spawn_blocking(move || DataFolder::hold(&dir)).await??)
+}
+
+/// Resolves once the process has to leave its folder alone: see [`DataFolder::check`].
+pub(super) async fn abandoned(folder: &DataFolder) -> OpenError {
+    const LOOK_EVERY: Duration = Duration::from_millis(250);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let folder = folder.clone();
+        if let Ok(Err(reason)) = spawn_blocking(move || folder.check()).await {
+            return reason;
+        }
+    }
+}
+
 /// Empties the data directory. Refuses if no peer is reachable to restore the data from, if the directory belongs to
 /// another node, or if it is in use.
-pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
+pub(super) async fn empty(settings: &Settings, folder: &DataFolder) -> anyhow::Result<()> {
     const NOTHING_DELETED: &str = "nothing was deleted";
     let peers = settings.named_peers();
     if peers.is_empty() {
@@ -43,9 +63,9 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
             names.join(", ")
         );
     }
-    let dir = settings.data_dir.clone();
+    let dir = folder.named();
     if let Some(owner) =
-        owner(settings).await.context(NOTHING_DELETED)?.filter(|owner| *owner != settings.id)
+        owner(folder).await.context(NOTHING_DELETED)?.filter(|owner| *owner != settings.id)
     {
         anyhow::bail!(
             "{} belongs to node {owner}, and this node is {}; nothing was deleted",
@@ -53,8 +73,8 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
             settings.id
         );
     }
-    let emptied = dir.clone();
-    tokio::task::spawn_blocking(move || RocksStore::destroy(&emptied))
+    let emptied = folder.clone();
+    spawn_blocking(move || RocksStore::destroy(emptied.held()))
         .await?
         .with_context(|| format!("can't empty {}", dir.display()))?;
     tracing::warn!(
@@ -66,31 +86,35 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
 
 /// Prepares the data directory for a new cluster. Call this before opening any socket, so that this node can't talk to
 /// its old cluster.
-pub(super) async fn renew(settings: &Settings, asked: &NewCluster) -> anyhow::Result<()> {
+pub(super) async fn renew(
+    settings: &Settings,
+    folder: &DataFolder,
+    asked: &NewCluster,
+    missing: MissingFiles,
+) -> anyhow::Result<()> {
     let random = Randomness::from_system().context("the system gives no randomness")?;
-    let store = open_store(settings, None).await?;
+    let store = open_store(settings, folder, missing, None).await?;
     let renewed = Node::renew(&*store, &settings.id, asked, &random).await;
     store.close().await?;
     Ok(renewed?)
 }
 
 /// The node that owns the data directory; `None` if the directory is new, or too damaged to tell.
-pub(super) async fn owner(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
-    let store = match open_store(settings, None).await {
-        Ok(store) => store,
-        Err(error) => {
-            return match error.downcast::<OpenError>()? {
-                OpenError::Corrupt { cause, .. } | OpenError::Unreadable { cause, .. } => {
-                    tracing::warn!(%cause, "the data directory can't be opened");
-                    Ok(None)
-                }
-                error => Err(error.into()),
-            };
+pub(super) async fn owner(folder: &DataFolder) -> anyhow::Result<Option<NodeId>> {
+    let folder = folder.clone();
+    spawn_blocking(move || read_owner(&folder)).await?
+}
+
+fn read_owner(folder: &DataFolder) -> anyhow::Result<Option<NodeId>> {
+    let inventory = match Inventory::take(folder) {
+        Err(OpenError::Corrupt { cause, .. } | OpenError::Unreadable { cause, .. }) => {
+            tracing::warn!(%cause, "the data directory can't be opened");
+            return Ok(None);
         }
+        inventory => inventory?,
     };
-    let owner = Node::owner_of(&*store).await;
-    store.close().await?;
-    match owner {
+    let Some(metadata) = inventory.metadata() else { return Ok(None) };
+    match Handle::current().block_on(Node::owner_of(&metadata)) {
         // The owner can no longer be determined.
         Err(error) if error.is_damage() => Ok(None),
         owner => Ok(owner?),
@@ -107,9 +131,10 @@ async fn is_any_there(peers: &BTreeSet<PeerAddress>, own: SocketAddr) -> bool {
 /// Opens the store; `damaged` is a data file that is to be replaced first.
 pub(super) async fn open_store(
     settings: &Settings,
+    folder: &DataFolder,
+    missing: MissingFiles,
     damaged: Option<u64>,
 ) -> anyhow::Result<Arc<RocksStore>> {
-    let dir = settings.data_dir.clone();
     let limits = StoreLimits::of_this_process(settings);
     tracing::info!(limits.open_files, limits.compaction_threads, "opening the store");
     if limits.connections < settings.max_connections {
@@ -129,9 +154,15 @@ pub(super) async fn open_store(
         largest_value_bytes: settings.max_siblings_bytes(),
         ..RocksOptions::default()
     };
-    let open =
-        move || RocksStore::open_without(&dir, &options, damaged).inspect(|_| keep_private(&dir));
-    let store = Arc::new(tokio::task::spawn_blocking(open).await??);
+    let folder = folder.clone();
+    let open = move || {
+        let inventory = Inventory::take(&folder)?;
+        missing.check(&inventory)?;
+        let store = RocksStore::open_after(inventory, &options, damaged)?;
+        keep_private(&folder);
+        anyhow::Ok(store)
+    };
+    let store = Arc::new(spawn_blocking(open).await??);
     if let Recovery::CutShort(cause) = store.recovery() {
         tracing::error!(%cause, "the log of the store was damaged: the lost data will be copied from the other replicas");
     }
@@ -139,22 +170,24 @@ pub(super) async fn open_store(
 }
 
 /// Removes the group's and other users' permissions on the data directory.
-fn keep_private(dir: &Path) {
+fn keep_private(folder: &DataFolder) {
     const OF_OTHERS: u32 = 0o077;
+    let dir = folder.held();
     let restricted = fs::metadata(dir).and_then(|found| match found.permissions().mode() {
         mode if mode & OF_OTHERS == 0 => Ok(()),
         mode => fs::set_permissions(dir, Permissions::from_mode(mode & !OF_OTHERS)),
     });
     // Only warn: a container's volume often belongs to another user, so its permissions can't be changed.
     if let Err(error) = restricted {
-        tracing::warn!(dir = %dir.display(), %error, "other users may be able to read the data directory");
+        tracing::warn!(dir = %folder.named().display(), %error, "other users may be able to read the data directory");
     }
 }
 
-/// Reopens a store that was closed for a restart of its node. Retries while the disk fails, or while the directory is
-/// still locked by an unfinished read on the closed store.
+/// Reopens a store that was closed for a restart of its node. Retries while the disk fails, while files are missing or
+/// forbidden, or while the directory is still locked by an unfinished read on the closed store.
 pub(super) async fn open_again(
     settings: &Settings,
+    folder: &DataFolder,
     damaged: Option<u64>,
     clients: &Opening,
 ) -> anyhow::Result<Arc<RocksStore>> {
@@ -162,15 +195,20 @@ pub(super) async fn open_again(
     const SAY_EVERY: Duration = Duration::from_secs(30);
     let mut say_at = Instant::now() + TRY_EVERY;
     loop {
-        let error = match open_store(settings, damaged).await {
+        let error = match open_store(settings, folder, MissingFiles::Repair, damaged).await {
             Ok(store) => return Ok(store),
             Err(error) => error,
         };
         let passes = matches!(
             error.downcast_ref(),
-            Some(OpenError::Io { .. } | OpenError::Unreadable { .. } | OpenError::Locked { .. })
+            Some(
+                OpenError::Io { .. }
+                    | OpenError::Unreadable { .. }
+                    | OpenError::Locked { .. }
+                    | OpenError::Forbidden { .. }
+            )
         );
-        if !passes {
+        if !passes && !error.is::<FilesAreMissing>() {
             return Err(error);
         }
         clients.meets_trouble(&error.to_string());

@@ -11,6 +11,7 @@ mod controls;
 mod data_directory;
 mod freed_memory;
 pub mod invited;
+mod missing_files;
 mod observer;
 mod peer_port;
 mod pid_file;
@@ -34,8 +35,9 @@ use self::backup::NodeCheckpoints;
 use self::census::register_census;
 use self::clock::clock_of;
 pub use self::controls::Controls;
-use self::data_directory::{empty, open_again, open_store, renew};
+use self::data_directory::{abandoned, empty, hold, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
+use self::missing_files::MissingFiles;
 use self::observer::ProcessObserver;
 use self::peer_port::PeerPort;
 use self::pid_file::PidFile;
@@ -52,7 +54,7 @@ use starling_node::{AdminFile, Instruments, Node, Phase, Process, Randomness, Se
 use starling_peer::Transport;
 use starling_peer::http::{HttpTransport, PeerListener, PeerServer};
 pub use starling_protocol::cluster::renewal::NewCluster;
-use starling_rocks::{Recovery, RocksStore};
+use starling_rocks::{DataFolder, Recovery, RocksStore};
 use starling_storage::{Broken, OpenError, Store, priority};
 use starling_telemetry::{Metrics, Outbox, Tracer};
 use starling_tls::Credentials;
@@ -82,27 +84,57 @@ pub enum Start {
     NewCluster(NewCluster),
 }
 
+/// A [`Start`], and the operator's consent to a loss.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartOptions {
+    pub start: Start,
+    /// Give up the files that the data directory lacks, even if no other replica has their keys.
+    pub accepts_loss: bool,
+}
+
+impl From<Start> for StartOptions {
+    fn from(start: Start) -> Self {
+        Self { start, accepts_loss: false }
+    }
+}
+
+impl StartOptions {
+    const fn missing_files(&self) -> MissingFiles {
+        match self.start {
+            _ if self.accepts_loss => MissingFiles::GiveUp,
+            // The replicas that a copied directory knows are in the old cluster.
+            Start::NewCluster(_) => MissingFiles::Refuse,
+            Start::GoOn | Start::Rebuild => MissingFiles::Repair,
+        }
+    }
+}
+
 /// Runs a node until `stop` is done, then stops it cleanly. If its store has to be reopened to take writes
 /// again, the node is restarted in this process.
 ///
 /// # Errors
-/// The node could not start. The message says what to do.
+/// The node could not start, or its data directory was replaced. The message says what to do.
 pub async fn run(
     settings: Settings,
-    start: Start,
+    start: impl Into<StartOptions>,
     controls: Arc<Controls>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
     warn_of_open_ports(&settings);
-    if let Start::NewCluster(asked) = &start {
-        renew(&settings, asked).await?;
+    let start = start.into();
+    let folder = hold(&settings).await?;
+    if let Start::NewCluster(asked) = &start.start {
+        renew(&settings, &folder, asked, start.missing_files()).await?;
     }
     let credentials = open_credentials(&settings).await?;
     let listeners = Listeners::open(&settings, credentials.as_ref())?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let credentials = credentials.as_ref();
-    let ended = run_listening(&settings, credentials, listeners, start, &controls, stop).await;
+    let ended = tokio::select! {
+        ended = run_listening(&settings, &folder, credentials, listeners, start, &controls, stop) => ended,
+        reason = abandoned(&folder) => Err(reason.into()),
+    };
     if let Some(audit) = &controls.audit {
         audit.close(LAST_AUDIT_LINES).await;
     }
@@ -117,25 +149,26 @@ pub async fn run(
 
 async fn run_listening(
     settings: &Arc<Settings>,
+    folder: &DataFolder,
     credentials: Option<&Arc<Credentials>>,
     mut listeners: Listeners,
-    start: Start,
+    options: StartOptions,
     controls: &Arc<Controls>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
     tokio::pin!(stop);
     let opening = async {
-        if start == Start::Rebuild {
-            empty(settings).await?;
+        if options.start == Start::Rebuild {
+            empty(settings, folder).await?;
         }
-        open_store(settings, None).await
+        open_store(settings, folder, options.missing_files(), None).await
     };
     let opened = answering(&listeners, opening, stop.as_mut()).await?;
     let Some(mut store) = opened else { return Ok(()) };
     let mut rests = Rests::default();
     // Pass `rebuild` on every iteration, because the store may be reopened early in a rebuild. The node ignores the
     // flag once it has a cluster state.
-    let rebuild = start == Start::Rebuild;
+    let rebuild = options.start == Start::Rebuild;
     loop {
         let opening = async { Ok(Running::open(settings, credentials, &store, rebuild).await) };
         let opened = answering(&listeners, opening, stop.as_mut()).await?;
@@ -168,7 +201,8 @@ async fn run_listening(
             if let Err(error) = store.close().await {
                 tracing::warn!(%error, "closing the store failed");
             }
-            open_again(settings, broken.and_then(|broken| broken.damaged), &listeners.answers).await
+            let damaged = broken.and_then(|broken| broken.damaged);
+            open_again(settings, folder, damaged, &listeners.answers).await
         };
         let opened = answering(&listeners, opening, stop.as_mut()).await?;
         let Some(again) = opened else { return Ok(()) };
@@ -343,7 +377,7 @@ impl Running {
         let (tracer, outbox) = open_traces(settings, &metrics, background.handle()).unzip();
         let of_system = Randomness::from_system().context("the system gives no randomness")?;
         // Not fatal: a node whose disk has no room for the token file can still serve reads.
-        let admin = AdminTokenFile::open(&settings.data_dir, of_system).inspect_err(|error| {
+        let admin = AdminTokenFile::open(store.folder(), of_system).inspect_err(|error| {
             tracing::error!(error = format!("{error:#}"), "this node has no admin token");
         });
         let seams = Seams {
@@ -366,8 +400,7 @@ impl Running {
         register_repair_samples(&metrics, &node);
         register_memory_samples(&metrics, &node);
         register_time_samples(&metrics, &node);
-        let checkpoints =
-            NodeCheckpoints::open(&node, store, &settings.data_dir, background.handle()).await;
+        let checkpoints = NodeCheckpoints::open(&node, store, background.handle()).await;
         let (settings, store) = (Arc::clone(settings), Arc::clone(store));
         Ok(Self {
             settings,
@@ -424,6 +457,8 @@ impl Running {
             failed = living => failed,
             () = stop.as_mut() => Ok(NodeEnd::Stopped),
             broken = self.broken(rest) => Ok(NodeEnd::StoreBroken(broken)),
+            broken = missing_files::repairable(&self.store) => Ok(NodeEnd::StoreBroken(broken)),
+            never = missing_files::settle_kept_store(&self.node, &self.store) => match never {},
         };
         if ended.is_ok() {
             tracing::info!("stopping");

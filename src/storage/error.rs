@@ -1,9 +1,13 @@
 //! The errors of a store, with one enum per operation.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Space;
+use super::files::PERMISSION_CURE;
+
+/// On Linux, the path of an open folder is this text and the number of its descriptor.
+pub const HELD_FOLDERS: &str = "/proc/self/fd/";
 
 /// The error message of the storage engine or the operating system. Shared, because one failed write fails every batch
 /// of its group commit.
@@ -12,8 +16,16 @@ use super::Space;
 pub struct EngineError(Arc<str>);
 
 impl EngineError {
+    /// Makes paths through a descriptor relative to the data directory, because they mean nothing to an operator.
     pub fn new(cause: &impl ToString) -> Self {
-        Self(cause.to_string().into())
+        let cause = cause.to_string();
+        let mut parts = cause.split(HELD_FOLDERS);
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            text.push('.');
+            text.push_str(part.trim_start_matches(|it: char| it.is_ascii_digit()));
+        }
+        Self(text.into())
     }
 }
 
@@ -101,7 +113,8 @@ pub enum OpenError {
     },
     /// RocksDB found a file corrupt.
     #[error(
-        "the data in {dir} is damaged and was not opened: {cause}. Keep a copy of the directory for \
+        "the data in {dir} is damaged and was not opened: {cause}. If files are missing, put them back, \
+         and start again. Otherwise keep a copy of the directory for \
          analysis; then `starling server --rebuild`, with this node's settings, empties it and copies \
          all data from the other replicas", dir = dir.display()
     )]
@@ -144,4 +157,38 @@ pub enum OpenError {
         #[source]
         cause: EngineError,
     },
+    /// This process may not use one of the files.
+    #[error("{} has a wrong owner or mode: {PERMISSION_CURE}", dir.join(file).display())]
+    Forbidden { dir: PathBuf, file: String },
+    /// One store was copied over another one.
+    #[error(
+        "{dir} has files of two stores, or of two states of one store: {file} does not fit. Nothing was deleted. Move \
+         this directory away, and copy the node's files into an empty one while the node is stopped. If you have \
+         added only {file}, move it out instead", dir = dir.display()
+    )]
+    Mixed { dir: PathBuf, file: String },
+    /// A folder was mounted or renamed over the directory's path while it was in use.
+    #[error(
+        "{dir} is no longer the folder in which this node has started: a disk was mounted or unmounted, or folders \
+         were renamed. Check that it has this node's data now, and start the node again", dir = dir.display()
+    )]
+    Replaced { dir: PathBuf },
+}
+
+impl OpenError {
+    /// Names the directory by another path.
+    #[must_use]
+    pub fn in_dir(mut self, path: &Path) -> Self {
+        let (Self::Locked { dir }
+        | Self::NoLocks { dir, .. }
+        | Self::Corrupt { dir, .. }
+        | Self::Unreadable { dir, .. }
+        | Self::Newer { dir, .. }
+        | Self::Io { dir, .. }
+        | Self::Forbidden { dir, .. }
+        | Self::Mixed { dir, .. }
+        | Self::Replaced { dir }) = &mut self;
+        *dir = path.into();
+        self
+    }
 }

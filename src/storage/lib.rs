@@ -15,6 +15,7 @@
 mod batch;
 mod cursor;
 mod error;
+mod files;
 pub mod frame;
 mod health;
 mod memory;
@@ -36,7 +37,10 @@ use starling_types::{FeatureLevel, INDEXES_SINCE, Order, VALUE_FILES_SINCE};
 
 pub use batch::{Batch, BatchEntry};
 pub use cursor::StoreCursor;
+#[doc(hidden)]
+pub use error::HELD_FOLDERS;
 pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError};
+pub use files::{FileCondition, FileNotice};
 pub use health::{Broken, Doubtful, Health, least_free_bytes};
 pub use memory::{CommitFault, MemoryStore};
 pub use prepared::{Prepared, PreparedFile};
@@ -461,6 +465,22 @@ pub trait Store: Send + Sync + 'static {
     /// An I/O error.
     fn file_names(&self) -> BoxFuture<'_, std::io::Result<Vec<String>>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// The files that an operator should know about, the most urgent first. Never waits for the disk.
+    fn file_notices(&self) -> Vec<FileNotice> {
+        Vec::new()
+    }
+
+    /// Whether the store was opened without one of its logs.
+    fn lacks_log(&self) -> bool {
+        false
+    }
+
+    /// Closes a store that has no data, and makes room for the files of another one. The next opening finds this store
+    /// again, unless such files have arrived. A store without files stays open, and returns false.
+    fn park(&self) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
     }
 
     /// Ends the commits that the store makes by itself. After the next [`Store::sync`], only the caller's commits change

@@ -116,6 +116,12 @@ pub const LARGE_NODES_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, every member of an exact bucket reads a page of changes from one snapshot.
 pub const PAGE_REVISIONS_SINCE: FeatureLevel = FeatureLevel(4);
 
+/// From this level on, a node's status names its missing files.
+pub const FILE_NOTICES_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, a write can yield to concurrent ones.
+pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

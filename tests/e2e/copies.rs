@@ -10,7 +10,7 @@ use crate::ports::Port;
 use crate::process::{self, eventually};
 
 /// Copies a folder, as a snapshot of the disk would.
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("a new folder");
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("an entry");

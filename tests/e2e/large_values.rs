@@ -12,7 +12,7 @@ use crate::process::eventually;
 pub const BYTES: usize = 200_000;
 const KEYS: usize = 20;
 
-fn value(key: usize, round: usize) -> Vec<u8> {
+pub fn value(key: usize, round: usize) -> Vec<u8> {
     incompressible(&format!("{key} {round}"), BYTES)
 }
 

@@ -22,6 +22,7 @@ mod command_line;
 mod connections;
 mod copies;
 mod crashes;
+mod data_folder;
 mod directories;
 mod disk_faults;
 mod disk_space;

@@ -41,7 +41,16 @@ pub(crate) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
         let request = args.node.client_for(&cluster, node)?.request("DELETE", "/v1/alarms");
         let response = send(request).await.and_then(|response| json(&response));
         let Acknowledged { alarms } = read(&response.with_context(|| node.id.to_string())?)?;
-        tell!("{}: acknowledged {}", node.id, alarms.join(", "));
+        if !alarms.is_empty() {
+            tell!("{}: acknowledged {}", node.id, alarms.join(", "));
+        }
+        let shown = node.status.iter().flat_map(|status| &status.alarms);
+        for kind in shown.filter(|kind| !alarms.contains(kind)) {
+            tell!(
+                "{}: {kind} stays until its cause is gone: see `starling cluster status`",
+                node.id
+            );
+        }
     }
     Ok(Outcome::Done)
 }

@@ -32,7 +32,8 @@ pub(crate) struct RepairArgs {
     /// Wait until every node has its data, and every pair of replicas was compared
     #[arg(long)]
     wait: bool,
-    /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written. Exact buckets
+    /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written. This is refused
+    /// while a node that may have a good copy is down. Exact buckets
     /// that have lost their majority go on from their latest copies
     #[arg(long)]
     accept_loss: bool,

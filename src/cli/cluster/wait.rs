@@ -191,6 +191,7 @@ fn missing_of(node: &NodeView) -> Option<String> {
     let status = node.status.as_ref();
     let behind_in =
         status.and_then(|it| it.behind_in.first()).filter(|_| node.state == NodeState::Up);
+    let has_alarm = |kind: &str| status.is_some_and(|it| it.alarms.iter().any(|it| it == kind));
     let why = match (node.state, node.role) {
         (NodeState::Up, NodeRole::Candidate) => "has not been added to the cluster",
         (NodeState::Up, NodeRole::Joining) => "is receiving its data",
@@ -198,6 +199,10 @@ fn missing_of(node: &NodeView) -> Option<String> {
             "is being filled"
         }
         (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
+        (NodeState::Up, _) if has_alarm("missing-file") => "lacks a file",
+        (NodeState::Up, _) if has_alarm("forbidden-file") => {
+            "has a file with a wrong owner or mode"
+        }
         (NodeState::Up, _) if node.http.is_none() => "has not announced its address yet",
         (NodeState::Up, _) if status.is_some_and(|it| !it.indexing.is_empty()) => {
             "is building an index"

@@ -6,12 +6,14 @@ pub mod alarms;
 mod copies;
 mod deleted_runs;
 pub mod directory;
+pub mod files;
 pub mod releases;
 mod renewal;
 pub mod skipping;
 mod starts;
 pub mod states;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,7 +29,8 @@ use self::skipping::{Skipped, Skipping};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_storage::{
-    Batch, BoxFuture, CommitError, Health, Prepared, Space, Store, Syncing, least_free_bytes,
+    Batch, BoxFuture, CommitError, FileNotice, Health, Prepared, Space, Store, Syncing,
+    least_free_bytes,
 };
 
 /// How often the disk is checked. The floor must exceed the bytes written between two checks.
@@ -61,6 +64,7 @@ pub struct Disk {
     failed_batches: AtomicU64,
     /// The number of failed batches before the last fsync of [`Disk::settle_failures`].
     settled_failures: AtomicU64,
+    reported_files: Mutex<BTreeSet<FileNotice>>,
 }
 
 impl Disk {
@@ -73,6 +77,7 @@ impl Disk {
             deleted_runs: Arc::default(),
             failed_batches: AtomicU64::new(0),
             settled_failures: AtomicU64::new(0),
+            reported_files: Mutex::default(),
         }
     }
 
@@ -172,6 +177,7 @@ impl Disk {
 
     /// Checks the disk: regularly, and after a failed write.
     pub fn check(&self) {
+        self.report_files();
         let now = self.condition_now();
         let before = std::mem::replace(&mut *self.condition.lock(), now.clone());
         if now == before {

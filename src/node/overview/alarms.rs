@@ -7,10 +7,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::disk::alarms::LASTING_ALARMS;
+use crate::disk::files::{LOST_FILE, STANDING_ALARMS};
 use starling_telemetry::Metrics;
 
-/// Every kind of alarm.
-const KINDS: [&str; 18] = [
+/// Every kind of alarm, except the [`STANDING_ALARMS`].
+const KINDS: [&str; 19] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
@@ -18,6 +19,7 @@ const KINDS: [&str; 18] = [
     "forked-state",
     "keys-set-aside",
     "lost-deletions",
+    LOST_FILE,
     "lost-hints",
     "lost-history",
     "malformed-record",
@@ -47,7 +49,7 @@ impl Alarms {
     /// Registers every kind in the metrics at startup: an alert rule can't see an increase of a series that did not
     /// exist.
     pub fn new(metrics: &Metrics) -> Self {
-        for kind in KINDS {
+        for kind in KINDS.into_iter().chain(STANDING_ALARMS) {
             metrics.alarms(kind);
         }
         Self::default()
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn all_kinds_are_known() {
-        let mut found = Vec::new();
+        let mut found = vec![LOST_FILE.to_owned()];
         raised(Path::new(env!("CARGO_MANIFEST_DIR")), &mut found);
         found.sort();
         found.dedup();

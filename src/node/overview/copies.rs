@@ -22,6 +22,8 @@ pub struct Lacking {
     pub incomplete: Incomplete,
     /// Nodes whose disks take no writes.
     pub refusing: BTreeSet<NodeId>,
+    /// Nodes that can't read some of their keys. Those may be in any vnode.
+    pub damaged: BTreeSet<NodeId>,
 }
 
 /// The cache key of `Counted`: the cluster state, which nodes are up, and their reports.
@@ -133,6 +135,9 @@ impl Count<'_> {
             }
             self.note_needed(set, present, &live);
             self.note_needed(set, present, &writable);
+            let mut intact = live.clone();
+            intact.retain(|replica| !self.lacking.damaged.contains(&set.peer(*replica).id));
+            self.note_needed(set, present, &intact);
         }
         // During a transition, writes also need a quorum of the future replicas. Those count even before they have
         // received the data.

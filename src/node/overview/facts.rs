@@ -28,7 +28,7 @@ const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
 const LONG_WORK_SECONDS: f64 = 3.0;
 
 /// A node whose status is at most this old is certainly running.
-const FRESH: Duration = Duration::from_secs(3);
+pub(super) const FRESH: Duration = Duration::from_secs(3);
 
 /// Younger hints are not reported: a write may just be a little late.
 const OLD_HINT_SECONDS: u64 = 2;
@@ -147,6 +147,14 @@ impl Look<'_> {
             }
         }
         unready
+    }
+
+    fn files(&self) -> Vec<(NodeId, String)> {
+        let mut all = Vec::new();
+        for (id, status) in self.statuses() {
+            all.extend(status.files.iter().map(|sentence| (id.clone(), sentence.clone())));
+        }
+        all
     }
 
     /// Counts distinct lost keys. Several nodes may report the same key.
@@ -364,6 +372,7 @@ impl Overview {
             damaged_keys: look.statuses().map(|(_, it)| it.damaged_keys).max().unwrap_or_default(),
             lost_keys: look.lost_keys(),
             alarms: raised.map(|(id, status)| (id.clone(), status.alarms.clone())).collect(),
+            files: look.files(),
             full: look.those(is_full),
             failing: look.those(|status| status.refuses_writes.is_some() && !is_full(status)),
             change: look.change(),

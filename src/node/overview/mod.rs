@@ -7,6 +7,7 @@ mod alarms;
 mod clocks;
 mod copies;
 mod facts;
+mod files;
 mod groups;
 mod leaders;
 mod own;

@@ -29,7 +29,9 @@ impl Overview {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let cached = self.own.lock().clone().filter(|(at, _)| at.elapsed() < MEMORY);
         let (_, status) = cached.unwrap_or_else(|| {
-            let fresh = (Instant::now(), self.build_status(&layout));
+            let mut status = self.build_status(&layout);
+            self.add_files(&mut status);
+            let fresh = (Instant::now(), status);
             *self.own.lock() = Some(fresh.clone());
             fresh
         });
@@ -101,6 +103,7 @@ impl Overview {
             unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
             limits: if may_tell { self.limits() } else { Vec::new() },
             builds: self.buckets.own_builds(layout),
+            files: Vec::new(),
         }
     }
 

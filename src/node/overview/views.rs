@@ -2,6 +2,7 @@
 
 use super::copies::Lacking;
 use super::facts::Look;
+use super::files::awaits_repair;
 use super::groups::{self, ReportedGroup};
 use super::verdict::verdict;
 use super::{ASK_TIMEOUT, Overview, ReportedStatus};
@@ -34,7 +35,9 @@ impl Overview {
         let refusing =
             reported.iter().filter(|(_, reported)| reported.status.refuses_writes.is_some());
         let refusing = refusing.map(|(id, _)| id.clone()).collect();
-        let lacking = Lacking { incomplete: incomplete.collect(), refusing };
+        let damaged = reported.iter().filter(|(_, reported)| awaits_repair(&reported.status));
+        let damaged = damaged.map(|(id, _)| id.clone()).collect();
+        let lacking = Lacking { incomplete: incomplete.collect(), refusing, damaged };
         let copies = self.copies.of(&layout, lacking);
         let groups = &groups::reported(&layout, &reported);
         let look = Look {

@@ -78,19 +78,15 @@ impl Replica {
         entry.ok().flatten().map(|entry| LostRecord::of_entry(&entry)).unwrap_or_default()
     }
 
-    /// Accepts the loss of all damaged records here: releases their keys, and returns how many.
-    pub async fn accept_loss(self: &Arc<Self>) -> Result<u64, Refusal> {
-        let mut released = 0;
-        for place in self.quarantine.places() {
-            // Try twice: the first attempt may find and remove another damaged record of this key.
-            if !self.release(&place).await? && !self.release(&place).await? {
-                return Err(Refusal::StoreFailed);
-            }
-            tracing::warn!(key = ?place.path, "the loss of this key's damaged record was accepted");
-            released += 1;
+    /// Accepts the loss of a damaged record, and releases its key.
+    pub async fn accept_loss(self: &Arc<Self>, place: &Place) -> Result<(), Refusal> {
+        // Try twice: the first attempt may find and remove another damaged record of this key.
+        if !self.release(place).await? && !self.release(place).await? {
+            return Err(Refusal::StoreFailed);
         }
+        tracing::warn!(key = ?place.path, "the loss of this key's damaged record was accepted");
         self.runtime.metrics.quarantined_keys(self.quarantine.count());
-        Ok(released)
+        Ok(())
     }
 
     /// Takes a key out of quarantine. Returns false if its record was found damaged again, so that

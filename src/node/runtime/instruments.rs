@@ -181,6 +181,8 @@ pub enum PlantedBug {
     OldCopyKeepsBucket,
     /// The context returned by a write also covers later writes of its round, which the client has not seen.
     RoundSharesContext,
+    /// A yielding write is minted as an ordinary one.
+    UndoNeverYields,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
     /// All writes of a gathered bundle go on once one of them has read enough.

@@ -360,6 +360,27 @@ async fn requests_for_a_key_without_an_intact_copy_fail_until_the_loss_is_accept
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_loss_is_accepted_while_the_good_copy_is_on_a_node_that_is_down() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    let key = path("b", "k");
+    write_all(&world, std::slice::from_ref(&key), "v").await;
+    world.settle().await;
+    world.crash(3);
+    (1..=2).for_each(|i| corrupt(&world, i, &key));
+    // At first, nobody knows that the node is down.
+    for advice in ["once all nodes are up", "start node-3"] {
+        assert!(world.get_at(1, &key, Level::Quorum).await.is_err());
+        let refusal = world.member(1).node.begin_repair(true).await.expect_err("node-3 is down");
+        assert!(refusal.to_string().contains(advice), "{refusal}");
+        tokio::time::sleep(Duration::from_secs(20)).await;
+    }
+    assert!(world.get_at(1, &key, Level::Quorum).await.is_err());
+    world.start(&[3]).await;
+    world.within(60, "it is repaired", |world| world.is_everywhere(&key)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_loss_is_accepted_although_a_later_write_is_damaged_too() {
     let world = World::new(1).started().await;
     let key = path("b", "k");

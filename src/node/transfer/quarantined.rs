@@ -1,6 +1,6 @@
 //! Replaces the records of keys in quarantine by those of the other replicas (correctness, section 8).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::layout::{Layout, Peer, Place};
 use crate::peers::calls::PeerFailure;
 use crate::runtime::runner::Report;
 use crate::transfer::{Refill, Unrepaired};
-use starling_peer::messages::{Answer, Carried, Request};
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
 
 /// How long it may take to merge a fetched record.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +59,25 @@ impl Refill {
         *self.unrepaired.lock() = left;
         self.runtime.metrics.quarantined_keys(self.replica.quarantine.count());
         self.replica.quarantine.count()
+    }
+
+    /// Gives up the keys in quarantine of which no replica has a record, and returns their number.
+    ///
+    /// # Errors
+    /// [`Refusal::Quarantined`] if a replica did not respond. It may have the last good copy.
+    pub async fn accept_loss(self: &Arc<Self>) -> Result<u64, Refusal> {
+        let lost = self.unrepaired().into_iter().filter(|unrepaired| unrepaired.is_lost);
+        let lost: HashSet<Bytes> = lost.map(|unrepaired| unrepaired.place.key().clone()).collect();
+        let mut released = 0;
+        for place in self.replica.quarantine.places() {
+            let is_lost = lost.contains(place.key())
+                || !self.repair_key(&place).await.map_err(|_| Refusal::Quarantined)?;
+            if is_lost {
+                self.replica.accept_loss(&place).await?;
+                released += 1;
+            }
+        }
+        Ok(released)
     }
 
     /// The damaged records that could not be replaced at the last try.

@@ -70,6 +70,8 @@ pub struct Status {
     pub limits: Vec<(String, u64)>,
     /// The states of the node's indexes.
     pub builds: Vec<super::BuildReport>,
+    /// Sentences that name the files behind the alarms. Empty below feature level 5.
+    pub files: Vec<String>,
 }
 
 /// The startup stage of a node that does not serve yet.
@@ -213,6 +215,7 @@ impl From<Tagged> for Status {
             unreached: fields.get(52).unwrap_or_default(),
             limits: fields.get(53).unwrap_or_default(),
             builds: fields.get(54).unwrap_or_default(),
+            files: fields.get(60).unwrap_or_default(),
         }
     }
 }
@@ -269,6 +272,9 @@ impl From<Status> for Tagged {
         }
         if !status.builds.is_empty() {
             fields.set(54, &status.builds);
+        }
+        if !status.files.is_empty() {
+            fields.set(60, &status.files);
         }
         fields
     }

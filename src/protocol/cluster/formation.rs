@@ -86,7 +86,7 @@ pub enum FormationError {
     /// The cluster exists already, formed with another data directory of this node.
     #[error(
         "{0} is in a cluster that was formed with another data directory of this node, which is \
-         lost or was exchanged; put the right one back, or start this node with --rebuild, which \
+         not mounted, lost or exchanged; stop this node, and put the right one back. If it is lost, start this node with --rebuild, which \
          copies all data from the peers"
     )]
     FormedWithout(NodeId),

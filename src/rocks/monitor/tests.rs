@@ -8,7 +8,8 @@ use super::*;
 
 fn refusing(new_bytes: u64, damaged: Option<u64>) -> (TempDir, Monitor) {
     let dir = TempDir::new().expect("a folder");
-    let monitor = Monitor::new(dir.path()).expect("it can be looked at");
+    let folder = DataFolder::hold(dir.path()).expect("it can be opened");
+    let monitor = Monitor::new(&folder).expect("it can be looked at");
     let cause = EngineError::new(&"no room");
     let since = Instant::now() - PATIENCE;
     let broken = Broken { cause, damaged };

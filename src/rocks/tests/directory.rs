@@ -22,7 +22,7 @@ fn refusal(dir: &Path) -> OpenError {
 }
 
 /// Copies a live directory, as a killed process would leave it.
-pub(super) fn copy_of(dir: &Path) -> TempDir {
+pub(crate) fn copy_of(dir: &Path) -> TempDir {
     loop {
         let copy = tempfile::tempdir().expect("room");
         let files = sizes(dir);

@@ -15,7 +15,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions};
 use starling_storage::Space;
 use starling_storage::schema::MetaKey;
 
-use super::super::open::Database;
+use super::super::database::Database;
 use super::Stop;
 
 /// How often to check whether the running compactions have ended.

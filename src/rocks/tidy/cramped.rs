@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use starling_storage::{Space, least_free_bytes};
 
+use super::super::database::Database;
 use super::super::monitor::Monitor;
-use super::super::open::Database;
 use super::super::statistics;
 use super::{KEYS_FOR_EACH_DELETION, Stop, compactions};
 

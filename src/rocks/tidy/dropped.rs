@@ -11,7 +11,7 @@ use rocksdb::{LiveFile, Range};
 use starling_storage::schema::{CopyKeys, begin_with_vnode};
 use starling_storage::{KeyRange, Space};
 
-use super::super::open::Database;
+use super::super::database::Database;
 use super::super::read::checked;
 use super::cramped::Cramped;
 use super::{Stop, compactions};

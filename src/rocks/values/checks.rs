@@ -6,10 +6,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::FileId;
 use super::pointer::{Pointer, Row};
 use super::upkeep::{Upkeep, failed};
 use crate::read;
-use starling_storage::{Batch, EngineError, KeyRange, ScanLimit, Space, Syncing};
+use starling_storage::{Batch, EngineError, KeyRange, Page, ReadError, ScanLimit, Space, Syncing};
 use starling_types::Order;
 
 /// The keys of damaged records that the node has not taken yet.
@@ -73,33 +74,34 @@ impl Upkeep {
         Ok(true)
     }
 
-    /// Notes that each file with rows has to reach to the end of its last row.
+    /// Notes that each file with rows has to reach to the end of its last row. A file that did not at the opening is
+    /// swept.
     pub(super) fn expect_lengths_of_rows(&self) -> Result<(), EngineError> {
-        let mut range = KeyRange::all();
-        loop {
-            let ranges = std::slice::from_ref(&range);
-            let last = read::walk(
-                self.database(),
-                Space::Values,
-                ranges,
-                Order::Descending,
-                ScanLimit::ONE,
-            );
-            let last = last.map_err(failed)?.entries.pop();
-            let Some(row) = last.and_then(|(key, _)| Row::of_key(&key)) else { return Ok(()) };
-            self.table().expect_length(row.file, row.offset + row.bytes);
-            range.end = Some(Row::range(row.file).start);
-        }
-    }
-
-    /// Notes the files that are missing, or shorter than they were.
-    pub(super) fn check_lengths(&self) -> Result<(), EngineError> {
-        let lengths = self.table().lengths();
-        for (file, bytes) in lengths {
-            if self.files().folder.size_of(file).map_err(failed)? < bytes {
+        let last = |range| {
+            read::walk(self.database(), Space::Values, &[range], Order::Descending, ScanLimit::ONE)
+        };
+        for length in lengths_of_rows(last) {
+            let (file, bytes) = length.map_err(failed)?;
+            self.table().expect_length(file, bytes);
+            if !self.table().has_had(file, bytes) {
                 self.files().note_damage(file, &"it is missing or too short");
             }
         }
         Ok(())
     }
+}
+
+/// Each file that has rows, with the end of its last row. `last` reads the last row of a range.
+pub(crate) fn lengths_of_rows(
+    last: impl Fn(KeyRange) -> Result<Page, ReadError>,
+) -> impl Iterator<Item = Result<(FileId, u64), ReadError>> {
+    let mut range = KeyRange::all();
+    std::iter::from_fn(move || {
+        let row = match last(range.clone()) {
+            Ok(page) => Row::of_key(&page.entries.first()?.0)?,
+            Err(error) => return Some(Err(error)),
+        };
+        range.end = Some(Row::range(row.file).start);
+        Some(Ok((row.file, row.offset + row.bytes)))
+    })
 }

@@ -23,7 +23,7 @@ impl FileId {
     }
 
     /// `None` if this is not the name of a value file.
-    fn of_name(name: &str) -> Option<Self> {
+    pub(super) fn of_name(name: &str) -> Option<Self> {
         let id = Self(u64::from_str_radix(name.strip_suffix(EXTENSION)?, 16).ok()?.to_be_bytes());
         (id.to_string() == name).then_some(id)
     }
@@ -97,6 +97,7 @@ impl Folder {
     pub(super) fn link(&self, file: FileId, into: &Self) -> io::Result<()> {
         let name = file.to_string();
         unless_missing(linkat(&self.0, &name, &into.0, &name, AtFlags::empty()))
+            .map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
     }
 
     /// Does nothing if the file is missing. If a power cut brings the file back, the next sweep removes it again.
@@ -111,7 +112,12 @@ fn unless_missing(done: rustix::io::Result<()>) -> io::Result<()> {
 
 /// Whether a read has failed because the file is missing, too short or changed.
 pub(super) fn is_damage(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
+    is_absence(error) || error.kind() == ErrorKind::InvalidData
+}
+
+/// Whether a read has failed because the file is missing or too short.
+pub(super) fn is_absence(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
 /// Whether a read may have failed because of a bad sector or a damaged file system. A disk that is away for a moment

@@ -34,9 +34,10 @@ use starling_storage::{Cached, EngineError, PageBuilder, ReadError, Space, Store
 use crate::options::SharedOptions;
 use append::{Lane, OpenFile};
 use cache::ValueCache;
-pub(crate) use checks::LostRecords;
+pub(crate) use checks::{LostRecords, lengths_of_rows};
+pub(crate) use folder::FileId;
 pub use folder::is_value_file;
-use folder::{FileId, Folder, is_bad_sector, is_damage};
+use folder::{Folder, is_absence, is_bad_sector, is_damage};
 pub(crate) use pointer::{Pointer, Row};
 pub(crate) use replaced::Replaced;
 use table::FileTable;
@@ -102,6 +103,28 @@ impl ValueFiles {
         Ok(())
     }
 
+    /// The files that may have live records, with their lengths.
+    pub(crate) fn needed_files(&self) -> Vec<(FileId, u64)> {
+        self.table.lock().needed()
+    }
+
+    /// The names of the damaged files that are not removed yet.
+    pub(crate) fn damaged_files(&self) -> Vec<String> {
+        self.table.lock().damaged().iter().map(FileId::to_string).collect()
+    }
+
+    /// Whether a pointer or a running read may still need the file of this name.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        FileId::of_name(name).is_some_and(|file| self.table.lock().has_had(file, 0))
+    }
+
+    /// Sweeps the file of this name soon, if it is a value file.
+    pub(crate) fn give_up(&self, name: &str) {
+        if let Some(file) = FileId::of_name(name) {
+            self.table.lock().note_damage(file);
+        }
+    }
+
     /// Keeps all files that a pointer read from now on can name.
     pub(crate) fn pin(&self) -> Pin {
         Pin(self.readers.load_full())
@@ -148,7 +171,7 @@ impl ValueFiles {
         })
     }
 
-    /// A record that is missing or damaged in its file is returned empty. That is no valid record, so the node handles
+    /// A record that is damaged, or was given up, is returned empty. That is no valid record, so the node handles
     /// it as any damaged record, and a scan still returns its neighbours.
     fn read(&self, pointer: &Pointer) -> Result<Bytes, ReadError> {
         let read = pointer.read(&self.folder).and_then(pointer::Packed::unpack);
@@ -171,6 +194,13 @@ impl ValueFiles {
             Ok(read) => return Ok(Some(read)),
             Err(error) => error,
         };
+        let cause = EngineError::new(&format!("{file}: {error}"));
+        let passing = ReadError::Io { space: Space::Records, cause };
+        let end = pointer.row.offset + pointer.row.bytes;
+        // The file may return. Only an opening gives it up.
+        if is_absence(&error) && self.table.lock().has_had(file, end) {
+            return Err(passing);
+        }
         if is_damage(&error) || is_bad_sector(&error) {
             self.note_damage(file, &error);
         }
@@ -179,8 +209,7 @@ impl ValueFiles {
             self.cache.lock().forget(&pointer.row);
             return Ok(None);
         }
-        let cause = EngineError::new(&format!("{file}: {error}"));
-        Err(ReadError::Io { space: Space::Records, cause })
+        Err(passing)
     }
 
     /// Marks a file for an early sweep, which reads all its live records.

@@ -43,7 +43,7 @@ impl Row {
     }
 
     /// The rows of one file.
-    pub(super) fn range(file: FileId) -> KeyRange {
+    pub(crate) fn range(file: FileId) -> KeyRange {
         KeyRange::prefix(file.0.to_vec())
     }
 }

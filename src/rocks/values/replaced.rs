@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::pointer::Pointer;
-use crate::open::Database;
+use crate::database::Database;
 use crate::read;
 use crate::record_cache::{Known, RecordCache};
 use starling_storage::{Batch, BatchEntry, Space};

@@ -90,7 +90,7 @@ impl Upkeep {
         if unread.has_bad_sector || !unread.damaged.is_empty() {
             // The file stays until the node has replaced these records, or until they can be read again.
             self.files().lost.add(unread.damaged);
-            self.rest(file, RETRY_AFTER);
+            self.rest(file, if unread.has_bad_sector { RETRY_AFTER } else { RETRY_AFTER / 6 });
             return Ok(());
         }
         if !has_all_rows {
@@ -202,8 +202,11 @@ impl Upkeep {
         {
             self.swept.pop_front();
             self.table().remove(file, has_rows);
-            // If this fails, the file is found again at the next start.
-            self.files().folder.remove(file).map_err(failed)?;
+            // The inventory sets a file aside that was given up.
+            if !self.database().set_aside().has_missed(&file.to_string()) {
+                // If this fails, the file is found again at the next start.
+                self.files().folder.remove(file).map_err(failed)?;
+            }
             step_done();
         }
         Ok(())

@@ -29,6 +29,8 @@ pub(super) struct FileTable(BTreeMap<FileId, FileState>);
 #[derive(Default)]
 struct FileState {
     bytes: u64,
+    /// The length that the file has had since the store was opened. It is below `bytes` if the end was given up.
+    seen_bytes: u64,
     /// An estimate.
     dead_bytes: u64,
     /// `dead_bytes` may be far too low.
@@ -86,6 +88,17 @@ impl FileTable {
         self.0.iter().map(|(file, state)| (*file, state.bytes)).collect()
     }
 
+    /// The files that may have live records, with the lengths that they have had.
+    pub(super) fn needed(&self) -> Vec<(FileId, u64)> {
+        let needed = self.0.iter().filter(|(_, state)| !state.is_swept && state.seen_bytes > 0);
+        needed.map(|(file, state)| (*file, state.seen_bytes)).collect()
+    }
+
+    /// Whether a file has had this length since the store was opened.
+    pub(super) fn has_had(&self, file: FileId, bytes: u64) -> bool {
+        self.0.get(&file).is_some_and(|state| state.seen_bytes >= bytes)
+    }
+
     pub(super) fn damaged(&self) -> Vec<FileId> {
         self.0.iter().filter(|(_, state)| state.is_damaged).map(|(file, _)| *file).collect()
     }
@@ -96,7 +109,10 @@ impl FileTable {
     }
 
     pub(super) fn add_found(&mut self, file: FileId, bytes: u64) {
-        self.0.insert(file, FileState { bytes, is_doubted: true, ..FileState::default() });
+        self.0.insert(
+            file,
+            FileState { bytes, seen_bytes: bytes, is_doubted: true, ..FileState::default() },
+        );
     }
 
     pub(super) fn add_new(&mut self, file: FileId, writers: PinWatch) {
@@ -157,7 +173,10 @@ impl FileTable {
     }
 
     pub(super) fn grow(&mut self, file: FileId, bytes: u64) {
-        self.change(file, |state| state.bytes = bytes);
+        self.change(file, |state| {
+            state.bytes = bytes;
+            state.seen_bytes = bytes;
+        });
     }
 
     pub(super) fn add_dead(&mut self, file: FileId, bytes: u64) {

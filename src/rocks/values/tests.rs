@@ -296,18 +296,24 @@ async fn no_record_is_copied_out_of_a_file_that_a_checkpoint_keeps_on_the_disk()
 async fn a_record_that_is_missing_short_or_changed_is_empty_and_its_file_goes_once_it_is_replaced()
 {
     type Harm = fn(&Path) -> io::Result<()>;
-    let harms: [(Harm, u64); 3] = [
-        (|file| fs::remove_file(file), 0),
-        (|file| File::options().write(true).open(file)?.set_len(3 * LARGE as u64 - 1), 2),
-        (|file| File::options().write(true).open(file)?.write_all_at(b"wrong", 250_000), 2),
+    // Only an opening gives up a file that is missing or short.
+    let harms: [(Harm, u64, bool); 3] = [
+        (|file| fs::remove_file(file), 0, true),
+        (|file| File::options().write(true).open(file)?.set_len(3 * LARGE as u64 - 1), 2, true),
+        (|file| File::options().write(true).open(file)?.write_all_at(b"wrong", 250_000), 2, false),
     ];
-    for (harm, first_damaged) in harms {
+    for (harm, first_damaged, reopens) in harms {
         let dir = tempfile::tempdir().expect("room");
-        let store = open(dir.path()).await;
+        let mut store = open(dir.path()).await;
         let mut expected = fill(&store, 3).await;
         let [file] = &value_files(dir.path())[..] else { panic!("there is one file") };
         assert!(store.get(Space::Records, key(2)).await == Ok(Some(large(2))), "it is cached now");
         harm(file).expect("it is writable");
+        if reopens {
+            store.close().await.expect("healthy");
+            store = open(dir.path()).await;
+            store.sync().await.expect("healthy");
+        }
         expected.extend((first_damaged..3).map(|number| (key(number), Bytes::new())));
         assert!(records(&store).await == expected);
         assert_eq!(store.get(Space::Records, key(2)).await, Ok(Some(Bytes::new())));
@@ -320,21 +326,13 @@ async fn a_record_that_is_missing_short_or_changed_is_empty_and_its_file_goes_on
 }
 
 #[tokio::test]
-async fn a_file_that_is_lost_before_or_after_the_start_is_reported_without_a_read() {
-    for restarts in [true, false] {
-        let dir = tempfile::tempdir().expect("room");
-        let mut store = open(dir.path()).await;
-        fill(&store, 2).await;
-        if restarts {
-            store.close().await.expect("healthy");
-        }
-        fs::remove_file(&value_files(dir.path())[0]).expect("it is there");
-        if restarts {
-            store = open(dir.path()).await;
-            store.sync().await.expect("healthy");
-        }
-        assert_eq!(timeout(LONG, store.damaged_records()).await, Ok(vec![key(0), key(1)]));
-    }
+async fn the_records_of_a_file_that_was_given_up_are_reported_without_a_read() {
+    let dir = tempfile::tempdir().expect("room");
+    fill(&open(dir.path()).await, 2).await;
+    fs::remove_file(&value_files(dir.path())[0]).expect("it is there");
+    let store = open(dir.path()).await;
+    store.sync().await.expect("healthy");
+    assert_eq!(timeout(LONG, store.damaged_records()).await, Ok(vec![key(0), key(1)]));
 }
 
 #[tokio::test]

@@ -14,8 +14,8 @@ use super::checks::RowScan;
 use super::sweep::SweptFile;
 use super::table::{FileTable, Pressure};
 use super::{FileId, ValueFiles, step_done};
+use crate::database::Database;
 use crate::monitor::Monitor;
-use crate::open::Database;
 use crate::statistics::compaction_bytes;
 use crate::stop::Stop;
 use crate::writer::Committer;
@@ -26,9 +26,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 1
 
 /// The pause of a file that could not be swept.
 pub(super) const RETRY_AFTER: Duration = LOOK_EVERY.saturating_mul(30);
-
-/// How often the lengths of all files are checked.
-const CHECK_EVERY: Duration = LOOK_EVERY.saturating_mul(30);
 
 /// Writes count as recent for about this long.
 const RECENT: Duration = LOOK_EVERY.saturating_mul(30);
@@ -70,7 +67,7 @@ pub(crate) struct Upkeep {
     /// The files out of which records were moved since the last flush.
     pub(super) moved_from: BTreeSet<FileId>,
     last_counted: Option<FileId>,
-    last_check: Option<Instant>,
+    knows_lengths: bool,
     recent: RecentWrites,
 }
 
@@ -92,7 +89,7 @@ impl Upkeep {
             swept: VecDeque::new(),
             moved_from: BTreeSet::new(),
             last_counted: None,
-            last_check: None,
+            knows_lengths: false,
             recent: RecentWrites { bytes: 0.0, looked: now, written: now },
         };
         thread::Builder::new().name("store-sweep".into()).spawn(|| upkeep.run())
@@ -121,12 +118,9 @@ impl Upkeep {
             Health::NoRoom(_) => false,
             _ => return Ok(LOOK_EVERY),
         };
-        if self.last_check.is_none_or(|last| now - last >= CHECK_EVERY) {
-            if self.last_check.is_none() {
-                self.expect_lengths_of_rows()?;
-            }
-            self.last_check = Some(now);
-            self.check_lengths()?;
+        if !self.knows_lengths {
+            self.expect_lengths_of_rows()?;
+            self.knows_lengths = true;
         }
         if self.table().is_empty() {
             return Ok(LOOK_EVERY);

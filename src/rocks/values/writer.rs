@@ -13,8 +13,8 @@ use zstd_safe::CCtx;
 use super::append::Lane;
 use super::pointer::{Packed, Pointer};
 use super::{Pin, Replaced};
+use crate::database::Database;
 use crate::monitor::Monitor;
-use crate::open::Database;
 use crate::queue::{Queue, Waiting};
 use starling_storage::{
     Batch, BatchEntry, CommitError, EngineError, NotAppliedCause, SlowBatches, Space,

@@ -21,7 +21,7 @@ use starling_peer::PeerAddress;
 use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
 use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StampedState, Standing};
-use starling_storage::{KeyRange, ScanLimit, Space};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::{ClusterId, FIRST_VOTERS_SINCE};
 
 /// Why a candidate does not serve.
@@ -54,6 +54,7 @@ impl FirstState {
         self.is_candidate.store(true, Ordering::Relaxed);
         let (mut known, mut responders): (Option<StampedState>, _) = (None, Vec::new());
         let mut why = TO_BE_APPLIED.to_string();
+        let mut is_parked = false;
         loop {
             if self.runtime.phase.borrow().is_over() {
                 // The process is shutting down. Never return: the caller would assume that the node has joined.
@@ -70,12 +71,19 @@ impl FirstState {
             if let Some(newest) = newest.max_by_key(|it| (it.stamp.recovery, it.stamp.epoch)) {
                 let (identity, state) = (&self.runtime.opened.identity, &newest.state);
                 if state.lists(&identity.node, identity.incarnation) {
+                    if is_parked {
+                        return Err(StartError::AppliedWhileParked);
+                    }
                     self.disk.directory().adopt(state).await?;
                     tracing::info!(epoch = %state.epoch, "applied: this node is in the cluster");
                     return Ok(ClusterState::clone(state));
                 }
                 if self.runtime.opened.copied_folder().is_some() {
                     return Err(RenewalError::LeftOut.into());
+                }
+                // This node may wait for its disk, so an operator may copy its files in.
+                if !applies && !is_parked && state.node(&identity.node).is_some() {
+                    is_parked = self.is_empty().await && self.disk.store.park().await;
                 }
                 let is_first_contact = known.replace(newest.clone()).is_none();
                 why = match (applies, &state.transition) {
@@ -125,7 +133,7 @@ impl FirstState {
         };
         format!(
             "waiting to be applied: a running cluster has a node {}, and {} holds none of its data. If the disk is not \
-             mounted, mount it and start again. If it is lost, start once with `--rebuild{join}`",
+             mounted, stop this node, mount the disk, and start again. If it is lost, start once with `--rebuild{join}`",
             settings.id,
             settings.data_dir.display()
         )
@@ -242,15 +250,18 @@ impl FirstState {
         }
     }
 
-    async fn candidate(&self) -> Candidate {
-        let page = self.disk.store.scan(Space::Records, KeyRange::all(), ScanLimit::ONE).await;
-        let hello = self.peers.hello();
-        Candidate {
-            joiner: self.joiner(),
-            http: hello.http,
-            software: hello.software,
-            is_empty: page.is_ok_and(|page| page.entries.is_empty()),
+    /// A candidate's store is closed only if it is parked, and therefore empty.
+    async fn is_empty(&self) -> bool {
+        match self.disk.store.scan(Space::Records, KeyRange::all(), ScanLimit::ONE).await {
+            Ok(page) => page.entries.is_empty(),
+            Err(error) => error == ReadError::Closed,
         }
+    }
+
+    async fn candidate(&self) -> Candidate {
+        let is_empty = self.is_empty().await;
+        let hello = self.peers.hello();
+        Candidate { joiner: self.joiner(), http: hello.http, software: hello.software, is_empty }
     }
 
     /// Describes this node, if it wants to join.

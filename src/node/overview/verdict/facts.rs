@@ -40,6 +40,8 @@ pub struct Facts {
     pub lost_keys: u64,
     /// Nodes that have raised alarms, with the kinds of alarm.
     pub alarms: Vec<(NodeId, Vec<String>)>,
+    /// Sentences that name the files behind those alarms, with their nodes.
+    pub files: Vec<(NodeId, String)>,
     /// Nodes whose disks have no room.
     pub full: Vec<NodeId>,
     /// Nodes whose disks fail or hang.

@@ -4,6 +4,7 @@ use super::troubles::{REFILLED, SEND_LOST_AWAY, take_back};
 use super::words::{are, count, list};
 use super::{Facts, Finding, UNREACHED};
 use crate::disk::alarms::LASTING_ALARMS;
+use crate::disk::files::STANDING_ALARMS;
 use crate::view::Severity;
 use starling_types::NodeId;
 
@@ -63,6 +64,10 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
         Finding::new(Severity::Bad, "no-quorum", AT_RISK, act).because(refused(facts));
     if down.is_empty() && !facts.given_up.is_empty() {
         finding = finding.advise("Do", REFILLED, Some(SEND_LOST_AWAY.into()));
+    }
+    if are_emptied_next {
+        let text = "If their disks are only not mounted, stop these nodes, mount the disks, and start them again instead.";
+        finding = finding.advise("Check", text, None);
     }
     if are_emptied_next && 2 * facts.emptied.len() >= facts.nodes.len() {
         let text = "The other nodes are no majority. Run this through one of them, and then follow the status.";
@@ -162,7 +167,7 @@ pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
         let accept = "Write them again with the header `Starling-Context: none`, or accept the loss: they then read as \
                       if never written.";
         let command = Some("starling cluster repair --accept-loss".into());
-        let mut finding = of(act).because(why);
+        let mut finding = name_files(of(act).because(why), facts);
         if !facts.pulls.is_empty() {
             let wait = "Keys of shared buckets are repaired within a minute from a site that had pulled them. Accepting \
                         the loss brings that site's older values of the others.";
@@ -193,15 +198,23 @@ pub fn alarm(facts: &Facts) -> Option<Finding> {
     let why = lines.collect::<Vec<_>>().join(" ");
     let read = "The node's log says what happened.";
     let finding = Finding::new(Severity::Warn, "alarm", "Data may be at risk.", act);
+    let finding = name_files(finding.because(why), facts).advise("Read", read, None);
     let mut kinds = facts.alarms.iter().flat_map(|(_, kinds)| kinds);
+    if kinds.clone().all(|kind| STANDING_ALARMS.contains(&kind.as_str())) {
+        return Some(finding);
+    }
     let done = match kinds.any(|kind| LASTING_ALARMS.contains(&kind.as_str())) {
         true => "Acknowledge the alarm. It does not expire.",
         false => "Acknowledge the alarm. Otherwise it is shown for an hour.",
     };
     let acknowledge = Some("starling cluster acknowledge".into());
-    Some(finding.because(why).advise("Read", read, None).advise(
-        "The cause is gone",
-        done,
-        acknowledge,
-    ))
+    Some(finding.advise("The cause is gone", done, acknowledge))
+}
+
+fn name_files(mut finding: Finding, facts: &Facts) -> Finding {
+    const MOST: usize = 9;
+    for (node, sentence) in facts.files.iter().take(MOST) {
+        finding = finding.advise(&format!("On {node}"), sentence, None);
+    }
+    finding
 }

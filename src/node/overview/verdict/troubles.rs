@@ -136,7 +136,7 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
         };
         let why = format!(
             "{id} runs with an empty data directory, and serves nothing until then. If its disk is only not mounted, \
-             mount it and start {id} again instead."
+             stop {id} instead, mount the disk, and start {id} again."
         );
         return Some(of(act).because(why).advise("Do", "The others then fill it again.", command));
     }

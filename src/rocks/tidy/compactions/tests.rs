@@ -1,6 +1,5 @@
 //! Recovery of a store after its disk was full.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
@@ -9,9 +8,9 @@ use std::thread::sleep;
 
 use tempfile::TempDir;
 
-use super::super::super::open::open;
 use super::super::super::options::{RocksOptions, SharedOptions};
 use super::*;
+use crate::tests::open_database;
 
 const MIB: usize = 1 << 20;
 
@@ -75,7 +74,7 @@ fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
     };
     let options = RocksOptions { memtable_bytes: 8 * MIB, ..RocksOptions::default() };
     let (dir, shared) = (disk.0.path().join("data"), SharedOptions::new(&options));
-    let (database, _) = open(&dir, &options, &shared, BTreeSet::new()).expect("it opens");
+    let database = open_database(&dir, &options, &shared);
     hold(&database, true);
     let meta = database.family(Space::Meta);
     database.db().put_cf(meta, MetaKey::Format.to_bytes(), "1").expect("there is room");

@@ -6,9 +6,9 @@ use proptest::prelude::{Strategy, prop_assert, proptest};
 use proptest::sample::subsequence;
 use tempfile::TempDir;
 
-use super::super::super::open::open;
 use super::super::super::options::{RocksOptions, SharedOptions};
 use super::*;
+use crate::tests::open_database;
 use starling_types::GroupId;
 
 fn file(level: i32, first: u8, last: u8) -> LiveFile {
@@ -74,7 +74,7 @@ fn key(vnode: u8, number: u32) -> Vec<u8> {
 fn written() -> (TempDir, Database) {
     let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
     let shared = SharedOptions::new(&options);
-    let (database, _) = open(dir.path(), &options, &shared, BTreeSet::new()).expect("it opens");
+    let database = open_database(dir.path(), &options, &shared);
     let records = database.family(Space::Records);
     let small = [("target_file_size_base", "8192"), ("max_bytes_for_level_base", "32768")];
     database.db().set_options_cf(records, &small).expect("they can be changed");
@@ -162,7 +162,7 @@ fn whole_files_are_deleted_without_a_compaction() {
 fn the_space_of_a_dropped_exact_bucket_is_free_unless_a_snapshot_reads_it() {
     let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
     let shared = SharedOptions::new(&options);
-    let (database, _) = open(dir.path(), &options, &shared, BTreeSet::new()).expect("it opens");
+    let database = open_database(dir.path(), &options, &shared);
     let copies = [1, u64::MAX].map(|group| CopyKeys { group: GroupId::new(group), copy: 0 });
     database.add(Space::Exact, &shared).expect("it is added");
     let (db, family) = (database.db(), database.family(Space::Exact));

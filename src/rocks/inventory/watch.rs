@@ -1,0 +1,275 @@
+//! The thread that repeats the inventory while the store is open.
+//!
+//! It gives up no data file and no value file. Only an opening does that, so a file that returns before then is used again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
+use tokio::time::Instant;
+
+use super::{Defect, NeededFile, current_manifest, strangers};
+use crate::closing::flush;
+use crate::data_folder::{DataFolder, FileIdentity};
+use crate::database::Database;
+use crate::file_names::{CURRENT, IDENTITY, Numbered};
+use crate::open::replace_file;
+use crate::operator_files;
+use crate::stop::Stop;
+use crate::writer::Committer;
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, FileCondition, FileNotice, OpenError, Space};
+
+const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
+
+/// After a check of all data files and value files, the next one waits this many times as long as it took.
+const REST_FACTOR: u32 = 100;
+const LONGEST_REST: Duration = LOOK_EVERY.saturating_mul(30);
+
+/// The most logs that are reported as saved.
+const MOST_SAVED: usize = 4;
+
+/// The result of the last look.
+pub(crate) type FileNotices = Arc<Mutex<Vec<FileNotice>>>;
+
+/// The state of the thread.
+pub(crate) struct FileWatch {
+    committer: Arc<Committer>,
+    folder: DataFolder,
+    store_id: Vec<u8>,
+    /// The number of the log that the opening has begun.
+    first_log: u64,
+    /// The logs with unflushed writes. `None` if a log was removed or cut.
+    logs: BTreeMap<u64, Option<SeenLog>>,
+    next_check: Instant,
+    /// The result of the last check of all files.
+    defects: Vec<FileNotice>,
+    given_up: Vec<FileNotice>,
+    saved_logs: Vec<FileNotice>,
+    notices: FileNotices,
+}
+
+/// A log as it was last seen.
+struct SeenLog {
+    identity: FileIdentity,
+    bytes: u64,
+    /// The first bytes. A log that was emptied regains its length with the next write, but then begins with zeros.
+    head: Vec<u8>,
+}
+
+impl SeenLog {
+    const HEAD_BYTES: usize = 7;
+
+    fn at(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        let mut head = Vec::new();
+        file.take(Self::HEAD_BYTES as u64).read_to_end(&mut head)?;
+        Ok(Self { identity: FileIdentity::of(&metadata), bytes: metadata.len(), head })
+    }
+
+    fn continues(&self, before: Option<&Self>) -> bool {
+        self.head != [0; Self::HEAD_BYTES]
+            && before.is_none_or(|it| self.identity == it.identity && self.bytes >= it.bytes)
+    }
+}
+
+impl FileWatch {
+    /// Looks once, and starts the thread. `notices` has the files that the opening has given up.
+    pub(crate) fn start(
+        committer: &Arc<Committer>,
+        notices: &FileNotices,
+        stop: &Arc<Stop>,
+    ) -> io::Result<JoinHandle<()>> {
+        let folder = committer.database().folder().clone();
+        let names = operator_files::names(folder.held())?;
+        let mut watch = Self {
+            committer: Arc::clone(committer),
+            store_id: fs::read(folder.held().join(IDENTITY)).unwrap_or_default(),
+            first_log: Numbered::Log.among(&names).max().unwrap_or_default(),
+            logs: BTreeMap::new(),
+            next_check: Instant::now(),
+            defects: Vec::new(),
+            given_up: notices.lock().clone(),
+            saved_logs: Vec::new(),
+            notices: Arc::clone(notices),
+            folder,
+        };
+        let mut failure = watch.look(None);
+        let stop = Arc::clone(stop);
+        thread::Builder::new().name("store-files".into()).spawn(move || {
+            while !stop.wait(LOOK_EVERY) {
+                failure = watch.look(failure);
+            }
+            // Closing writes new files, which could overwrite those that were just copied in.
+            watch.next_check = Instant::now();
+            watch.look(failure);
+        })
+    }
+
+    /// Returns the kind of its failure. A failure is logged unless it equals the `last` one.
+    fn look(&mut self, last: Option<ErrorKind>) -> Option<ErrorKind> {
+        let error = self.check().err();
+        if let Some(error) = error.as_ref().filter(|error| Some(error.kind()) != last) {
+            tracing::warn!(%error, "the store's files can't be checked");
+        }
+        let mut notices = [&self.defects[..], &self.given_up, &self.saved_logs].concat();
+        notices.extend(self.database().set_aside().notices());
+        for (log, _) in self.logs.iter().filter(|(_, seen)| seen.is_none()) {
+            notices.push(self.notice(FileCondition::LogUnsaved, &Numbered::Log.name(*log)));
+        }
+        if matches!(self.folder.named().try_exists(), Ok(false)) {
+            let path = self.folder.named().into();
+            notices.push(FileNotice { condition: FileCondition::FolderMoved, path });
+        }
+        notices.sort();
+        *self.notices.lock() = notices;
+        error.map(|error| error.kind())
+    }
+
+    fn check(&mut self) -> io::Result<()> {
+        let names = operator_files::names(self.folder.held())?;
+        if fs::read(self.folder.held().join(IDENTITY))
+            .is_ok_and(|id| !id.starts_with(&self.store_id))
+        {
+            let dir = self.folder.named().into();
+            self.folder.abandon(OpenError::Mixed { dir, file: IDENTITY.into() });
+        }
+        let begun = Instant::now();
+        if begun >= self.next_check {
+            self.check_files(&names)?;
+            self.next_check = begun + (begun.elapsed() * REST_FACTOR).min(LONGEST_REST);
+        }
+        if self.folder.check().is_err() {
+            return Ok(());
+        }
+        self.check_logs(&names)?;
+        self.restore_current(&names)?;
+        self.database().set_returned_files_aside()
+    }
+
+    fn check_files(&mut self, names: &[String]) -> io::Result<()> {
+        let needed = self.needed_files()?;
+        let live: BTreeSet<u64> =
+            needed.iter().filter_map(|file| Numbered::Data.number(&file.name)).collect();
+        let is_live = |number: u64| live.contains(&number);
+        if let Err(error) = strangers::refuse(&self.folder, names, &self.store_id, is_live) {
+            self.folder.abandon(error);
+        }
+        let with_defect = |file: NeededFile| Some((file.defect_in(self.folder.held())?, file));
+        let mut defects: Vec<_> = needed.into_iter().filter_map(with_defect).collect();
+        if !defects.is_empty() {
+            // A compaction or a sweep may have removed a file meanwhile.
+            let needed: BTreeSet<_> = self.needed_files()?.into_iter().map(|it| it.name).collect();
+            defects.retain(|(_, file)| needed.contains(&file.name));
+        }
+        let mut notices = Vec::new();
+        for (defect, file) in defects {
+            let condition = match defect {
+                Defect::Missing if file.is_metadata => FileCondition::MetadataMissing,
+                Defect::Missing => FileCondition::Missing,
+                Defect::Unreadable | Defect::Unlinkable => FileCondition::Forbidden,
+            };
+            notices.push(self.notice(condition, &file.name));
+        }
+        for name in self.database().values().damaged_files() {
+            if self.database().set_aside().has_missed(&name) {
+                notices.push(self.notice(FileCondition::BeingReplaced, &name));
+            }
+        }
+        self.defects = notices;
+        Ok(())
+    }
+
+    /// The data files, the value files and the manifest. Closing the store writes a missing manifest again.
+    fn needed_files(&self) -> io::Result<Vec<NeededFile>> {
+        let mut needed = Vec::new();
+        for file in self.database().db().live_files().map_err(io::Error::other)? {
+            let number = Numbered::Data.number(&file.name).expect("a data file has a number");
+            needed.push(NeededFile::data(number, file.size as u64, &file.column_family_name));
+        }
+        for (id, bytes) in self.database().values().needed_files() {
+            needed.push(NeededFile::new(id.to_string(), bytes));
+        }
+        let manifest = current_manifest(self.folder.held());
+        needed.extend(manifest.map(|it| NeededFile::new(Numbered::Manifest.name(it), 1)));
+        Ok(needed)
+    }
+
+    fn restore_current(&self, names: &[String]) -> io::Result<()> {
+        let path = self.folder.held().join(CURRENT);
+        if let [manifest] = Vec::from_iter(Numbered::Manifest.among(names))[..]
+            && !path.try_exists()?
+        {
+            tracing::error!("the file {CURRENT} of the store was removed, and is written again");
+            replace_file(&path, format!("{}\n", Numbered::Manifest.name(manifest)).as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Flushes all writes if a log was removed or cut. Writes and fsyncs still succeed on such a file.
+    fn check_logs(&mut self, names: &[String]) -> io::Result<()> {
+        let mut numbers: BTreeSet<u64> = Numbered::Log.among(names).collect();
+        numbers.extend(self.logs.keys());
+        numbers.insert(self.oldest_log()?);
+        for number in numbers {
+            let before = match self.logs.get(&number) {
+                Some(None) => continue,
+                before => before.and_then(Option::as_ref),
+            };
+            let seen = match SeenLog::at(&self.folder.held().join(Numbered::Log.name(number))) {
+                Ok(seen) => Some(seen).filter(|seen| seen.continues(before)),
+                Err(error) if error.kind() == ErrorKind::NotFound => None,
+                Err(_) => continue,
+            };
+            self.logs.insert(number, seen);
+        }
+        // Ask again, because RocksDB may have flushed and removed a log meanwhile.
+        let oldest = self.oldest_log()?;
+        self.logs.retain(|number, _| *number >= oldest);
+        if self.logs.values().any(Option::is_none) {
+            self.save_logs()?;
+        }
+        Ok(())
+    }
+
+    fn save_logs(&mut self) -> io::Result<()> {
+        // A flush begins a new log only if the present one has a write.
+        let mut batch = Batch::default();
+        batch.put(Space::Meta, MetaKey::Probe, Bytes::new());
+        self.committer.turn().write([&batch].into_iter(), false).map_err(io::Error::other)?;
+        flush(self.database()).map_err(io::Error::other)?;
+        let unflushed = self.logs.split_off(&self.oldest_log()?);
+        let flushed = std::mem::replace(&mut self.logs, unflushed);
+        for (number, _) in flushed.into_iter().filter(|(_, seen)| seen.is_none()) {
+            let name = Numbered::Log.name(number);
+            self.saved_logs.insert(0, self.notice(FileCondition::LogSaved, &name));
+            self.saved_logs.truncate(MOST_SAVED);
+            if !self.folder.held().join(&name).exists() {
+                self.database().set_aside().note_missed(&[&name])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of the oldest log with unflushed writes.
+    fn oldest_log(&self) -> io::Result<u64> {
+        let bound = self.database().db().property_int_value(MIN_LOG_NUMBER_TO_KEEP);
+        Ok(bound.map_err(io::Error::other)?.unwrap_or_default().max(self.first_log))
+    }
+
+    fn notice(&self, condition: FileCondition, name: &str) -> FileNotice {
+        FileNotice { condition, path: self.folder.named().join(name) }
+    }
+
+    fn database(&self) -> &Database {
+        self.committer.database()
+    }
+}
