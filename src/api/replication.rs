@@ -108,6 +108,10 @@ pub struct ReplicationResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub has_exchanged: Option<bool>,
+    /// For `describe`: this cluster's feature level. Absent below level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u8")]
+    pub feature_level: Option<u8>,
     /// For `describe` with `count`. Absent if the keys can't be counted now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "KeyCount")]

@@ -4,6 +4,7 @@
 //! each read shows which edits were applied, and how often.
 
 mod conditions;
+mod undos;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use super::properties::p17_merged_documents::{
     self as p17, DocumentRead, KeyStory, SentWrite, WriteEnd,
 };
 use super::properties::p21_narrow_conditions as p21;
+use super::properties::p22_clients_win as p22;
 use super::scenario::{EDITED_KEYS, Workload};
 use super::world::World;
 use starling_node::operation::{
@@ -109,7 +111,9 @@ impl Editors {
         let plain = (0..plain).map(|number| tokio::spawn(Arc::clone(&shared).work(number)));
         let conditional = (0..conditional)
             .map(|number| tokio::spawn(Arc::clone(&shared).work_with_conditions(number)));
-        let running = plain.chain(conditional).collect();
+        let racers = (0..undos::RACERS).filter(|_| world.scenario.workload == Workload::Undos);
+        let racers = racers.map(|number| tokio::spawn(Arc::clone(&shared).race_undos(number)));
+        let running = plain.chain(conditional).chain(racers).collect();
         Self { shared, running }
     }
 
@@ -123,7 +127,8 @@ impl Editors {
 
     /// Counts the writes that the editors have sent.
     pub fn writes(&self) -> usize {
-        self.shared.stories.lock().values().map(|story| story.writes.len()).sum()
+        let count = |story: &KeyStory| story.writes.len() + usize::from(story.rival.is_some());
+        self.shared.stories.lock().values().map(count).sum()
     }
 
     /// Like [`Self::finish`], but the final reads must show the writes of all `sites`. Those sites must have converged.
@@ -143,6 +148,9 @@ impl Editors {
         }
         let check = |(key, story): (&usize, &KeyStory)| {
             let name = world.key_name(*key);
+            if world.scenario.workload == Workload::Undos {
+                return p22::check(&name, story);
+            }
             p17::check(&name, story).or_else(|| p21::check(&name, story))
         };
         self.shared.stories.lock().iter().filter_map(check).collect()

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::run::{Options, RunOutcome, run};
 use super::scenario::{
     EDITORS_FROM, FINDERS_FROM, Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM, SESSIONS_FROM,
-    Scenario,
+    Scenario, UNDOS_FROM,
 };
 use super::{exact, sites};
 
@@ -38,16 +38,15 @@ pub static FAMILIES: &[Family] = &[
     family("site-plots", Simulated::Sites, PLOTS_FROM..EDITORS_FROM, sites::PLOT_COUNT),
     family("exact", Simulated::ExactBucket, 0..PLOTS_FROM, 60),
     family("exact-plots", Simulated::ExactBucket, PLOTS_FROM..EDITORS_FROM, exact::PLOT_COUNT),
-    family("exact-sessions", Simulated::ExactBucket, SESSIONS_FROM..SESSIONS_END, 20),
+    family("exact-sessions", Simulated::ExactBucket, SESSIONS_FROM..UNDOS_FROM, 20),
     family("ordinary", Simulated::Cluster, 0..PLOTS_FROM, 300),
     family("follower-plots", Simulated::Cluster, PLOTS_FROM..READERS_FROM, PLOT_COUNT),
     family("followers", Simulated::Cluster, READERS_FROM..EDITORS_FROM, 20),
     family("editors", Simulated::Cluster, EDITORS_FROM..FINDERS_FROM, 30),
     family("queries", Simulated::Cluster, FINDERS_FROM..SESSIONS_FROM, 30),
-    family("sessions", Simulated::Cluster, SESSIONS_FROM..SESSIONS_END, 60),
+    family("sessions", Simulated::Cluster, SESSIONS_FROM..UNDOS_FROM, 60),
+    family("undos", Simulated::Cluster, UNDOS_FROM..UNDOS_FROM + PLOTS_FROM, 20),
 ];
-
-const SESSIONS_END: u64 = SESSIONS_FROM + PLOTS_FROM;
 
 impl Simulated {
     /// Plays one seed.

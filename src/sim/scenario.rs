@@ -31,7 +31,9 @@ pub use self::followers::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM};
 pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
 pub use self::operators::{Action, PlannedAction};
 pub use self::workload::{Call, ClientPlan, FREE_KEYS, KeyKind, KeyPlan, Step, With};
-pub use self::workloads::{EDITED_KEYS, EDITORS_FROM, FINDERS_FROM, SESSIONS_FROM, Workload};
+pub use self::workloads::{
+    EDITED_KEYS, EDITORS_FROM, FINDERS_FROM, SESSIONS_FROM, UNDOS_FROM, Workload,
+};
 use starling_protocol::causality::REMEMBERED_MS;
 use starling_storage::Durability;
 

@@ -1,7 +1,8 @@
-//! P17 and P21: a document shows the result of its writes and edits, and conditions protect unseen edits.
+//! P17, P21 and P22: a document shows the result of its writes and edits, conditions protect unseen edits, and an undo
+//! yields to clients.
 
 use starling_node::PlantedBug;
-use starling_sim::scenario::{EDITORS_FROM, Scenario};
+use starling_sim::scenario::{EDITORS_FROM, Scenario, UNDOS_FROM};
 use starling_sim::{Options, run};
 
 #[test]
@@ -21,4 +22,17 @@ fn edits_that_share_the_tokens_of_their_round_are_found() {
     let mut violations = (EDITORS_FROM..EDITORS_FROM + 30)
         .flat_map(|seed| run(Scenario::from_seed(seed), &options).violations);
     assert!(violations.any(|it| it.property.starts_with("P21")));
+}
+
+#[test]
+fn an_undo_that_does_not_yield_is_found_in_documents_and_with_lww() {
+    let options = Options { bug: Some(PlantedBug::UndoNeverYields), ..Options::default() };
+    for is_lww in [true, false] {
+        let mut violations = (UNDOS_FROM..UNDOS_FROM + 60)
+            .flat_map(|seed| run(Scenario::from_seed(seed), &options).violations);
+        assert!(
+            violations
+                .any(|it| it.property.starts_with("P22") && it.text.starts_with("lww") == is_lww)
+        );
+    }
 }

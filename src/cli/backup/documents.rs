@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
 use starling_server::backup::is_value_file;
-use starling_types::{ACCOUNTS_SINCE, BackupId, Bucket, ERAS_SINCE, NodeId};
+use starling_types::{ACCOUNTS_SINCE, BackupId, Bucket, ERAS_SINCE, NodeId, YIELDING_SINCE};
 
 /// The format of these files.
 const FORMAT: u32 = 1;
@@ -21,6 +21,10 @@ const SECOND_FORMAT: u32 = 2;
 /// The format version of a plan or a manifest that release 0.4.0 must reject. That release would skip the last writes in
 /// the log of an exact bucket, refuse some documents, and stop at the first record in a value file.
 const THIRD_FORMAT: u32 = 3;
+
+/// The format version of a plan that release 0.5.0 must reject. That release would stop a restore at the first record of a
+/// yielding write.
+const FOURTH_FORMAT: u32 = 4;
 
 /// The content of one of these files.
 pub(super) trait Sealed: Serialize {
@@ -37,6 +41,12 @@ impl Sealed for Manifest {
 
 impl Sealed for BackupPlan {
     fn format(&self) -> u32 {
+        let may_yield = |it: &Value| it["resolve"] == "lww" || it["documents"] == true;
+        if self.feature_level >= YIELDING_SINCE.get()
+            && self.buckets.values().chain([&self.defaults]).any(may_yield)
+        {
+            return FOURTH_FORMAT;
+        }
         let has_eras = self.feature_level >= ERAS_SINCE.get();
         let is_later = |properties: &Value| {
             ["documents", "indexes", "limits"].iter().any(|name| !properties[name].is_null())
@@ -206,7 +216,7 @@ pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Documen
         return Ok(Document::Damaged);
     };
     let content: Value = serde_json::from_slice(content)?;
-    let is_known = (FORMAT..=THIRD_FORMAT).any(|format| content["format"] == format);
+    let is_known = (FORMAT..=FOURTH_FORMAT).any(|format| content["format"] == format);
     anyhow::ensure!(is_known, "a newer release has written it; use that one");
     Ok(Document::Sound(serde_json::from_value(content)?))
 }
@@ -250,6 +260,6 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_an_error_and_not_damage() {
-        assert!(unseal::<Value>(&wrap(br#"{"format":4}"#)).is_err());
+        assert!(unseal::<Value>(&wrap(br#"{"format":5}"#)).is_err());
     }
 }

@@ -69,7 +69,8 @@ pub(super) enum BackupCommand {
     /// Write the keys of a backup, or of a moment in the history, into a cluster of any size
     ///
     /// The cluster may be in use. Buckets get their properties back, restored values replace the present ones, and keys that
-    /// the backup lacks stay. In a terminal, it asks before it replaces values. A restore that was interrupted continues when
+    /// the backup lacks stay. In a terminal, it asks before it replaces values. Without one it does not, so use --dry-run
+    /// first. A restore that was interrupted continues when
     /// it is started again. The exit code is 0 only if everything is back.
     Restore(restore::RestoreArgs),
     /// Delete backups with the files that no other backup uses, or the history of a bucket

@@ -132,7 +132,10 @@ impl ClusterBuckets {
         if let Some(change) = changes.get_mut("indexes") {
             *change = indexes::patch(present.unwrap_or(defaults), &wanted).into();
         }
-        let step = match saved.or(shared.filter(|it| it["resolve"] != defaults["resolve"])) {
+        // A reset would switch the changes off, unless the bucket is shared.
+        let followed = present.filter(|it| it["changes"] == true && shared.is_none());
+        let kept = followed.or(shared.filter(|it| it["resolve"] != defaults["resolve"]));
+        let step = match saved.or(kept) {
             Some(_) => PropertyStep::Set(wanted),
             None => PropertyStep::Reset { declares: self.is_declared_only },
         };
@@ -220,9 +223,6 @@ impl PropertyChange {
             Some(PropertyStep::Reset { declares: true }) => {
                 let mut body =
                     json!({"declared": true, "exact": false, "documents": false, "group_by": null});
-                if self.changes.contains_key("changes") {
-                    body["changes"] = false.into();
-                }
                 // A PUT drops the indexes only if it has `indexes: null`. Send that only when needed, because older
                 // nodes reject the field.
                 if self.changes.contains_key("indexes") {
@@ -359,13 +359,13 @@ pub(super) async fn raise_revisions(
 
 /// Returns the patch that turns the `present` properties into the `saved` ones. Leaves out read-only fields.
 ///
-/// A restore must not start or stop sharing a bucket between sites. So the patch never sets `sites`, nor the `changes`
-/// property of a shared bucket.
+/// A restore must not start or stop sharing a bucket between sites, or end its history. So the patch never sets `sites`, and
+/// never switches `changes` off.
 pub(super) fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
     let is_property =
         |name: &&String| serde_json::from_value::<BucketPatch>(json!({*name: null})).is_ok();
-    let stays = |name: &str| name == "sites" || (name == "changes" && !present["sites"].is_null());
+    let stays = |name: &str| name == "sites" || (name == "changes" && present[name] == true);
     let differing =
         names.filter(|name| present[name] != saved[name] && !stays(name)).filter(is_property);
     differing.map(|name| (name.clone(), saved[name].clone())).collect()

@@ -27,7 +27,9 @@ pub(crate) struct Limits {
     /// The bucket is exact, so a key can have no siblings.
     pub is_exact: bool,
     /// Each value has to be a document.
-    has_documents: bool,
+    pub(super) has_documents: bool,
+    /// The cluster's feature level allows yielding writes.
+    pub(super) can_yield: bool,
     /// The bucket uses `lww`, so a key shows only one of its versions.
     pub is_lww: bool,
     /// Some node's clock is wrong. That node may be the replica that computes a write's expiry date. The import could
@@ -43,6 +45,7 @@ impl Limits {
             needs_dates: false,
             is_exact: false,
             has_documents: false,
+            can_yield: false,
             is_lww: false,
             has_wrong_clock: false,
         }

@@ -13,7 +13,7 @@ use crate::node_clock::{NodeClock, TOLERANCE};
 use crate::output::{span, tell};
 use crate::pages::send_again;
 use starling_api::cluster::LimitsView;
-use starling_types::WRITTEN_SINCE;
+use starling_types::{WRITTEN_SINCE, YIELDING_SINCE};
 
 pub(crate) struct Cluster {
     pub cluster_id: String,
@@ -51,6 +51,7 @@ impl Cluster {
             None => NodeClock::local(),
         };
         let mut limits = Limits::new(limits, clock.now());
+        limits.can_yield = feature_level >= YIELDING_SINCE.get();
         for (node, seconds) in nodes.iter().filter_map(wrong_clock) {
             tell!("starling: warning: the clock of {node} is wrong by {}", span(seconds));
             limits = limits.with_wrong_clock();

@@ -11,6 +11,7 @@ use super::present::Replacing;
 use super::reading::FoundEntry;
 use super::write::Write;
 use super::writer::{Conflicts, Writer};
+use super::{Limits, Yielding};
 use crate::client::Client;
 use crate::node_clock::NodeClock;
 use starling_types::{Bucket, Key, Level};
@@ -25,9 +26,7 @@ pub(crate) struct Destination {
     /// A batch waits until it is full. That would hold back the entries of a slow pipe.
     pub fills_batches: bool,
     pub replacing: Replacing,
-    /// The bucket uses `lww`.
-    pub is_lww: bool,
-    pub is_exact: bool,
+    pub limits: Limits,
     pub clock: NodeClock,
     /// See [`super::Cluster::keeps_dates`].
     pub keeps_dates: bool,
@@ -75,12 +74,15 @@ impl Destination {
         let writer = Writer::new(
             self.client.clone(),
             self.bucket.clone(),
-            self.is_exact,
+            self.limits.is_exact,
             self.level,
             has_ended,
         );
         let mut writer = writer.map_err(before_batch)?;
         writer.lists_conflicts = self.replacing == Replacing::NothingButListing;
+        if !matches!(self.replacing, Replacing::Everything | Replacing::Differing) {
+            writer.yielding = Yielding::where_needed(&self.bucket, self.limits);
+        }
         writer.check_batch_support().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
@@ -88,7 +90,7 @@ impl Destination {
         let writes = batches.map(|batch| async move {
             let mut batch = batch.map_err(before_batch)?;
             let Batch { entries, expired, last, memory_bytes, .. } = batch;
-            if this.is_lww {
+            if this.limits.is_lww {
                 batch.writes.values_mut().for_each(Write::keep_newest_value);
             }
             let writing = async {

@@ -17,6 +17,7 @@ mod tally;
 mod text;
 mod write;
 mod writer;
+mod yielding;
 
 use std::path::{Path, PathBuf};
 
@@ -39,6 +40,7 @@ use self::reading::{About, FileReading, Opened};
 use self::table::numbers::DecimalMark;
 use self::table::typed::ColumnTypes;
 pub(super) use self::tally::counted;
+pub(crate) use self::yielding::Yielding;
 use super::bucket_drop::last_drop;
 use super::client::{Client, NodeArgs};
 use super::exit::{Outcome, WrongUsage};
@@ -164,8 +166,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         level,
         jobs,
         replacing,
-        is_lww: limits.is_lww,
-        is_exact: limits.is_exact,
+        limits,
         clock,
         keeps_dates,
     };

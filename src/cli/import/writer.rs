@@ -11,6 +11,7 @@ use rand::rngs::{StdRng, SysRng};
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 
+use super::Yielding;
 use super::batches::Batch;
 use super::present::{DIFFERS, list_key};
 use super::write::Write;
@@ -45,6 +46,7 @@ pub(super) struct Writer {
     takes_batches: AtomicBool,
     /// Whether a key whose condition fails is listed as differing.
     pub(super) lists_conflicts: bool,
+    pub(super) yielding: Yielding,
     /// How many batches have ended.
     ended: watch::Receiver<u64>,
 }
@@ -66,6 +68,7 @@ impl Writer {
             import: StdRng::try_from_rng(&mut SysRng)?.random(),
             takes_batches: AtomicBool::new(true),
             lists_conflicts: false,
+            yielding: Yielding::default(),
             ended,
         })
     }
@@ -99,11 +102,19 @@ impl Writer {
                 break;
             }
             let asked = self.client.first();
-            let Some(results) = self.send(&mut left).await? else {
+            let yields = self.yielding.parameter();
+            let Some(results) = self.send(&mut left, yields).await? else {
                 self.takes_batches.store(false, Ordering::Relaxed);
                 continue;
             };
-            let is_limited = results.results.iter().any(|result| matches!(result, OperationResult::Failed(failed) if failed.code == RATE_LIMITED));
+            let mut codes = results.results.iter().filter_map(|result| match result {
+                OperationResult::Failed(failed) => Some(&*failed.code),
+                _ => None,
+            });
+            if codes.clone().any(|code| self.yielding.is_refused(&self.bucket, yields, code)) {
+                continue;
+            }
+            let is_limited = codes.any(|code| code == RATE_LIMITED);
             let (done, refused) = settle(&mut left, results, &mut conflicting)?;
             if done > 0 {
                 waits = WAITS.iter();
@@ -145,12 +156,13 @@ impl Writer {
     async fn send(
         &self,
         left: &mut [VecDeque<Write>],
+        yields: &str,
     ) -> anyhow::Result<Option<BatchResults<'static>>> {
         let mut lines = Vec::new();
         for write in left.iter().filter_map(VecDeque::front) {
             write.put_line(&mut lines, &self.bucket, self.import)?;
         }
-        let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}", self.parameters));
+        let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}{yields}", self.parameters));
         // Retries are safe, because each write has an idempotency key.
         let request = || {
             let request = self.client.request("POST", &path).repeatable();
@@ -190,11 +202,18 @@ impl Writer {
 
     /// Returns false if the write's condition has failed.
     async fn write_one(&self, write: &mut Write) -> anyhow::Result<bool> {
-        let place = (&self.bucket, &*self.parameters);
         let import = (self.import, self.takes_batches.load(Ordering::Relaxed));
-        let (answer, is_in_doubt) =
-            send_write_again(|| write.request(&self.client, place, import)).await?;
-        write.is_in_doubt |= is_in_doubt;
+        let answer = loop {
+            let yields = self.yielding.parameter();
+            let parameters = format!("{}{yields}", self.parameters);
+            let request = || write.request(&self.client, (&self.bucket, &parameters), import);
+            let (answer, is_in_doubt) = send_write_again(request).await?;
+            write.is_in_doubt |= is_in_doubt;
+            let code = answer.header("starling-error").unwrap_or_default();
+            if !self.yielding.is_refused(&self.bucket, yields, code) {
+                break answer;
+            }
+        };
         match answer.status {
             StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
             status if status.is_success() => Ok(true),

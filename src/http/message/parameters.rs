@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue};
 use super::error::{Code, Failure};
 use super::headers::{META_PREFIX, PREFIX};
 use super::query::{self, keep};
+use starling_protocol::document::WriteKind;
 use starling_types::{Level, LevelError, Lifespan, duration};
 
 /// The default timeout of a request.
@@ -69,6 +70,7 @@ pub struct RawParameters<'a> {
     max_staleness: Option<Given<'a>>,
     session: Option<Given<'a>>,
     version: Option<Cow<'a, str>>,
+    yields: Option<Cow<'a, str>>,
     context: Option<&'a str>,
     sender: Option<Given<'a>>,
     meta: Vec<(&'a str, &'a str)>,
@@ -158,14 +160,17 @@ impl<'a> RawParameters<'a> {
         if name == "version" && kind == Kind::Read {
             return keep(&mut self.version, name, value);
         }
+        if name == "yield" && matches!(kind, Kind::Write | Kind::Batch) {
+            return keep(&mut self.yields, name, value);
+        }
         let takes = match kind {
             Kind::Read => {
                 "reads take consistency, r, timeout, sloppy, version, wait, max_staleness"
             }
             Kind::Write => {
-                "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl"
+                "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl; PUT and DELETE take yield"
             }
-            Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness",
+            Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness, yield",
             Kind::List => {
                 "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness, unrepaired"
             }
@@ -216,6 +221,18 @@ impl<'a> RawParameters<'a> {
     /// `?version=`.
     pub fn version(&self) -> Option<&str> {
         self.version.as_deref()
+    }
+
+    /// The kind of a PUT or a DELETE, by `?yield=`.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn write_kind(&self) -> Result<WriteKind, Failure> {
+        match self.yields.as_deref() {
+            None | Some("false") => Ok(WriteKind::Whole),
+            Some("true") => Ok(WriteKind::Yielding),
+            Some(_) => Err(Failure::new(Code::InvalidParameter, "yield is true or false")),
+        }
     }
 
     /// `Starling-Context`.

@@ -22,7 +22,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::operation::OperationError;
 use starling_protocol::ring::Table;
-use starling_types::{KeyPath, ReplicationFactor, VnodeId};
+use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
 
 /// The timeout for the other nodes to discard their damaged records and hints.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -126,16 +126,29 @@ impl Node {
         if !accept_loss {
             return Ok(0);
         }
+        let awaited = self.overview.awaited_by_damaged_keys(&layout).await;
+        if !awaited.is_empty() {
+            let names: Vec<&str> = awaited.iter().map(NodeId::as_str).collect();
+            return Err(OperationError::NotReady(format!(
+                "nothing was given up, because a node that is down may have good copies of the damaged keys: start {}. \
+                 If a node is gone for good, replace it first, as `starling cluster status` says",
+                names.join(" and ")
+            )));
+        }
         let failed =
             |error: String| OperationError::Internal { message: error, maybe_applied: true };
-        let mut released = self.accept_loss().await.map_err(|error| failed(error.to_string()))?;
+        let unfinished = |node: &NodeId, why: String| {
+            failed(format!(
+                "{node} has not given up all damaged keys ({why}); try again once all nodes are up"
+            ))
+        };
+        let own = self.accept_loss().await;
+        let mut released = own.map_err(|why| unfinished(&layout.this().id, why.to_string()))?;
         let deadline = Instant::now() + ACCEPT_TIMEOUT;
         let asked = layout.others().filter(|peer| peer.is_up());
         let ask = async |peer: &Arc<Peer>| {
             let called = self.peers.call(&layout.stamp, peer, Request::AcceptLoss, deadline, None);
-            called.await.map_err(|failure| {
-                failed(format!("{} did not respond ({failure}); try again when it does", peer.id))
-            })
+            called.await.map_err(|failure| unfinished(&peer.id, failure.to_string()))
         };
         for answer in join_all(asked.map(ask)).await {
             if let Answer::Released(more) = answer? {
@@ -150,7 +163,7 @@ impl Node {
 
     /// Gives up the damaged records and hints of this node, and returns how many there were.
     pub(crate) async fn accept_loss(&self) -> Result<u64, Refusal> {
-        Ok(self.replica.accept_loss().await? + self.hint_store.drop_damaged().await?)
+        Ok(self.transfer.refill.accept_loss().await? + self.hint_store.drop_damaged().await?)
     }
 
     /// The ring for replication factor `n`; with `next`, the ring after the running transition. `None` if there is no

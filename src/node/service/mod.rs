@@ -35,28 +35,28 @@ use starling_types::{
     SiteName, TokenId,
 };
 
-/// Runs the operations on exact buckets one per call, and all other operations as one batch. The results are in the
+/// Runs some operations one per call, such as those on exact buckets, and all others as one batch. The results are in the
 /// order of the operations.
 async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
     operations: Vec<T>,
-    is_exact: impl Fn(&T) -> bool,
+    goes_alone: impl Fn(&T) -> bool,
     one: impl Fn(T) -> One,
     together: impl FnOnce(Vec<T>) -> All,
 ) -> Vec<R> {
-    let kinds: Vec<bool> = operations.iter().map(is_exact).collect();
+    let kinds: Vec<bool> = operations.iter().map(goes_alone).collect();
     if !kinds.contains(&true) {
         return together(operations).await;
     }
-    let (mut exact, mut others) = (Vec::new(), Vec::new());
-    for (operation, is_exact) in operations.into_iter().zip(&kinds) {
-        if *is_exact { exact.push(one(operation)) } else { others.push(operation) }
+    let (mut alone, mut others) = (Vec::new(), Vec::new());
+    for (operation, goes_alone) in operations.into_iter().zip(&kinds) {
+        if *goes_alone { alone.push(one(operation)) } else { others.push(operation) }
     }
     let others = async { if others.is_empty() { Vec::new() } else { together(others).await } };
-    let (exact, others) = tokio::join!(biased; join_all(exact), others);
-    let (mut exact, mut others) = (exact.into_iter(), others.into_iter());
+    let (alone, others) = tokio::join!(biased; join_all(alone), others);
+    let (mut alone, mut others) = (alone.into_iter(), others.into_iter());
     kinds
         .into_iter()
-        .filter_map(|is_exact| if is_exact { exact.next() } else { others.next() })
+        .filter_map(|goes_alone| if goes_alone { alone.next() } else { others.next() })
         .collect()
 }
 
@@ -120,6 +120,12 @@ impl Service for Arc<Node> {
         if self.exact.has(&write.mutation.path.bucket) {
             return Box::pin(self.exact.write(write));
         }
+        if self.sharing.must_confirm(&write) {
+            return Box::pin(async move {
+                self.sharing.confirm_yielding(&write.mutation.path.bucket).await?;
+                self.write(write).await
+            });
+        }
         let (bucket, writes) = (write.mutation.path.bucket.clone(), vec![write]);
         Box::pin(async move {
             let answer = self.coordinator.write_all(writes).await.swap_remove(0);
@@ -151,7 +157,7 @@ impl Service for Arc<Node> {
     ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
         Box::pin(by_kind(
             writes,
-            |write| self.exact.has(&write.mutation.path.bucket),
+            |write| self.exact.has(&write.mutation.path.bucket) || self.sharing.must_confirm(write),
             |write| self.write(write),
             move |writes| async move {
                 let buckets: Vec<Bucket> =

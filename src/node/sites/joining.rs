@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::contact::DESCRIBE;
+use super::yielding::reads_yielding_writes;
 use super::{LOCAL_TIMEOUT, Sharing};
 use crate::layout::Layout;
 use crate::operation::{
@@ -19,9 +20,10 @@ use crate::operation::{
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::HexClusterId;
 use starling_peer::messages::{Answer, Request};
+use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::sites::{Site, SiteListChange};
 use starling_protocol::pull::LinkId;
-use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName};
+use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName, YIELDING_SINCE};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -144,6 +146,17 @@ impl Sharing {
         let was_undone = self.was_undone(layout, &(bucket.clone(), site.cluster), &theirs).await;
         if !is_new_there && !was_undone && !self.is_new(bucket).await? {
             return Err(conflict(self.advise(layout, bucket, name).await?));
+        }
+        let resolve = self.parts.layout.bucket_settings(layout, bucket).resolve;
+        if layout.state.features.level() >= YIELDING_SINCE
+            && (change.has_documents || resolve == Resolve::Lww)
+            && !reads_yielding_writes(&theirs)
+            && !self.is_new(bucket).await?
+        {
+            return Err(TopologyError::LevelTooLow(format!(
+                "bucket {bucket} may have writes of an undo or a restore. So site {name} needs release 0.6.0, and can \
+                 share it"
+            )));
         }
         let own: BTreeSet<_> = change
             .after

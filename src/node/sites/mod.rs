@@ -11,6 +11,7 @@
 //! losses      makes the pulls start over after this node has lost records
 //! healing     replaces damaged records with those of other sites
 //! responses   serves the pullers and the purges of other sites
+//! yielding    asks whether all sites can read a yielding write
 //! status      shows the pulls to operators
 //! ```
 
@@ -25,6 +26,7 @@ mod rejoining;
 mod responses;
 mod status;
 mod upkeep;
+mod yielding;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,6 +63,7 @@ pub struct Sharing {
     topology: Arc<Topology>,
     refill: Arc<Refill>,
     fetched: FetchCounts,
+    levels: yielding::SiteLevels,
     /// This node may have lost pulled records, and the pulls have not started over yet.
     has_unreported_loss: AtomicBool,
 }
@@ -82,6 +85,7 @@ impl Sharing {
             topology: Arc::clone(&cluster.topology),
             refill: Arc::clone(&transfer.refill),
             fetched: FetchCounts::default(),
+            levels: <_>::default(),
             has_unreported_loss: AtomicBool::new(false),
         }
     }

@@ -25,7 +25,9 @@ use starling_peer::messages::{Answer, PurgeAnswer, PurgeOrder, Request};
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::site_history::{position_in_era, split_era};
 use starling_protocol::pull::{PullId, PullNote};
-use starling_types::{Bucket, KeyPath, Level, RequestId, SITE_HISTORY_SINCE, SITES_SINCE, VnodeId};
+use starling_types::{
+    Bucket, KeyPath, Level, RequestId, SITE_HISTORY_SINCE, SITES_SINCE, VnodeId, YIELDING_SINCE,
+};
 
 /// How long a request waits for a change.
 const CHANGES_WAIT: Duration = Duration::from_secs(1);
@@ -56,6 +58,8 @@ impl Sharing {
             ReplicationAsk::Describe { count } => {
                 response.is_new = Some(self.is_new(&bucket).await?);
                 response.has_exchanged = Some(layout.state.features.has_exchanged(&bucket));
+                let level = layout.state.features.level();
+                response.feature_level = (level >= YIELDING_SINCE).then_some(level.get());
                 if *count {
                     refuse_exact(&layout, &bucket)?;
                     response.count = self.count(&layout, &bucket).await;

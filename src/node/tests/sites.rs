@@ -2,6 +2,7 @@
 //! pulls and purges.
 
 mod troubles;
+mod yielding;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

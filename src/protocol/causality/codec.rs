@@ -7,6 +7,7 @@
 //!   follows, and the higher bits hold the version's origin. A state that uses none of these stays in format 1, so that
 //!   every release computes the same digest for it.
 //! - Format 3 adds flag 2: the version's minter knew all the versions that it replaced.
+//! - Format 4 adds the origin of a yielding write.
 //! - A record is the format number (1 byte), the state, the values in the order of their versions, and xxh3-64 (8
 //!   bytes) over all of that. So a summary can be decoded without decoding any value. Later formats must keep the first
 //!   byte and the last eight, so that a newer format can be told from a damaged record.
@@ -40,8 +41,11 @@ pub const FORMAT: u8 = 1;
 /// The newest format that releases 0.2.0 and 0.3.0 can read.
 const SECOND_FORMAT: u8 = 2;
 
+/// The newest format that releases 0.4.0 and 0.5.0 can read.
+const THIRD_FORMAT: u8 = 3;
+
 /// The newest format that this release reads. Written only for states that need it.
-pub const NEWEST_FORMAT: u8 = 3;
+pub const NEWEST_FORMAT: u8 = 4;
 
 /// The flags byte of a version.
 const DELETED: u8 = 1;
@@ -182,7 +186,8 @@ fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
         state.receipts().is_empty() && state.heads().all(|head| head.is_of_first_format());
     match says_no_more {
         true => FORMAT,
-        false if state.heads().any(|head| head.knew_replaced) => NEWEST_FORMAT,
+        false if state.heads().any(|head| head.yields()) => NEWEST_FORMAT,
+        false if state.heads().any(|head| head.knew_replaced) => THIRD_FORMAT,
         false => SECOND_FORMAT,
     }
 }
@@ -244,10 +249,11 @@ fn decode_head(reader: &mut Reader<'_>, format: u8) -> Result<VersionHead, Malfo
         0 => Origin::Plain,
         1 => Origin::Context,
         2 => Origin::Condition,
+        3 if format == NEWEST_FORMAT => Origin::Yielding,
         _ => return Err(Malformed::Kind),
     };
     let knew_replaced = kind & KNEW_REPLACED != 0;
-    if knew_replaced && format < NEWEST_FORMAT {
+    if knew_replaced && format < THIRD_FORMAT {
         return Err(Malformed::Kind);
     }
     let expires_ms = if kind & EXPIRES == 0 { 0 } else { reader.varint()? };

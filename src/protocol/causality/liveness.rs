@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
+use super::dot::Dot;
 use super::modified::Modified;
 use super::shown::{Resolve, rank};
 use super::survivors::{Entry, Survivors};
-use super::version::VersionHead;
+use super::version::{EXPIRED_AT_ONCE_MS, VersionHead};
 
 /// Queries about the values and expiries of a key's state. Times are in ms since 1970.
 pub trait Liveness: Clone {
@@ -33,6 +34,25 @@ pub trait Liveness: Clone {
     fn may_go_from(&self) -> Option<u64>;
 }
 
+impl<E: Entry> Survivors<E> {
+    /// Whether a document has a yielding version, and all its rivals are DELETEs.
+    pub(crate) fn is_deleted_beside_yielding(&self) -> bool {
+        let rivals = || self.heads().filter(|head| !head.yields());
+        self.versions.len() > 1
+            && self.heads().any(|head| head.yields())
+            && rivals().next().is_some()
+            && rivals().all(|head| head.expires_ms == EXPIRED_AT_ONCE_MS)
+    }
+
+    /// The surviving versions that no reader sees.
+    fn hidden(&self) -> Vec<Dot> {
+        if self.is_deleted_beside_yielding() {
+            return self.heads().filter(VersionHead::yields).map(|head| head.dot).collect();
+        }
+        self.hidden_attempts()
+    }
+}
+
 impl<E: Entry> Liveness for Survivors<E> {
     fn has_live_value(&self) -> bool {
         self.heads().any(|head| !head.deleted)
@@ -47,7 +67,7 @@ impl<E: Entry> Liveness for Survivors<E> {
 
     fn at(&self, now_ms: u64) -> Cow<'_, Self> {
         let has_expired = |version: &E| version.head().has_expired(now_ms);
-        let hidden = self.hidden_attempts();
+        let hidden = self.hidden();
         if hidden.is_empty() && !self.versions.iter().any(has_expired) {
             return Cow::Borrowed(self);
         }
@@ -79,7 +99,7 @@ impl<E: Entry> Liveness for Survivors<E> {
     }
 
     fn may_go_from(&self) -> Option<u64> {
-        let hidden = self.hidden_attempts();
+        let hidden = self.hidden();
         let values = || self.heads().filter(|head| !head.deleted && !hidden.contains(&head.dot));
         if values().any(|head| head.expires_ms == 0) {
             return None;

@@ -96,15 +96,15 @@ impl Survivors<Version> {
                 && !hides_an_update((one.head(), intent(one)), (other.head(), intent(other))))
     }
 
-    /// The version with the greatest (stamp, actor, counter).
+    /// The version with the greatest [`rank`].
     fn winner(&self) -> Option<&Version> {
         self.versions().iter().max_by_key(|version| rank(&version.head()))
     }
 }
 
-/// The sort key that decides which version is the latest.
+/// The sort key that decides which version wins with `lww`.
 pub(super) fn rank(head: &VersionHead) -> impl Ord + use<> {
-    (head.stamp, head.dot)
+    (!head.yields(), head.stamp, head.dot)
 }
 
 fn shown_of(mut versions: Vec<&Version>) -> Shown {
@@ -125,9 +125,9 @@ type Keyed = (VersionHead, Option<Intent>);
 fn hides_an_update((one, intent): Keyed, (other, other_intent): Keyed) -> bool {
     let are_two_requests = intent.zip(other_intent).is_some_and(|(mine, theirs)| mine != theirs);
     let have_contexts = one.origin == Origin::Context && other.origin == Origin::Context;
-    one.origin == Origin::Condition
-        || other.origin == Origin::Condition
-        || (have_contexts && are_two_requests)
+    let has_condition =
+        |head: VersionHead| matches!(head.origin, Origin::Condition | Origin::Yielding);
+    has_condition(one) || has_condition(other) || (have_contexts && are_two_requests)
 }
 
 /// The indexes of the distinct versions. Attempts of the same write are collapsed. So are equal versions, unless that

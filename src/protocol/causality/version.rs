@@ -21,6 +21,8 @@ pub enum Origin {
     Context,
     /// The write had a condition, so its value may have been computed from the replaced one.
     Condition,
+    /// The write loses against every concurrent version of another origin. Since feature level 5.
+    Yielding,
 }
 
 /// The input for minting a version.
@@ -85,6 +87,10 @@ impl VersionHead {
     /// Whether this is a value that expired at or before `now_ms`.
     pub fn has_expired(&self, now_ms: u64) -> bool {
         !self.deleted && self.expires_ms > 0 && self.expires_ms <= now_ms
+    }
+
+    pub fn yields(&self) -> bool {
+        self.origin == Origin::Yielding
     }
 
     /// Whether a DELETE wrote this version. It is then a tombstone, or the state of a deleted document.

@@ -10,6 +10,8 @@
 //! write   = the index of its slot in the list, time
 //! ```
 //!
+//! In format 2, the field that a yielding write has replaced follows the receipts.
+//!
 //! A write's time is encoded as its distance from the time of its slot's last write.
 
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ use crate::causality::{Intent, Malformed};
 use starling_types::ActorId;
 
 const FORMAT: u8 = 1;
+const YIELDING_FORMAT: u8 = 2;
 
 /// The most items for which a list allocates memory before it has read them.
 const TRUSTED_COUNT: usize = 1 << 10;
@@ -38,7 +41,7 @@ impl DocumentState {
     pub fn encode(&self) -> Vec<u8> {
         let slots = self.slots.iter().map(|(id, slot)| (*id, slot.time)).collect();
         let mut writer = StateWriter { out: Vec::with_capacity(256), slots };
-        writer.out.push(FORMAT);
+        writer.out.push(if self.replaced.is_some() { YIELDING_FORMAT } else { FORMAT });
         writer.list(self.slots.iter(), |writer, (id, slot)| {
             writer.fixed(*id);
             writer.fixed(slot.actor.get());
@@ -46,6 +49,9 @@ impl DocumentState {
         });
         writer.field(&self.root);
         writer.list(self.receipts.iter(), StateWriter::receipt);
+        if let Some(replaced) = &self.replaced {
+            writer.field(replaced);
+        }
         writer.out
     }
 
@@ -55,7 +61,8 @@ impl DocumentState {
     /// [`Malformed`] for all other bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = StateReader { bytes: Reader::new(bytes), slots: Vec::new() };
-        if reader.bytes.byte()? != FORMAT {
+        let format = reader.bytes.byte()?;
+        if format != FORMAT && format != YIELDING_FORMAT {
             return Err(Malformed::Kind);
         }
         let slots = reader.sorted(
@@ -68,8 +75,9 @@ impl DocumentState {
         reader.slots = slots.iter().map(|(id, slot)| (*id, slot.time)).collect();
         let root = reader.field(0)?;
         let receipts = reader.sorted(|it: &DocumentReceipt| it.at, StateReader::receipt)?;
+        let replaced = (format == YIELDING_FORMAT).then(|| reader.field(0)).transpose()?;
         reader.bytes.finish()?;
-        Ok(Self { slots: slots.into_iter().collect(), root, receipts })
+        Ok(Self { slots: slots.into_iter().collect(), root, receipts, replaced })
     }
 }
 

@@ -5,12 +5,17 @@ use super::json::{Fields, JsonRules};
 use super::plain::{DocumentSize, parse_document};
 use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
 use super::state::{DocumentState, Slot, WriteTime};
+use super::yielding::YIELDING_TIME;
 use super::{Counters, DocumentError, DocumentLimit, WriteKind};
 use crate::causality::{
-    Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Record, Resolve, Text, Value,
+    Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Origin, Record, Resolve, Text,
+    Value,
 };
 use crate::operation::OperationError;
 use starling_types::{ActorId, Lifespan, Ttl};
+
+/// An actor that mints nothing. Real actors are random numbers of 64 bits.
+pub const NO_ACTOR: ActorId = ActorId::new(0);
 
 /// The replica that mints a version.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +34,7 @@ pub struct DocumentWriter {
 #[derive(Clone, Debug)]
 pub struct DocumentWrite {
     change: DocumentChange,
+    yields: bool,
     lifespan: Lifespan,
     intent: Option<Intent>,
     sender: Option<Sender>,
@@ -95,7 +101,7 @@ impl DocumentWrite {
         let change = match (kind, content.value()) {
             (WriteKind::Touch, _) => DocumentChange::Touch,
             (_, None) => DocumentChange::Delete,
-            (WriteKind::Whole, Some(value)) => {
+            (WriteKind::Whole | WriteKind::Yielding, Some(value)) => {
                 DocumentChange::Put(parse_document(plain_body(value)?, rules)?)
             }
             (WriteKind::Edit, Some(value)) => {
@@ -111,7 +117,8 @@ impl DocumentWrite {
         }
         let put = content.value().filter(|_| matches!(change, DocumentChange::Put(_)));
         let meta = put.map(|value| value.meta.clone()).unwrap_or_default();
-        Ok(Self { change, lifespan, intent: None, sender: None, meta })
+        let yields = kind == WriteKind::Yielding;
+        Ok(Self { change, yields, lifespan, intent: None, sender: None, meta })
     }
 
     /// The same write with its `Idempotency-Key` and its `Starling-Sender`.
@@ -155,6 +162,7 @@ pub fn check_document(source: &[u8], most_bytes: usize) -> Result<(), DocumentEr
     let change = DocumentChange::Put(parse_document(source, JsonRules::Lenient)?);
     draft.apply(&DocumentWrite {
         change,
+        yields: false,
         lifespan: Lifespan::default(),
         intent: None,
         sender: None,
@@ -212,7 +220,13 @@ impl DocumentDraft {
             DocumentChange::Put(fields) => DocumentSize::of(fields).check(self.size_before)?,
             DocumentChange::Touch | DocumentChange::Delete => {}
         }
-        let at = self.next_time();
+        self.state.replaced = write.yields.then(|| self.state.root.clone());
+        // Other states have seen the earliest time of each existing slot, so a yielding write needs a new one.
+        let at = if write.yields {
+            self.advance(self.writer.new_slot, NO_ACTOR)
+        } else {
+            self.next_time()
+        };
         self.meta.clone_from(&write.meta);
         self.expires_ms = Some(match (write.lifespan, self.expires_ms) {
             (Lifespan::Kept, Some(expires_ms)) => expires_ms,
@@ -221,7 +235,16 @@ impl DocumentDraft {
         match &write.change {
             DocumentChange::Edit(edit) => self.state.root.edit(edit, at),
             DocumentChange::Put(fields) => {
-                self.state.root.replace(&self.fields, fields, at);
+                // The root's marker dates the document, so it always has the real time.
+                let time = if write.yields { YIELDING_TIME } else { at.time };
+                self.state.root.make_object(at).replace(
+                    &self.fields,
+                    fields,
+                    WriteTime { time, ..at },
+                );
+                if let Some(replaced) = &mut self.state.replaced {
+                    replaced.keep_differences(&self.state.root);
+                }
                 // Free the old fields first: `clone_from` would hold both.
                 self.fields.clear();
                 self.fields.clone_from(fields);
@@ -265,7 +288,9 @@ impl DocumentDraft {
         let size = DocumentSize::of(&self.fields);
         size.check(self.size_before)?;
         let body = self.state.encode();
-        if size.bytes > self.size_before.bytes && body.len() > most_bytes {
+        let yields = self.state.replaced.is_some();
+        // A yielding write takes more bytes, and has to put back every document that a PUT has stored.
+        if !yields && size.bytes > self.size_before.bytes && body.len() > most_bytes {
             // Check the size again without receipts, because a client has no way to remove them.
             self.state.receipts.clear();
             if self.state.encode().len() > most_bytes {
@@ -274,7 +299,9 @@ impl DocumentDraft {
         }
         let value = Value { meta: self.meta, body: body.into(), ..Value::default() };
         let content = Content::Value(value);
-        Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })
+        let origin = if yields { Origin::Yielding } else { Origin::Plain };
+        let expires_ms = self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS);
+        Ok(New { origin, expires_ms, ..New::from(content) })
     }
 
     /// The id of the writer's most recently used slot, or `new_slot` if it has none. An actor starts a new slot after a
@@ -284,12 +311,15 @@ impl DocumentDraft {
         own.max_by_key(|(_, slot)| slot.time).map_or(self.writer.new_slot, |(id, _)| *id)
     }
 
-    /// Advances the writer's slot past all times in the state, and returns the new time.
     fn next_time(&mut self) -> WriteTime {
+        self.advance(self.own_slot(), self.writer.actor)
+    }
+
+    /// Advances a slot past all times in the state, and returns the new time.
+    fn advance(&mut self, slot: u64, actor: ActorId) -> WriteTime {
         let latest = self.state.slots.values().map(|slot| slot.time).max().unwrap_or(0);
         let time = self.writer.now_ms.saturating_mul(1_000).max(latest.saturating_add(1));
-        let slot = self.own_slot();
-        self.state.slots.insert(slot, Slot { time, actor: self.writer.actor });
+        self.state.slots.insert(slot, Slot { time, actor });
         WriteTime { time, slot }
     }
 }

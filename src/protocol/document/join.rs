@@ -4,13 +4,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::state::{CounterShare, DocumentState, Field, FieldEntry, Item, Slots, WriteTime};
-use crate::causality::{Malformed, Record};
+use super::yielding;
+use crate::causality::{EXPIRED_AT_ONCE_MS, Malformed, Record};
 
 /// The slots of both sides of a join, which say what each has seen.
 #[derive(Clone, Copy)]
-struct SeenSlots<'a> {
-    ours: &'a Slots,
-    theirs: &'a Slots,
+pub(super) struct SeenSlots<'a> {
+    pub ours: &'a Slots,
+    pub theirs: &'a Slots,
 }
 
 impl DocumentState {
@@ -19,13 +20,21 @@ impl DocumentState {
     /// # Errors
     /// A value of the record is not a document state.
     pub fn of_record(record: &Record, now_ms: u64) -> Result<Self, Malformed> {
-        let (mut states, mut expired) = (Vec::new(), Vec::new());
+        let mut siblings = Vec::new();
         for version in record.versions() {
             let Some(value) = version.value() else { continue };
-            let state = Self::decode(&value.body)?;
-            match version.head().has_expired(now_ms) {
-                true => expired.push((version.head().expires_ms, state)),
-                false => states.push(state),
+            siblings.push((version.head(), Self::decode(&value.body)?));
+        }
+        yielding::settle(&mut siblings);
+        let is_deleted = record.is_deleted_beside_yielding();
+        let (mut states, mut expired) = (Vec::new(), Vec::new());
+        for (head, state) in siblings {
+            if is_deleted {
+                expired.push((EXPIRED_AT_ONCE_MS, state));
+            } else if head.has_expired(now_ms) {
+                expired.push((head.expires_ms, state));
+            } else {
+                states.push(state);
             }
         }
         if !expired.is_empty() {
@@ -89,7 +98,7 @@ trait FieldPart {
 }
 
 impl Field {
-    fn join(&mut self, mut other: Self, seen: SeenSlots<'_>) {
+    pub(super) fn join(&mut self, mut other: Self, seen: SeenSlots<'_>) {
         self.entries = join_parts(std::mem::take(&mut self.entries), other.entries, seen);
         self.shares = join_parts(std::mem::take(&mut self.shares), other.shares, seen);
         for (name, child) in &mut self.children {

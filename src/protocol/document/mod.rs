@@ -10,6 +10,7 @@
 //! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
 //! | `draft.rs`, `change.rs` | make the next state from clients' writes |
+//! | `yielding.rs` | lets clients' writes win over an undo |
 //! | `purged.rs` | removes the writes that a rollback has brought back |
 //! | `memory.rs` | estimates the memory that parsing takes |
 //!
@@ -27,6 +28,7 @@ mod plain;
 mod purged;
 mod receipts;
 mod state;
+mod yielding;
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +38,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use draft::{
-    DocumentDraft, DocumentWrite, DocumentWriter, Replay, check_document, context_holds,
+    DocumentDraft, DocumentWrite, DocumentWriter, NO_ACTOR, Replay, check_document, context_holds,
 };
 pub use edit::DocumentEdit;
 pub use json::JsonRules;
@@ -79,6 +81,8 @@ pub enum WriteKind {
     Edit,
     /// The value is ignored: the document only gets a new expiry.
     Touch,
+    /// Like `Whole`, but concurrent writes of other kinds win. Since feature level 5.
+    Yielding,
 }
 
 /// Why an edit or a document was refused. Nothing was written.

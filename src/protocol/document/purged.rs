@@ -1,7 +1,7 @@
 //! Repeats a DELETE that was purged (correctness, section 19, rule 13).
 
 use super::state::DocumentState;
-use crate::causality::{Content, EXPIRED_AT_ONCE_MS, New, Value};
+use crate::causality::{Content, EXPIRED_AT_ONCE_MS, New, Origin, Value};
 
 impl DocumentState {
     /// Whether this state has seen any write of a slot.
@@ -15,7 +15,10 @@ impl DocumentState {
         let mut deletion = Self { slots: self.slots.clone(), ..Self::default() };
         deletion.slots.retain(|id, slot| is_purged(*id, slot.time / 1_000));
         let value = Value { body: deletion.encode().into(), ..Value::default() };
-        let new = New { expires_ms: EXPIRED_AT_ONCE_MS, ..New::from(Content::Value(value)) };
+        // A client's DELETE would remove all of a yielding version.
+        let origin = if self.replaced.is_some() { Origin::Yielding } else { Origin::Plain };
+        let new =
+            New { origin, expires_ms: EXPIRED_AT_ONCE_MS, ..New::from(Content::Value(value)) };
         (Self::join_all([self.clone(), deletion]).fields() != self.fields()).then_some(new)
     }
 }

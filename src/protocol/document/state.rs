@@ -13,6 +13,8 @@ pub struct DocumentState {
     pub(super) root: Field,
     /// Oldest first.
     pub(super) receipts: Vec<DocumentReceipt>,
+    /// Only in the version of a yielding write: the fields that it has changed, as they were before.
+    pub(super) replaced: Option<Field>,
 }
 
 /// A slot's id. It is random instead of the actor's id, so that an actor gets a new slot after a purge. Otherwise a
@@ -29,7 +31,8 @@ pub(super) struct Slot {
     pub actor: ActorId,
 }
 
-/// Identifies a write. The time is later than that of every write that the minter had seen.
+/// Identifies a write. The time is later than that of every write that the minter had seen, except in the entries
+/// of a yielding write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WriteTime {
     /// In microseconds since 1970, and above 0.
@@ -157,7 +160,7 @@ impl Field {
 
     /// The field's visible value, and the time of its latest write. If concurrent writes left several types, the type
     /// written last wins.
-    fn shown(&self) -> Option<(Json, WriteTime)> {
+    pub fn shown(&self) -> Option<(Json, WriteTime)> {
         let (children, in_children) = self.shown_children();
         let last_increment =
             |share: &CounterShare| WriteTime { time: share.sum.time, slot: share.first.slot };

@@ -4,6 +4,7 @@ mod edits;
 mod laws;
 mod memory;
 mod merging;
+mod yielding;
 
 use super::*;
 use crate::causality::{Content, Intent, Record, Shown, Value};

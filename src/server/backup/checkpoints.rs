@@ -68,14 +68,13 @@ impl NodeCheckpoints {
     pub(crate) async fn open(
         node: &Arc<Node>,
         store: &Arc<RocksStore>,
-        data_dir: &Path,
         background: &Handle,
     ) -> Arc<Self> {
         let checkpoints = Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             node: Arc::clone(node),
             store: Arc::clone(store),
-            folder: data_dir.join("checkpoints"),
+            folder: store.folder().held().join("checkpoints"),
             background: background.clone(),
             kept: Mutex::default(),
             making: tokio::sync::Mutex::default(),

@@ -39,7 +39,7 @@ enum Token {
     Context(Box<Context>),
 }
 
-fn json_content(json: &serde_json::Value) -> Content {
+pub(super) fn json_content(json: &serde_json::Value) -> Content {
     Content::Value(Value { body: json.to_string().into(), ..Value::default() })
 }
 
@@ -123,7 +123,7 @@ impl Shared {
     }
 
     /// Builds a write whose `Idempotency-Key` is `name`.
-    fn named(
+    pub(super) fn named(
         &self,
         key: usize,
         (kind, content): (WriteKind, Content),

@@ -22,6 +22,7 @@ pub(super) mod p17_merged_documents;
 pub(super) mod p18_whole_queries;
 pub(super) mod p20_equal_sites;
 pub(super) mod p21_narrow_conditions;
+pub(super) mod p22_clients_win;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;

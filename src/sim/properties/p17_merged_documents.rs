@@ -10,6 +10,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::p21_narrow_conditions::ConditionStory;
+use super::p22_clients_win::Rival;
 use crate::evidence::Violation;
 
 const NAME: &str = "P17 merged documents";
@@ -24,6 +25,7 @@ pub struct KeyStory {
     pub reads: Vec<DocumentRead>,
     pub expires: bool,
     pub conditions: ConditionStory,
+    pub rival: Option<Rival>,
 }
 
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! Scenarios whose clients edit documents, query an index, or have sessions. Each kind has its own range of seeds.
+//! Scenarios whose clients edit documents, query an index, have sessions, or race an undo. Each kind has its own range of
+//! seeds.
 
 use std::time::Duration;
 
@@ -15,6 +16,12 @@ pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 /// The first seed whose clients use sessions. Also applies to runs of an exact bucket.
 pub const SESSIONS_FROM: u64 = 4 * PLOTS_FROM;
 
+/// The first seed whose clients write beside an undo.
+pub const UNDOS_FROM: u64 = 5 * PLOTS_FROM;
+
+/// The number of keys in such a run.
+const RACED_KEYS: usize = 160;
+
 /// The number of documents that get writes without conditions. Any further keys of editors get conditional writes.
 pub const EDITED_KEYS: usize = 5;
 
@@ -29,6 +36,8 @@ pub enum Workload {
     Finders,
     /// The clients use sessions or `max_staleness`. Checked by P19.
     Sessions,
+    /// The clients write beside an undo. Checked by P22.
+    Undos,
 }
 
 /// Sets the workload, if the seed is in one of these ranges. Also removes the faults that a `quorum` write need not
@@ -47,11 +56,17 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     scenario.workload = match scenario.seed {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
-        SESSIONS_FROM.. => {
+        SESSIONS_FROM..UNDOS_FROM => {
             // Make `gc_grace` outlast the run. If no replica has a session's write after `gc_grace`, the session's
             // reads succeed without it. The check would report that as a violation.
             scenario.gc_grace = Duration::from_secs(3_600);
             Workload::Sessions
+        }
+        UNDOS_FROM.. => {
+            let raced =
+                |number| KeyPlan { bucket: [RESIZED_BUCKET, "lww"][number % 2], ..key(number) };
+            scenario.keys = (0..RACED_KEYS).map(raced).collect();
+            Workload::Undos
         }
     };
     scenario.following = Following::Nobody;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdin};
 
 use anyhow::bail;
+use serde_json::{Map, json};
 use tokio::task::spawn_blocking;
 
 use super::jobs::BucketJob;
@@ -13,7 +14,7 @@ use crate::backup::properties;
 use crate::backup::target::BackupTarget;
 use crate::backup::workspace::{BegunRestore, Workspace};
 use crate::exit::WrongUsage;
-use crate::output::tell;
+use crate::output::{self, tell};
 use crate::table::{Align, Table};
 
 /// Finds the named backup, or by default the latest one. A name is required if the latest is partial, or if the target
@@ -81,25 +82,49 @@ pub(super) async fn refuse_other_backup(
     Ok(())
 }
 
+/// Shows what the restore would do.
+pub(super) fn preview(introduction: &str, jobs: &[BucketJob], is_json: bool) -> anyhow::Result<()> {
+    if is_json {
+        let describe = |job: &BucketJob| {
+            let properties = &job.properties.changes;
+            let plan = json!({"has_keys": job.holds_keys, "replaces": job.replaces(), "properties": properties});
+            (job.destination.to_string(), plan)
+        };
+        let buckets = Map::from_iter(jobs.iter().map(describe));
+        return Ok(output::write_json(&json!({"dry_run": true, "buckets": buckets}))?);
+    }
+    let replaced = match replaced_buckets(jobs) {
+        buckets if buckets.is_empty() => "replaces no present value".into(),
+        buckets => format!("replaces the values or properties of {buckets}"),
+    };
+    let table = render(jobs);
+    let text =
+        format!("{introduction}\n{table}\nnothing was written. Without --dry-run, this {replaced}");
+    Ok(output::write_line(&text)?)
+}
+
+fn replaced_buckets(jobs: &[BucketJob]) -> String {
+    let replaced = jobs.iter().filter(|job| job.replaces());
+    replaced.map(|job| job.destination.as_str()).collect::<Vec<_>>().join(", ")
+}
+
 /// In a terminal, shows what the restore does, and asks before it replaces anything. Otherwise it warns.
 ///
 /// # Errors
 /// The operator has not agreed.
 pub(super) async fn obtain(introduction: &str, jobs: &[BucketJob]) -> anyhow::Result<()> {
-    let replaced: Vec<&str> =
-        jobs.iter().filter(|job| job.replaces()).map(|job| job.destination.as_str()).collect();
-    let buckets = replaced.join(", ");
+    let buckets = replaced_buckets(jobs);
     if !stdin().is_terminal() || !stderr().is_terminal() {
-        if !replaced.is_empty() {
+        if !buckets.is_empty() {
             tell!(
                 "starling: warning: replacing values or properties of {buckets} with those of {introduction}. --yes \
-                 skips this warning"
+                 skips this warning, and --dry-run only shows what a restore would do"
             );
         }
         return Ok(());
     }
     tell!("{introduction}\n{}", render(jobs));
-    if replaced.is_empty() {
+    if buckets.is_empty() {
         return Ok(());
     }
     write!(stderr(), "Changes since the backup will be replaced in: {buckets}. Restore? [y/N] ")?;

@@ -53,7 +53,8 @@ impl Restoring<'_> {
         cluster: &ClusterBuckets,
         source: &Bucket,
     ) -> anyhow::Result<BucketJob> {
-        let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
+        let RestoreArgs { part, new_name, only_missing, keep_properties, yes, dry_run, .. } =
+            self.args;
         let (saved, is_selective) = (self.source.properties(source), self.args.is_selective());
         let destination = new_name.as_ref().unwrap_or(source).clone();
         let mut whole = cluster.change_to(&destination, saved);
@@ -76,8 +77,9 @@ impl Restoring<'_> {
         let keeps = is_selective || *keep_properties || is_set_up;
         Ok(BucketJob {
             source: source.clone(),
-            holds_keys: !yes && self.holds_keys(&destination, part.prefix.as_deref()).await?,
-            replaces_values: !only_missing,
+            holds_keys: (*dry_run || !yes)
+                && self.holds_keys(&destination, part.prefix.as_deref()).await?,
+            replaces_values: !only_missing && self.args.at.is_none(),
             restores_properties: !keeps,
             properties: if keeps { cluster.keep(&destination) } else { whole },
             would_block_properties,

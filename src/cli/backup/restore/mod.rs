@@ -93,6 +93,9 @@ pub(crate) struct RestoreArgs {
     /// Replace present values without a question or a warning
     #[arg(long)]
     yes: bool,
+    /// Check the files, show which buckets would change, and write nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Write all keys, also those that have the right value already
     #[arg(long)]
     fresh: bool,
@@ -194,15 +197,20 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
         let restoring = Restoring { args: &args, client, source, limits, clock, keeps_dates };
         let jobs = restoring.prepare().await?;
         let asked = Instant::now();
-        if !args.yes {
-            let whose = if plan.cluster_id == cluster_id { "this" } else { "another" };
-            let introduction = format!("{} ({whose} cluster)", introduce(&backup.name, &plan));
-            consent::obtain(&introduction, &jobs).await?;
+        let whose = if plan.cluster_id == cluster_id { "this" } else { "another" };
+        let introduction = format!("{} ({whose} cluster)", introduce(&backup.name, &plan));
+        if args.dry_run {
+            consent::preview(&introduction, &jobs, args.json)?;
+        } else {
+            if !args.yes {
+                consent::obtain(&introduction, &jobs).await?;
+            }
+            args.begin(&workspace, &own, &jobs)?;
         }
-        args.begin(&workspace, &own, &jobs)?;
         anyhow::Ok((restoring, jobs, asked.elapsed()))
     };
     let (restoring, jobs, waited) = match prepared.await {
+        Ok(_) if args.dry_run => return workspace.leave().map(|()| Outcome::Done),
         Ok(prepared) => prepared,
         Err(error) => {
             if let Err(cleanup) = workspace.leave() {
@@ -397,8 +405,7 @@ impl Restoring<'_> {
             fills_batches: true,
             clock: self.clock,
             keeps_dates: self.keeps_dates,
-            is_lww: limits.is_lww,
-            is_exact: limits.is_exact,
+            limits,
             replacing: self.replacing(destination, job.continues).await?,
         };
         let last_drop = last_drop(client, destination).await?;

@@ -83,6 +83,10 @@ pub(super) async fn run(args: &RestoreArgs, at: TimeArg) -> anyhow::Result<Outco
         Ok(jobs) => jobs,
         Err(error) => return workspace.leave().and(Err(error)),
     };
+    if args.dry_run {
+        super::consent::preview(&format!("the moment {name}"), &jobs, args.json)?;
+        return workspace.leave().map(|()| Outcome::Done);
+    }
     args.begin(&workspace, &args.begun(&name, &cluster_id), &jobs)?;
     restoring.note_begun(&jobs, &workspace).await?;
     let restored = restoring.restore_all(&jobs, &workspace).await;

@@ -39,7 +39,7 @@ use super::target::{BackupTarget, TargetArgs};
 use super::workspace::{BucketProgress, Workspace};
 use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, WrongUsage, in_one_line};
-use crate::import::{Cluster, counted};
+use crate::import::{Cluster, Yielding, counted};
 use crate::output::{self, span, tell};
 use crate::site;
 use starling_types::Bucket;
@@ -261,6 +261,7 @@ impl UndoArgs {
         let writer = UndoWriter {
             client,
             rules,
+            yielding: Yielding::where_needed(&self.bucket, limits),
             last_id: Cell::new(StdRng::try_from_rng(&mut SysRng)?.random()),
         };
         let undoing = Undoing { args: self, workspace, window, writer, bar };

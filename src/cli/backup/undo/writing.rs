@@ -11,6 +11,7 @@ use super::window::WindowKey;
 use crate::backup::history::file::KeyState;
 use crate::client::{Client, KeyName, problem, quoted_key};
 use crate::exit::NotUnique;
+use crate::import::Yielding;
 use crate::limits;
 use crate::pages::{read_large, read_of, run_batch, run_batch_with, send_again};
 use starling_api::batch::{FailedOperation, OperationResult};
@@ -40,6 +41,7 @@ pub enum AtomicEnd {
 pub struct UndoWriter<'a> {
     pub client: &'a Client,
     pub rules: UndoRules<'a>,
+    pub yielding: Yielding,
     /// The last idempotency key. It starts at a random number.
     pub last_id: Cell<u128>,
 }
@@ -140,11 +142,20 @@ impl UndoWriter<'_> {
         while !plans.is_empty() {
             let operations = self.next_batch(&mut plans);
             let sent: Vec<_> = plans.drain(..operations.len()).collect();
-            for ((key, mut plan), result) in
-                sent.into_iter().zip(run_batch(self.client, QUORUM, operations).await?)
-            {
+            let yields = self.yielding.parameter();
+            let results = run_batch(self.client, &format!("{QUORUM}{yields}"), operations).await?;
+            for ((key, mut plan), result) in sent.into_iter().zip(results) {
                 match result {
-                    OperationResult::Failed(failed) if failed.status == 412 => outdated.push(key),
+                    OperationResult::Failed(failed)
+                        if failed.status == 412
+                            || self.yielding.is_refused(
+                                self.rules.bucket,
+                                yields,
+                                &failed.code,
+                            ) =>
+                    {
+                        outdated.push(key)
+                    }
                     OperationResult::Failed(failed)
                         if failed.status == 413 || failed.code == NotUnique::CODE =>
                     {

@@ -19,7 +19,7 @@ use starling_node::operation::{
     Freshness, Get, GetAnswer, Mutation, OperationError, RequestOptions, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
-use starling_protocol::document::memory_for_source;
+use starling_protocol::document::{WriteKind, memory_for_source};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
 
 /// The default media type of a `text` value.
@@ -33,6 +33,7 @@ pub struct Requested<'a> {
     app: &'a App,
     /// The options for reads and for writes; `None` if the batch has no such operation.
     terms: [Option<RequestOptions>; 2],
+    write_kind: WriteKind,
     call: &'a Call<'a>,
     body_bytes: usize,
 }
@@ -114,7 +115,7 @@ impl<'a> Requested<'a> {
             }))
         };
         let terms = [terms(Kind::Read)?, terms(Kind::Write)?];
-        Ok(Self { app, terms, call, body_bytes })
+        Ok(Self { app, terms, write_kind: asked.write_kind()?, call, body_bytes })
     }
 
     /// Picks one set of options for a non-empty atomic batch: either the reads' or the writes'. Writes to an exact
@@ -276,7 +277,12 @@ impl<'a> Requested<'a> {
         let conditions = preconditions::for_write(expected);
         let sender = kv::sender("sender", parsed.sender.as_deref())?;
         let mutation = Mutation { path, content, seen, conditions };
-        let mut write = Box::new(Write { sender, lifespan, ..Write::new(mutation, terms) });
+        let mut write = Box::new(Write {
+            sender,
+            lifespan,
+            kind: self.write_kind,
+            ..Write::new(mutation, terms)
+        });
         if parsed.method == BatchMethod::Post {
             kv::make_edit(&mut write, operation.value.clone())?;
         }

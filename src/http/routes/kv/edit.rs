@@ -58,6 +58,7 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
         (value.content_type, value.body) = (None, source);
         DocumentEdit::of_value(value).map_err(refused)?;
     }
+    super::write::refuse_yielding(write)?;
     write.kind = WriteKind::Edit;
     if write.lifespan == Lifespan::OfBucket {
         write.lifespan = Lifespan::Kept;

@@ -43,6 +43,7 @@ pub async fn touch(
     let head = call.head;
     let content = |asked: &RawParameters<'_>| asked.check_touch().map(|()| Content::Tombstone);
     let mut write = prepare(app, call, path, content)?;
+    super::write::refuse_yielding(&write)?;
     body.meter(call);
     if body.next(MAX_JSON_BYTES).await?.is_some() {
         let detail = "PATCH of a key takes no body, as it keeps the value; PUT stores another one";

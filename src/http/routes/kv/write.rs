@@ -17,7 +17,7 @@ use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
 use crate::request::usage;
 use starling_api::batch::{MOST_DATE_BYTES, MOST_META_BYTES, WRITTEN};
-use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer};
+use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer, WriteKind};
 use starling_protocol::causality::{Content, Text, Value};
 use starling_types::KeyPath;
 use time::OffsetDateTime;
@@ -101,7 +101,16 @@ pub(super) fn prepare(
     app.limiter.check_type(call, &path.bucket, &content)?;
     let mutation = Mutation { path, content, seen, conditions };
     let sender = sender("Starling-Sender", asked.sender())?;
-    Ok(Write { sender, lifespan, ..Write::new(mutation, terms) })
+    Ok(Write { sender, lifespan, kind: asked.write_kind()?, ..Write::new(mutation, terms) })
+}
+
+/// Refuses `yield=true` for an edit or a touch.
+pub(super) fn refuse_yielding(write: &Write) -> Result<(), Failure> {
+    if write.kind == WriteKind::Yielding {
+        let detail = "only a PUT and a DELETE can yield; leave yield out";
+        return Err(Failure::new(Code::InvalidParameter, detail));
+    }
+    Ok(())
 }
 
 /// Adds the condition that `If-Unmodified-Since` stands for.

@@ -32,6 +32,7 @@ fn batch() -> Value {
             "SloppyHeader",
             "MaxStaleness",
             "MaxStalenessHeader",
+            "Yield",
             "IdempotencyKey",
             "RequestId",
         ]),
@@ -79,13 +80,16 @@ fn key_path(id: &str, key: &str) -> Value {
     path.insert("put".into(), put(id, write.clone()));
     path.insert("post".into(), edit(id, write.clone()));
     path.insert("patch".into(), patch(id, write.clone()));
-    let delete = operation(
+    let mut delete = operation(
         "keys",
         &format!("delete{id}"),
         "Delete a value: write a tombstone",
         write,
         with_errors(kv_write(), &[400, 405, 408, 409, 412, 422, 429, 500, 501, 503, 504, 507]),
     );
+    if let Some(parameters) = delete["parameters"].as_array_mut() {
+        parameters.push(parameter("Yield"));
+    }
     path.insert("delete".into(), delete);
     path.into()
 }
@@ -122,7 +126,7 @@ fn put(id: &str, write: Value) -> Value {
         with_errors(kv_write(), &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
     );
     if let Some(parameters) = put["parameters"].as_array_mut() {
-        let more = ["Ttl", "TtlHeader", "ContentEncoding", "Meta"];
+        let more = ["Ttl", "TtlHeader", "ContentEncoding", "Meta", "Yield"];
         parameters.extend(more.map(parameter));
     }
     put["requestBody"] = body(

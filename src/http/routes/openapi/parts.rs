@@ -309,7 +309,7 @@ fn single_parameters() -> Map<String, Value> {
 }
 
 /// The query parameters that are `true` or `false`.
-fn flags() -> [(&'static str, Value); 5] {
+fn flags() -> [(&'static str, Value); 6] {
     let flag = |name: &str, description: &str| {
         let schema = json!({"type": "boolean", "default": false});
         json!({"name": name, "in": "query", "description": description, "schema": schema})
@@ -319,7 +319,7 @@ fn flags() -> [(&'static str, Value); 5] {
             "AcceptLoss",
             flag(
                 "accept_loss",
-                "Give up, on all nodes, the keys whose only copies are damaged, and damaged hints. Exact buckets that have lost their majority go on from their latest copies",
+                "Give up, on all nodes, the keys whose only copies are damaged, and damaged hints. Refused while a node that may have a good copy is down. Exact buckets that have lost their majority go on from their latest copies",
             ),
         ),
         (
@@ -327,6 +327,13 @@ fn flags() -> [(&'static str, Value); 5] {
             flag(
                 "accept_loss",
                 "Set exact, documents or group_by although nodes are down. When they are back, they move their keys of the bucket into a file",
+            ),
+        ),
+        (
+            "Yield",
+            flag(
+                "yield",
+                "With lww and in document buckets: concurrent writes without this flag win",
             ),
         ),
         ("Local", flag("local", "Ask no other node, and leave out their reports")),

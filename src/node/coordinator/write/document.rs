@@ -19,18 +19,15 @@ use starling_protocol::causality::{
     Context, Dot, Liveness, New, Record, Summary, TokenRoom, token_cover_for_get,
 };
 use starling_protocol::document::{
-    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, JsonRules, Replay,
-    WriteKind, context_holds, memory_for_record, memory_for_source,
+    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, JsonRules, NO_ACTOR,
+    Replay, WriteKind, context_holds, memory_for_record, memory_for_source,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Seen};
 use starling_protocol::quorum::{Places, RepairMode};
-use starling_types::{ActorId, DOCUMENTS_SINCE, Level};
+use starling_types::{ActorId, DOCUMENTS_SINCE, Level, YIELDING_SINCE};
 
 /// How long a write waits before it starts again, after this replica has refused the other replicas' records.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// An actor that mints nothing. Real actors are random numbers of 64 bits.
-const NO_ACTOR: ActorId = ActorId::new(0);
 
 /// The result of one write that is part of a new version.
 #[derive(Clone, Debug)]
@@ -52,8 +49,11 @@ impl WriteBundle {
             )));
         }
         match writing.write.kind {
+            WriteKind::Yielding if self.layout.state.features.level() < YIELDING_SINCE => {
+                Err(OperationError::LevelTooLow("writes can yield".into()))
+            }
             _ if writing.is_document => Ok(()),
-            WriteKind::Whole => Ok(()),
+            WriteKind::Whole | WriteKind::Yielding => Ok(()),
             _ if self.layout.state.features.level() < DOCUMENTS_SINCE => {
                 Err(OperationError::LevelTooLow("values can be edited".into()))
             }
@@ -144,7 +144,7 @@ impl WriteEdit<'_> {
         let rules = JsonRules::at(self.bundle.layout.state.features.level());
         let parse = |Writing { write, .. }: &Writing| {
             let parsed = DocumentWrite::parse_by(
-                write.kind,
+                self.kind_of(write),
                 &write.mutation.content,
                 write.lifespan,
                 rules,

@@ -22,6 +22,7 @@ use starling_peer::messages::{
 };
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::document::Counters;
+use starling_protocol::document::WriteKind;
 use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
 use starling_protocol::quorum::ReplicaIndex;
 use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
@@ -319,6 +320,7 @@ fn unminted(writing: &Writing) -> OperationError {
 fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
     *level == Level::Any
         && set.local.is_none()
+        && write.kind != WriteKind::Yielding
         && write.mutation.conditions.is_empty()
         && write.terms.freshness.of_key().is_none()
         && write.lifespan != Lifespan::Kept

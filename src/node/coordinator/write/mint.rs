@@ -10,14 +10,15 @@ use crate::coordinator::write::document::DocumentOutcome;
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
 use crate::memory::{Growing, OPERATION_BYTES, PATIENCE, SMALL_BYTES, Share};
+use crate::operation::{Write, WriteKind};
 use crate::peers::calls::PeerFailure;
 use crate::replica::edit::{ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote};
 use crate::replica::reading::warm;
 use crate::replica::sending::SendGuard;
-use crate::runtime::instruments::MintedWrite;
+use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
-    Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Value, Version,
+    Context, ContextToken, Dot, Liveness, New, Origin, Record, Resolve, Summary, Value, Version,
     token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
@@ -394,10 +395,28 @@ impl<'a> WriteEdit<'a> {
         let mutation = &self.writing().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
             _ if !self.bundle.writes_meet() => Origin::Plain,
+            _ if self.kind_of(&self.writing().write) == WriteKind::Yielding
+                && self.resolve() == Resolve::Lww =>
+            {
+                Origin::Yielding
+            }
             (false, _) => Origin::Condition,
             (true, true) => Origin::Context,
             (true, false) => Origin::Plain,
         }
+    }
+
+    pub(super) fn kind_of(&self, write: &Write) -> WriteKind {
+        let instruments = &self.bundle.coordinator.runtime.instruments;
+        match write.kind {
+            WriteKind::Yielding if instruments.has(PlantedBug::UndoNeverYields) => WriteKind::Whole,
+            kind => kind,
+        }
+    }
+
+    fn resolve(&self) -> Resolve {
+        let WriteBundle { coordinator, layout, .. } = self.bundle;
+        coordinator.layout.bucket_settings(layout, &self.writing().path().bucket).resolve
     }
 
     /// Whether a write with an `Idempotency-Key` provably replaces no earlier attempt of itself. That holds if this
@@ -426,15 +445,14 @@ impl<'a> WriteEdit<'a> {
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
-        let (WriteBundle { coordinator, layout, .. }, path) = (self.bundle, self.writing().path());
+        let layout = &self.bundle.layout;
         let conditions = &self.writing().write.mutation.conditions;
         if conditions.is_empty() {
             return Ok(());
         }
         let known = self.known(here);
         let versions = known.at(self.now_ms);
-        let policy = coordinator.layout.bucket_settings(layout, &path.bucket).resolve;
-        let (is_live, set) = (versions.shows_value(policy), EtagSet(versions.etag_set()));
+        let (is_live, set) = (versions.shows_value(self.resolve()), EtagSet(versions.etag_set()));
         if conditions.iter().all(|condition| condition.holds(is_live, set)) {
             return Ok(());
         }

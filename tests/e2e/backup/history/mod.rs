@@ -1,5 +1,6 @@
 //! `starling backup follow`, and the commands that read its history.
 
+mod beside_clients;
 mod faults;
 mod following;
 mod overlapping;

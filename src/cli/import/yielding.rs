@@ -1,0 +1,49 @@
+//! Makes a command's writes yield to simultaneous writes of clients, where the cluster can do that.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::Limits;
+use crate::output::tell;
+use starling_api::codes::Code;
+use starling_types::Bucket;
+
+/// Whether the writes into one bucket yield. By default they don't.
+#[derive(Default)]
+pub(crate) struct Yielding {
+    is_on: AtomicBool,
+}
+
+impl Yielding {
+    /// Other kinds of bucket keep both writes, or refuse one. Warns if the cluster's feature level is too low.
+    pub(crate) fn where_needed(bucket: &Bucket, limits: Limits) -> Self {
+        let yielding = Self { is_on: AtomicBool::new(limits.is_lww || limits.has_documents) };
+        if !limits.can_yield {
+            yielding.give_up(bucket);
+        }
+        yielding
+    }
+
+    /// The text to append to the query of the next write.
+    pub(crate) fn parameter(&self) -> &'static str {
+        if self.is_on.load(Ordering::Relaxed) { "&yield=true" } else { "" }
+    }
+
+    /// Whether the error `code` is due to the parameter that was `sent`, as with an older site. The write then has to be
+    /// sent again, and no longer yields.
+    pub(crate) fn is_refused(&self, bucket: &Bucket, sent: &str, code: &str) -> bool {
+        let is_refused = !sent.is_empty() && code == Code::UpgradeUnfinished.name();
+        if is_refused {
+            self.give_up(bucket);
+        }
+        is_refused
+    }
+
+    fn give_up(&self, bucket: &Bucket) {
+        if self.is_on.swap(false, Ordering::Relaxed) {
+            tell!(
+                "starling: warning: this command may overwrite a client's simultaneous write in {bucket}. Clients win \
+                 once all sites of the bucket respond, and have finished the upgrade to 0.6.0"
+            );
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! An undo or a restore harms neither the writes of clients nor the history.
+
+use serde_json::json;
+
+use super::Site;
+use crate::http::Request;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
+    for kind in ["--resolve lww", "--documents true"] {
+        let buckets = ["b", "at", "missing"].map(|name| format!("{name} {kind}"));
+        let mut site = Site::start(3, &buckets.each_ref().map(String::as_str)).await;
+        let keys = ["b/written", "b/deleted", "b/left"];
+        for key in keys {
+            site.put(key, json!({"title": "old", "more": 1})).await;
+        }
+        site.backup(0, "create").await;
+        let from = site.moment("b").await;
+        for key in keys {
+            site.put(key, json!({"title": "damaged"})).await;
+        }
+        let to = site.moment("b").await;
+        site.shell.ends(0, "cluster wait").await;
+
+        // Only the third node gets the clients' writes, and only the others get the later ones of the commands.
+        for i in 0..2 {
+            site.cluster.kill9(i);
+            site.cluster.wait_state(2, i, "down").await;
+        }
+        let client = json!({"title": "client"});
+        for bucket in ["b", "at", "missing"] {
+            let put = Request::json("PUT", &format!("/v1/kv/{bucket}/written?w=1"), &client);
+            site.cluster.ask(2, put).await.expect(204);
+        }
+        site.cluster.ask(2, Request::delete("/v1/kv/b/deleted?w=1")).await.expect(204);
+        site.cluster.kill9(2);
+        (0..2).for_each(|i| site.cluster.launch(i));
+        site.cluster.wait_ready().await;
+        site.backup(0, &format!("undo b --from {from} --to {to} --yes")).await;
+        site.backup(0, &format!("restore --at {from} --bucket b --as at")).await;
+        site.backup(0, "restore --only-missing --bucket b --as missing").await;
+        site.cluster.launch(2);
+        site.shell.ends(0, "cluster wait").await;
+
+        let old = json!({"title": "old", "more": 1});
+        assert_eq!(site.values("b").await, json!({"written": client, "left": old}), "{kind}");
+        for bucket in ["at", "missing"] {
+            let expected = json!({"written": client, "deleted": old, "left": old});
+            assert_eq!(site.values(bucket).await, expected, "{bucket} {kind}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dry_run_changes_nothing_and_a_restore_leaves_changes_on() {
+    let site = Site::start(1, &[]).await;
+    site.shell.ends(0, "bucket set own --resolve lww").await;
+    for key in ["own/k", "plain/k"] {
+        site.put(key, json!("old")).await;
+    }
+    site.backup(0, "create").await;
+    for bucket in ["own", "plain"] {
+        site.shell.ends(0, &format!("bucket set {bucket} --changes true --ttl 9d")).await;
+        site.put(&format!("{bucket}/k"), json!("new")).await;
+    }
+    let moment = site.moment("own").await;
+    let (shown, _) = site.backup(0, "restore --dry-run --yes").await;
+    assert!(shown.contains("replaces the values or properties of own, plain"), "{shown}");
+    let plan =
+        site.json(0, &format!("restore --at {moment} --bucket own --as copy --dry-run")).await;
+    assert_eq!(plan["buckets"]["copy"]["properties"]["resolve"], "lww");
+    assert_eq!(
+        [site.values("own").await, site.values("copy").await],
+        [json!({"k": "new"}), json!({})]
+    );
+
+    site.backup(0, "restore").await;
+    for bucket in ["own", "plain"] {
+        assert_eq!(site.values(bucket).await, json!({"k": "old"}));
+        let properties =
+            site.cluster.ask(0, Request::get(format!("/v1/buckets/{bucket}"))).await.json();
+        assert!(properties["changes"] == true && properties["ttl"].is_null(), "{properties}");
+    }
+}
