@@ -1,37 +1,25 @@
-//! Data of earlier releases opens intact, and their contexts, cursors and positions still work.
+//! Data directories of earlier releases open intact, and their contexts, cursors and positions still work.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use starling::storage::{RocksOptions, RocksStore, Store as _};
 use starling::types::Release;
 
+use super::contents::{
+    assert_documents_and_indexes, assert_siblings_and_properties, assert_values, found, get,
+};
+use super::{FIXTURES, Fixture, copy, launch};
 use crate::cluster::Cluster;
 use crate::http::{Answer, Request};
-use crate::ports::Port;
-use crate::process::{command, eventually, run};
-
-/// See `tests/fixtures/README.md`.
-pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+use crate::process::{eventually, run};
 
 /// A context that a node of release 0.1.0 gave for `log/22`.
 const OLD_CONTEXT: &str = "AQFaMqCsfPRu8gK2SwoUTn_imnLuf9V1b-ct";
 
 const PATIENCE: Duration = Duration::from_secs(60);
-
-pub fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a folder");
-    for entry in fs::read_dir(from).expect("it is there") {
-        let entry = entry.expect("readable");
-        fs::copy(entry.path(), to.join(entry.file_name())).expect("there is room for it");
-    }
-}
-
-async fn get(cluster: &Cluster, path: &str) -> Answer {
-    cluster.ask(0, Request::get(format!("/v1/{path}"))).await
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_the_first_release_opens_whole() {
@@ -66,81 +54,6 @@ async fn a_directory_of_the_first_release_opens_whole() {
     cluster.ask(0, replace).await.expect(204);
     assert_eq!(get(&cluster, "kv/log/22").await.expect(200).text(), "new");
     assert!(cluster.sigterm(0).await.success());
-}
-
-/// The files that `tests/fixtures/make.py` created by running an earlier release.
-struct Fixture {
-    folder: PathBuf,
-    /// The contents of `given.json`: contexts, a cursor and change feed positions that the old release returned, the
-    /// nodes' ports, and the time at which the nodes were killed.
-    given: Value,
-}
-
-impl Fixture {
-    fn of(release: Release) -> Self {
-        let folder = Path::new(FIXTURES).join(release.version);
-        let given = fs::read(folder.join("given.json")).expect("it is there");
-        Self { folder, given: serde_json::from_slice(&given).expect("JSON") }
-    }
-
-    /// The text that a JSON Pointer names in `given.json`.
-    fn text(&self, pointer: &str) -> &str {
-        self.given.pointer(pointer).and_then(Value::as_str).expect(pointer)
-    }
-
-    /// Variables that set a process's clock to a minute after the fixture was written. Hints, cursors and values
-    /// expire, so the tests would otherwise depend on the date.
-    #[expect(clippy::disallowed_methods, reason = "the shift is counted from the real clock")]
-    fn clock(&self, cluster: &Cluster) -> [(&'static str, PathBuf); 2] {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
-        let shift =
-            self.given["ended"].as_i64().expect("seconds") + 60 - now.as_secs().cast_signed();
-        [
-            ("LD_PRELOAD", cluster.compile_library("shifted_clock")),
-            ("CLOCK_SHIFT", shift.to_string().into()),
-        ]
-    }
-
-    /// Configures three nodes on copies of the fixture's data directories, without starting them.
-    async fn cluster(&self) -> Cluster {
-        let mut cluster = Cluster::planned(3, "");
-        cluster.is_old = true;
-        let ports: Vec<u16> =
-            serde_json::from_value(self.given["peer_ports"].clone()).expect("ports");
-        for (node, port) in cluster.nodes.iter_mut().zip(ports) {
-            node.peer = Port::numbered(port).await;
-            copy(&self.folder.join(&node.id), &node.data_dir());
-        }
-        (0..3).for_each(|i| cluster.write_settings(i, ""));
-        cluster
-    }
-}
-
-async fn launch(cluster: &mut Cluster, nodes: &[usize], clock: &[(&str, PathBuf); 2]) {
-    let variables = clock.each_ref().map(|(name, value)| (*name, value.as_path()));
-    nodes.iter().for_each(|i| cluster.launch_under(*i, &variables));
-    cluster.wait_ready().await;
-}
-
-/// Checks what `write_values` of the fixture's script has written.
-async fn assert_values(cluster: &Cluster, bucket: &str) {
-    for number in 2..=10 {
-        let answer = get(cluster, &format!("kv/{bucket}/{number}")).await.expect(200);
-        assert_eq!(answer.text(), format!("value {number}"));
-        assert_eq!(answer.header("Content-Type"), Some("text/plain"));
-        assert_eq!(answer.header("Starling-Meta-Number"), Some(&*number.to_string()));
-    }
-    get(cluster, &format!("kv/{bucket}/1")).await.expect(404);
-    let expiring = get(cluster, &format!("kv/{bucket}/expiring")).await.expect(200);
-    assert_eq!(expiring.text(), "soon");
-    assert!(expiring.header("Starling-Expires").is_some(), "{expiring:?}");
-}
-
-async fn assert_siblings_and_properties(cluster: &Cluster) {
-    assert_eq!(get(cluster, "kv/pairs/a/siblings").await.expect(300).values(), [b"one", b"two"]);
-    assert_eq!(get(cluster, "kv/latest/a/siblings").await.expect(200).text(), "two");
-    let latest = get(cluster, "buckets/latest").await.expect(200).json();
-    assert_eq!((&latest["resolve"], &latest["group_by"]), (&json!("lww"), &json!("/")));
 }
 
 /// Repeats a write of the fixture under its `Idempotency-Key`.
@@ -283,36 +196,6 @@ async fn a_cluster_of_the_fourth_release_opens_whole() {
     assert!(rounded["hint"].as_str().is_some_and(|hint| hint.contains("rounds")), "{rounded}");
 }
 
-async fn found(cluster: &Cluster, query: &str) -> Vec<String> {
-    let page = get(cluster, &format!("index/{query}")).await.expect(200).json();
-    let keys = page["keys"].as_array().expect("keys").iter();
-    keys.map(|entry| entry["key"].as_str().expect("a key").to_owned()).collect()
-}
-
-/// Checks what `write_level_3` of the fixture's script has written.
-async fn assert_documents_and_indexes(cluster: &Cluster) {
-    for bucket in ["documents", "indexed", "unique"] {
-        assert_eq!(
-            found(cluster, &format!("{bucket}/by-number")).await,
-            ["small", "large", "long"]
-        );
-        for (key, number) in [("large", "9223372036854775809"), ("long", "100000000000000000001")] {
-            assert_eq!(
-                found(cluster, &format!("{bucket}/by-number?equal=[{number}]")).await,
-                [key]
-            );
-        }
-    }
-    for bucket in ["documents", "unique"] {
-        let edited = get(cluster, &format!("kv/{bucket}/edited")).await.expect(200);
-        assert_eq!(edited.text(), r#"{"a":{"c":1},"b":2,"tags":["x"]}"#);
-    }
-    let duplicate = Request::put("/v1/kv/unique/other", r#"{"number": 100000000000000000001}"#);
-    cluster.ask(0, duplicate).await.expect_problem(409, "not-unique");
-    let documents = get(cluster, "buckets/documents").await.expect(200).json();
-    assert_eq!(documents["limits"]["stored_bytes"], 1 << 30);
-}
-
 /// Opens and upgrades the cluster of a release that has exact buckets and changes.
 async fn open_with_exact_buckets(release: Release) -> Cluster {
     let fixture = Fixture::of(release);
@@ -359,37 +242,4 @@ async fn a_finish_that_a_crash_interrupted_is_reported_and_then_completed() {
     })
     .await;
     assert_values(&cluster, "exact").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_the_third_release_is_restored_whole() {
-    restore(Release::THIRD).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_the_fourth_release_is_restored_whole() {
-    assert_documents_and_indexes(&restore(Release::FOURTH).await).await;
-}
-
-/// Restores a release's backup into a new cluster, and checks the buckets that all these backups have.
-async fn restore(release: Release) -> Cluster {
-    let fixture = Fixture::of(release);
-    let mut cluster = Cluster::planned(1, "");
-    let clock = fixture.clock(&cluster);
-    launch(&mut cluster, &[0], &clock).await;
-    let backup = fixture.folder.join("backup");
-    for action in ["verify", "restore"] {
-        let mut command = command(&["backup", action]);
-        command.arg(&backup).envs(clock.clone()).env("XDG_CACHE_HOME", cluster.folder());
-        let output = command.env("STARLING_NODE", cluster.http(0).to_string()).output();
-        let output = output.expect("it starts");
-        assert!(output.status.success(), "{action}: {output:?}");
-    }
-    for bucket in ["files", "exact", "news"] {
-        assert_values(&cluster, bucket).await;
-    }
-    assert_siblings_and_properties(&cluster).await;
-    assert_eq!(get(&cluster, "buckets/exact").await.expect(200).json()["exact"], true);
-    assert_eq!(get(&cluster, "buckets/news").await.expect(200).json()["changes"], true);
-    cluster
 }

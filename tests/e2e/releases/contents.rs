@@ -1,0 +1,61 @@
+//! Checks the values of a fixture, which are the same in its directories and after a restore.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::http::{Answer, Request};
+
+pub async fn get(cluster: &Cluster, path: &str) -> Answer {
+    cluster.ask(0, Request::get(format!("/v1/{path}"))).await
+}
+
+/// Checks what `write_values` of the fixture's script has written.
+pub async fn assert_values(cluster: &Cluster, bucket: &str) {
+    for number in 2..=10 {
+        let answer = get(cluster, &format!("kv/{bucket}/{number}")).await.expect(200);
+        assert_eq!(answer.text(), format!("value {number}"));
+        assert_eq!(answer.header("Content-Type"), Some("text/plain"));
+        assert_eq!(answer.header("Starling-Meta-Number"), Some(&*number.to_string()));
+    }
+    get(cluster, &format!("kv/{bucket}/1")).await.expect(404);
+    let expiring = get(cluster, &format!("kv/{bucket}/expiring")).await.expect(200);
+    assert_eq!(expiring.text(), "soon");
+    assert!(expiring.header("Starling-Expires").is_some(), "{expiring:?}");
+}
+
+pub async fn assert_siblings_and_properties(cluster: &Cluster) {
+    assert_eq!(get(cluster, "kv/pairs/a/siblings").await.expect(300).values(), [b"one", b"two"]);
+    assert_eq!(get(cluster, "kv/latest/a/siblings").await.expect(200).text(), "two");
+    let latest = get(cluster, "buckets/latest").await.expect(200).json();
+    assert_eq!((&latest["resolve"], &latest["group_by"]), (&json!("lww"), &json!("/")));
+}
+
+pub async fn found(cluster: &Cluster, query: &str) -> Vec<String> {
+    let page = get(cluster, &format!("index/{query}")).await.expect(200).json();
+    let keys = page["keys"].as_array().expect("keys").iter();
+    keys.map(|entry| entry["key"].as_str().expect("a key").to_owned()).collect()
+}
+
+/// Checks what `write_level_3` of the fixture's script has written.
+pub async fn assert_documents_and_indexes(cluster: &Cluster) {
+    for bucket in ["documents", "indexed", "unique"] {
+        assert_eq!(
+            found(cluster, &format!("{bucket}/by-number")).await,
+            ["small", "large", "long"]
+        );
+        for (key, number) in [("large", "9223372036854775809"), ("long", "100000000000000000001")] {
+            assert_eq!(
+                found(cluster, &format!("{bucket}/by-number?equal=[{number}]")).await,
+                [key]
+            );
+        }
+    }
+    for bucket in ["documents", "unique"] {
+        let edited = get(cluster, &format!("kv/{bucket}/edited")).await.expect(200);
+        assert_eq!(edited.text(), r#"{"a":{"c":1},"b":2,"tags":["x"]}"#);
+    }
+    let duplicate = Request::put("/v1/kv/unique/other", r#"{"number": 100000000000000000001}"#);
+    cluster.ask(0, duplicate).await.expect_problem(409, "not-unique");
+    let documents = get(cluster, "buckets/documents").await.expect(200).json();
+    assert_eq!(documents["limits"]["stored_bytes"], 1 << 30);
+}
