@@ -1,5 +1,7 @@
 //! Checks the values of a fixture, which are the same in its directories and after a restore.
 
+use std::iter::successors;
+
 use serde_json::json;
 
 use crate::cluster::Cluster;
@@ -58,4 +60,44 @@ pub async fn assert_documents_and_indexes(cluster: &Cluster) {
     cluster.ask(0, duplicate).await.expect_problem(409, "not-unique");
     let documents = get(cluster, "buckets/documents").await.expect(200).json();
     assert_eq!(documents["limits"]["stored_bytes"], 1 << 30);
+}
+
+/// Checks that a key of the bucket `large` has `LARGE_TEXT` of the fixture's script.
+pub async fn assert_large_text(cluster: &Cluster, key: &str) {
+    let large = get(cluster, &format!("kv/large/{key}?consistency=all")).await.expect(200);
+    assert!(large.text() == "large ".repeat(11_000), "{key} differs");
+}
+
+/// Checks that a key has `ORIGINAL_DATE` of the fixture's script.
+pub async fn assert_original_date(cluster: &Cluster, bucket: &str, key: &str) {
+    let page = get(cluster, &format!("keys/{bucket}?prefix={key}&values=true")).await;
+    let page = page.expect(200).json();
+    assert_eq!(page["keys"][0]["written"], "2020-02-03T04:05:06.789Z", "{bucket}: {page}");
+}
+
+/// Checks what `write_purge` and `write_level_4` of the fixture's script have written.
+pub async fn assert_level_4(cluster: &Cluster) {
+    assert_large_text(cluster, "text").await;
+    let powers = successors(Some(1_u64), |power| Some(power * 48_271 % 0x7fff_ffff));
+    let noise: Vec<u8> = powers.take(65_536).map(|power| power as u8).collect();
+    assert!(get(cluster, "kv/single/noise").await.expect(200).body == noise, "the noise differs");
+
+    for bucket in ["pairs", "documents", "exact"] {
+        assert_original_date(cluster, bucket, "dated").await;
+    }
+    for bucket in ["documents", "exact"] {
+        let surrogate = get(cluster, &format!("kv/{bucket}/surrogate")).await.expect(200);
+        assert_eq!(surrogate.text(), r#"{"half":"\ud83d"}"#);
+    }
+    for bucket in ["documents", "indexed", "unique"] {
+        let neighbour = format!("{bucket}/by-number?equal=[100000000000000000002]");
+        assert!(found(cluster, &neighbour).await.is_empty(), "{bucket} rounds long integers");
+    }
+    assert_eq!(get(cluster, "kv/exact/ada/once").await.expect(200).text(), "first");
+
+    assert_eq!(get(cluster, "kv/dropped/0").await.expect(200).text(), "after");
+    for number in 1..20 {
+        get(cluster, &format!("kv/dropped/{number}")).await.expect(404);
+    }
+    cluster.assert_untouched("purged", "key").await;
 }

@@ -5,11 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use starling::storage::{RocksOptions, RocksStore, Store as _};
+use starling::storage::schema::MetaKey;
+use starling::storage::{KeyRange, RocksOptions, RocksStore, ScanLimit, Space, Store as _};
 use starling::types::Release;
 
 use super::contents::{
-    assert_documents_and_indexes, assert_siblings_and_properties, assert_values, found, get,
+    assert_documents_and_indexes, assert_large_text, assert_level_4,
+    assert_siblings_and_properties, assert_values, found, get,
 };
 use super::{FIXTURES, Fixture, copy, launch};
 use crate::cluster::Cluster;
@@ -175,9 +177,69 @@ async fn a_cluster_of_the_third_release_opens_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_fourth_release_opens_whole() {
-    let cluster = open_with_exact_buckets(Release::FOURTH).await;
+    let cluster = open_with_documents(Release::FOURTH).await;
+    // An old index keeps its rows, also if it is declared again, and says that it rounds.
+    let again = json!({"indexes": {"by-number": {"fields": ["/number"]}}});
+    cluster.ask(0, Request::json("PATCH", "/v1/buckets/indexed", &again)).await.expect(200);
+    let rounded =
+        get(&cluster, "index/indexed/by-number?equal=[100000000000000000002]").await.json();
+    assert!(rounded["hint"].as_str().is_some_and(|hint| hint.contains("rounds")), "{rounded}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_fifth_release_opens_whole() {
+    let cluster = open_with_documents(Release::FIFTH).await;
+    assert_level_4(&cluster).await;
+    assert_large_text(&cluster, "log").await;
+    assert_eq!(get(&cluster, "buckets/delta").await.expect(200).json()["resolve"], "lww");
+    // Some of these values were only in hints.
+    for number in 1..=10 {
+        let value = get(&cluster, &format!("kv/single/{number}")).await.expect(200);
+        assert_eq!(value.text(), format!("value {number}"));
+    }
+    // The third node has saved its hash trees. The others were killed, and have built theirs from digests.
+    for path in ["files/3", "log/3", "large/text", "dropped/0"] {
+        eventually("the leaves of all replicas are equal", PATIENCE, || async {
+            let explained = get(&cluster, &format!("explain/{path}")).await.expect(200).json();
+            let leaf = |i: usize| &explained["replicas"][i]["leaf_hash"];
+            leaf(0).is_string() && leaf(0) == leaf(1) && leaf(0) == leaf(2)
+        })
+        .await;
+    }
+}
+
+/// No response shows these formats, so the test above would also pass on a fixture without them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_fixture_of_the_fifth_release_has_the_formats_of_its_level() {
+    let fixture = Fixture::of(Release::FIFTH);
+    let mut formats = Vec::new();
+    for node in ["node-1", "node-2", "node-3"] {
+        let folder = tempfile::tempdir().expect("a folder");
+        copy(&fixture.folder.join(node), folder.path());
+        let store = RocksStore::open(folder.path(), &RocksOptions::default()).expect("it opens");
+        let has = async |key: MetaKey| {
+            store.get(Space::Meta, key.into()).await.expect("readable").is_some()
+        };
+        assert!(has(MetaKey::StateDelta).await, "{node}");
+        if node == "node-3" {
+            assert!(has(MetaKey::CleanStop).await && has(MetaKey::SavedTrees(0)).await);
+        }
+        for space in [Space::Hints, Space::Vnodes] {
+            let limit = ScanLimit { entries: 1_000, bytes: 1 << 20 };
+            let page = store.scan(space, KeyRange::all(), limit).await.expect("readable");
+            formats.extend(page.entries.iter().map(|(_, value)| (space, value[0])));
+        }
+        store.close().await.expect("it closes");
+    }
+    assert!(formats.contains(&(Space::Hints, 2)), "{formats:?}");
+    assert!(formats.contains(&(Space::Vnodes, 3)), "{formats:?}");
+}
+
+/// Opens and upgrades the cluster of a release that has documents and indexes.
+async fn open_with_documents(release: Release) -> Cluster {
+    let cluster = open_with_exact_buckets(release).await;
     assert_documents_and_indexes(&cluster).await;
-    let cursor = Fixture::of(Release::FOURTH).text("/query_cursor").to_owned();
+    let cursor = Fixture::of(release).text("/query_cursor").to_owned();
     assert_eq!(
         found(&cluster, &format!("indexed/by-number?cursor={cursor}")).await,
         ["large", "long"]
@@ -188,12 +250,7 @@ async fn a_cluster_of_the_fourth_release_opens_whole() {
         let answer = cluster.ask(0, retry.header("Idempotency-Key", "once")).await.expect(200);
         assert_eq!(answer.json(), json!({"counters": {"/a/c": 1, "/b": 2}}));
     }
-    // An old index keeps its rows, also if it is declared again, and says that it rounds.
-    let again = json!({"indexes": {"by-number": {"fields": ["/number"]}}});
-    cluster.ask(0, Request::json("PATCH", "/v1/buckets/indexed", &again)).await.expect(200);
-    let rounded =
-        get(&cluster, "index/indexed/by-number?equal=[100000000000000000002]").await.json();
-    assert!(rounded["hint"].as_str().is_some_and(|hint| hint.contains("rounds")), "{rounded}");
+    cluster
 }
 
 /// Opens and upgrades the cluster of a release that has exact buckets and changes.

@@ -3,6 +3,7 @@
 mod backups;
 mod contents;
 mod directories;
+mod histories;
 
 use std::fs;
 use std::path::{Path, PathBuf};
