@@ -493,6 +493,6 @@ fn read_level<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Level>, D::Er
     Ok(match Option::<Written>::deserialize(from)? {
         None => None,
         Some(Written::Count(count)) => Some(Level::Count(count)),
-        Some(Written::Name(name)) => Some(Level::parse_name(&name).map_err(D::Error::custom)?),
+        Some(Written::Name(name)) => Some(Level::parse(&name).map_err(D::Error::custom)?),
     })
 }

@@ -93,10 +93,10 @@ struct ChangeArgs {
     #[arg(long, value_name = "N")]
     n: Option<u8>,
     /// Default consistency level of reads: a name or a number of replicas
-    #[arg(long, value_name = "LEVEL", value_parser = level::parse_any)]
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
     r: Option<Level>,
     /// Default consistency level of writes: a name or a number of replicas
-    #[arg(long, value_name = "LEVEL", value_parser = level::parse_any)]
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_writes())]
     w: Option<Level>,
     /// How reads resolve concurrent writes: return all of them (siblings), or the newest (lww)
     #[arg(long, value_name = "POLICY", value_parser = policy())]

@@ -1,25 +1,23 @@
 //! Consistency levels and bounds of staleness as arguments.
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use std::ffi::OsStr;
 
-use starling_types::{Level, LevelError, duration};
+use clap::builder::{PossibleValue, TypedValueParser};
+use clap::{Arg, Command};
+
+use starling_types::{Level, duration};
 
 /// The parser of consistency levels for reads.
 pub(super) fn of_reads() -> impl TypedValueParser<Value = Level> {
-    named(Level::NAMES_FOR_READS)
+    LevelParser(&Level::NAMES_FOR_READS).try_map(|level| match level {
+        Level::Any => Err("any is a level for writes only"),
+        level => Ok(level),
+    })
 }
 
 /// The parser of consistency levels for writes.
 pub(super) fn of_writes() -> impl TypedValueParser<Value = Level> {
-    named(Level::NAMES_FOR_READS.into_iter().chain(["any"]))
-}
-
-/// Parses a level's name, or a number of replicas.
-pub(super) fn parse_any(text: &str) -> Result<Level, LevelError> {
-    match text.bytes().all(|b| b.is_ascii_digit()) {
-        true => Level::parse_count(text),
-        false => Level::parse_name(text),
-    }
+    LevelParser(&Level::NAMES)
 }
 
 /// Parses the bound of `--max-staleness`. Returns milliseconds.
@@ -28,6 +26,23 @@ pub(super) fn parse_staleness(text: &str) -> Result<u64, &'static str> {
     bound_ms.ok_or("use a duration from 1ms to 1h, such as 10s")
 }
 
-fn named(names: impl IntoIterator<Item = &'static str>) -> impl TypedValueParser<Value = Level> {
-    PossibleValuesParser::new(names).try_map(|name| Level::parse_name(&name))
+/// Parses with [`Level::parse`], and offers these names in the help and in completions.
+#[derive(Clone)]
+struct LevelParser(&'static [&'static str]);
+
+impl TypedValueParser for LevelParser {
+    type Value = Level;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        text: &OsStr,
+    ) -> Result<Level, clap::Error> {
+        Level::parse.parse_ref(command, argument, text)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(self.0.iter().copied().map(PossibleValue::new)))
+    }
 }

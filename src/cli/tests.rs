@@ -24,6 +24,8 @@ fn commands_of_the_contract_parse() {
         "dev --nodes 5 --base-port 9000 --data-dir d --fresh",
         "get b k --consistency one --node http://h:1 --json",
         "put b k v --consistency any --context none",
+        "put b k v --consistency QUORUM",
+        "bench read --r Quorum --w all --consistency 2",
         "put b k -",
         "put b k",
         "put b k -5",

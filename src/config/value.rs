@@ -303,8 +303,7 @@ impl FromValue for Level {
         if let Value::Integer(count) = value {
             return Self::parse_count(&count.to_string()).ok();
         }
-        let text = value.as_text()?;
-        Self::parse_name(text).or_else(|_| Self::parse_count(text)).ok()
+        Self::parse(value.as_text()?).ok()
     }
 }
 

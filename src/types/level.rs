@@ -29,7 +29,7 @@ pub enum Level {
 pub enum LevelError {
     /// The text is neither a level's name nor a number.
     #[error(
-        "{0:?} is not a consistency level; use one, two, three, quorum, all, or for writes any"
+        "{0:?} is not a consistency level; use one, two, three, quorum, all, a number of replicas, or for writes any"
     )]
     Unknown(String),
     /// The text is not a number from 1 to 255.
@@ -56,23 +56,40 @@ impl Level {
     /// The level names that are valid for reads.
     pub const NAMES_FOR_READS: [&str; 5] = ["one", "two", "three", "quorum", "all"];
 
-    /// Parses a level's name.
+    /// Parses a level's name in any case, or a number of replicas.
+    ///
+    /// # Errors
+    /// [`LevelError::Unknown`], [`LevelError::NotANumber`].
+    pub fn parse(text: &str) -> Result<Self, LevelError> {
+        if text.as_bytes().first().is_some_and(u8::is_ascii_digit) {
+            Self::parse_count(text)
+        } else {
+            Self::parse_name(text)
+        }
+    }
+
+    /// Parses a level's name, in any case.
     ///
     /// # Errors
     /// [`LevelError::Unknown`].
     pub fn parse_name(text: &str) -> Result<Self, LevelError> {
-        Ok(match text {
+        let level = Self::named(text).or_else(|| Self::named(&text.to_ascii_lowercase()));
+        level.ok_or_else(|| LevelError::Unknown(text.into()))
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        Some(match name {
             "any" => Self::Any,
             "one" => Self::One,
             "two" => Self::Two,
             "three" => Self::Three,
             "quorum" => Self::Quorum,
             "all" => Self::All,
-            _ => return Err(LevelError::Unknown(text.into())),
+            _ => return None,
         })
     }
 
-    /// Parses a number of replicas, as `r` and `w` take it.
+    /// Parses a number of replicas.
     ///
     /// # Errors
     /// [`LevelError::NotANumber`] unless the text is a plain decimal number from 1 to 255.

@@ -50,7 +50,7 @@ async fn wrong_parameters_are_400_and_level_errors_name_n() {
         ("GET", "r=", true),
         ("GET", "r=-1", true),
         ("GET", "consistency=most", true),
-        ("GET", "consistency=ONE", true),
+        ("GET", "r=ANY", true),
         ("GET", "timeout=0s", false),
         ("GET", "timeout=61s", false),
         ("GET", "timeout=5", false),
@@ -135,5 +135,21 @@ async fn valid_request_ids_are_echoed() {
     for unusable in ["a b", "\u{e9}", &"x".repeat(129)] {
         let made = id(client.ask("GET", "/healthz", &[("X-Request-Id", unusable)]).await);
         assert_eq!(made.len(), 32, "{unusable}");
+    }
+}
+
+#[tokio::test]
+async fn each_level_option_takes_names_in_any_case_and_numbers() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    let two = Level::parse_count("2").expect("a number");
+    for (text, level) in [("all", Level::All), ("QUORUM", Level::Quorum), ("2", two)] {
+        for name in ["r", "consistency"] {
+            let reply = client.ask("GET", &format!("/v1/kv/b/k?{name}={text}"), &[]).await;
+            assert_eq!(reply.status, 200, "{name}={text}");
+            assert_eq!(server.script.last_get().terms.level, Some(level));
+        }
+        assert_eq!(client.ask("DELETE", "/v1/kv/b/k", &[("Starling-W", text)]).await.status, 204);
+        assert_eq!(server.script.last_write().terms.level, Some(level));
     }
 }

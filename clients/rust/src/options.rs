@@ -54,7 +54,7 @@ impl FromStr for Level {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let found = Self::ALL.iter().find(|(_, name)| *name == text);
+        let found = Self::ALL.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
         found.map(|(level, _)| *level).ok_or_else(|| {
             let names = Self::ALL.map(|(_, name)| name).join(", ");
             Error::Invalid(format!("{text:?} is not a consistency level: use one of {names}"))
@@ -196,6 +196,7 @@ mod tests {
         for (level, name) in Level::ALL {
             assert_eq!(level.to_string(), name);
             assert_eq!(name.parse::<Level>().unwrap(), level);
+            assert_eq!(name.to_uppercase().parse::<Level>().unwrap(), level);
         }
         assert!("most".parse::<Level>().unwrap_err().to_string().contains("quorum"));
     }

@@ -82,11 +82,11 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
     consistency: Option<Level>,
     /// How many replicas must answer a read; wins over --consistency
-    #[arg(long, value_name = "REPLICAS")]
-    r: Option<NonZeroU32>,
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
+    r: Option<Level>,
     /// How many replicas must answer a write; wins over --consistency
-    #[arg(long, value_name = "REPLICAS")]
-    w: Option<NonZeroU32>,
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_writes())]
+    w: Option<Level>,
     /// Connections, each with one request at a time
     #[arg(long, default_value = "64", value_name = "COUNT")]
     connections: NonZeroU32,
@@ -269,23 +269,23 @@ impl BenchArgs {
 
     /// Whether the reads, and whether the writes, reach a majority of a key's replicas in this bucket.
     pub(super) fn reaches_majorities(&self, bucket: &BucketView<String>) -> (bool, bool) {
-        let is_majority = |replicas: Option<NonZeroU32>, default: &LevelView| {
+        let is_majority = |own: Option<Level>, default: &LevelView| {
             let default = match default {
                 LevelView::Name(name) => {
                     Level::parse_name(name).map_or(1, |it| it.clamped(bucket.n))
                 }
                 LevelView::Count(count) => *count,
             };
-            let level = self.consistency.map_or(default, |level| level.clamped(bucket.n));
-            !bucket.sloppy
-                && replicas.map_or(level.into(), NonZeroU32::get) > u32::from(bucket.n / 2)
+            let replicas =
+                own.or(self.consistency).map_or(default, |level| level.clamped(bucket.n));
+            !bucket.sloppy && replicas > bucket.n / 2
         };
         (is_majority(self.r, &bucket.r), bucket.exact || is_majority(self.w, &bucket.w))
     }
 
     fn target(&self, bucket: Bucket, of_workload: &str) -> Target {
-        let query = |name: &str, replicas: Option<NonZeroU32>| match (replicas, self.consistency) {
-            (Some(replicas), _) => format!("{name}={replicas}"),
+        let query = |name: &str, own: Option<Level>| match (own, self.consistency) {
+            (Some(level), _) => format!("{name}={level}"),
             (None, Some(level)) => format!("consistency={level}"),
             (None, None) => String::new(),
         };

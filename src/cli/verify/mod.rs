@@ -75,6 +75,7 @@ pub(super) struct VerifyArgs {
     bucket: String,
     /// The consistency level of GETs. Writes use quorum. The workloads of sessions choose their own levels
     #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = ["quorum", "one"])]
+    #[arg(ignore_case = true)]
     consistency: String,
     /// The nodes of another site, separated by commas. Repeat it for each site. The sites must know each other
     #[arg(long, value_name = "URL,...", conflicts_with = "check")]
@@ -196,7 +197,7 @@ fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
         settle: args.settle,
         rate: args.rate,
         value_bytes: args.value_bytes as usize,
-        reads_at_one: args.consistency == "one",
+        reads_at_one: args.consistency.eq_ignore_ascii_case("one"),
         now: OffsetDateTime::now_utc().unix_timestamp().unsigned_abs(),
         seed,
     })

@@ -340,29 +340,30 @@ impl<'a> RawParameters<'a> {
 
     fn level(&self, kind: Kind, n: impl Fn() -> u8) -> Result<Option<Level>, Failure> {
         let invalid = |detail: String| Failure::new(Code::InvalidParameter, detail);
-        let (count, other, [there, here], [parameter, header]) = match kind {
+        let (own, other, [there, here], [parameter, header]) = match kind {
             Kind::Read | Kind::List => (&self.r, &self.w, ["writes", "reads"], R),
             Kind::Write | Kind::Batch => (&self.w, &self.r, ["reads", "writes"], W),
         };
         if let Some(Given { name, .. }) = other.as_ref().filter(|_| !self.is_for_batch) {
             let right = if name.starts_with("Starling-") { header } else { parameter };
             return Err(invalid(format!(
-                "{name} goes with {there}; {here} take {right}, from 1 to n (n is {} for this key)",
+                "{name} goes with {there}; {here} take {right}, a name or 1 to n (n is {} for this key)",
                 n()
             )));
         }
         // `r` or `w` overrides `consistency`. Parse both anyway, so that an invalid value is always rejected.
-        let read = |given: &Option<Given<'_>>, parse: fn(&str) -> Result<Level, LevelError>| {
+        let read = |given: &Option<Given<'_>>| {
             let Some(Given { name, text }) = given else { return Ok(None) };
-            parse(text)
-                .map(Some)
-                .map_err(|error| invalid(format!("{name}: {error} (n is {} for this key)", n())))
+            match Level::parse(text) {
+                Ok(Level::Any) if kind != Kind::Write => {
+                    Err(invalid(LevelError::AnyOnRead(n()).to_string()))
+                }
+                Ok(level) => Ok(Some(level)),
+                Err(error) => Err(invalid(format!("{name}: {error} (n is {} for this key)", n()))),
+            }
         };
-        let named = read(&self.consistency, Level::parse_name)?;
-        if kind != Kind::Write && named == Some(Level::Any) {
-            return Err(invalid(LevelError::AnyOnRead(n()).to_string()));
-        }
-        Ok(read(count, Level::parse_count)?.or(named))
+        let general = read(&self.consistency)?;
+        Ok(read(own)?.or(general))
     }
 }
 

@@ -195,26 +195,17 @@ fn both(name: &str, header: &str, description: &str, schema: Value) -> [Value; 2
 /// `components.parameters`.
 pub fn shared_parameters() -> Value {
     let count = json!({"type": "integer", "minimum": 1, "maximum": 255});
+    let of_reads = json!({"oneOf": [{"enum": Level::NAMES_FOR_READS}, count]});
+    let of_writes = json!({"oneOf": [{"enum": Level::NAMES}, count]});
     let timeout = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "5s"});
     let duration = json!({"type": "string", "pattern": format!("^{PATTERN}$")});
     let staleness = "1ms to 1h, in place of a level: the read sees every quorum write that is older. Lists take it only in exact buckets";
-    let level = "How many replicas answer. Default: the bucket's, otherwise quorum";
+    let level = "How many replicas answer: a name in any case, or 1 to n. Default: the bucket's, otherwise quorum";
     let asked = [
-        (
-            "Consistency",
-            both(
-                "consistency",
-                "Starling-Consistency",
-                level,
-                json!({"enum": Level::NAMES_FOR_READS}),
-            ),
-        ),
-        (
-            "WriteConsistency",
-            both("consistency", "Starling-Consistency", level, json!({"enum": Level::NAMES})),
-        ),
-        ("R", both("r", "Starling-R", "1 to n; wins over consistency", count.clone())),
-        ("W", both("w", "Starling-W", "1 to n; wins over consistency", count)),
+        ("Consistency", both("consistency", "Starling-Consistency", level, of_reads.clone())),
+        ("WriteConsistency", both("consistency", "Starling-Consistency", level, of_writes.clone())),
+        ("R", both("r", "Starling-R", "Like consistency, and wins over it", of_reads)),
+        ("W", both("w", "Starling-W", "Like consistency, and wins over it", of_writes)),
         ("Timeout", both("timeout", "Starling-Timeout", "At most 60 s", timeout)),
         ("MaxStaleness", both("max_staleness", "Starling-Max-Staleness", staleness, duration)),
         (
