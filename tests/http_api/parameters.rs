@@ -153,3 +153,17 @@ async fn each_level_option_takes_names_in_any_case_and_numbers() {
         assert_eq!(server.script.last_write().terms.level, Some(level));
     }
 }
+
+#[tokio::test]
+async fn an_option_with_an_x_prefix_is_refused_with_its_right_name() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for (name, value) in [("consistency", "all"), ("ttl", "1h"), ("context", "none")] {
+        let header = format!("X-Starling-{name}");
+        let reply = client.ask_with(("PUT", "/v1/kv/b/k"), &[(header.as_str(), value)], "v").await;
+        assert_eq!(reply.status, 400, "{header}");
+        assert!(reply.json()["detail"].to_string().contains(&format!("as Starling-{name}")));
+    }
+    let of_a_proxy = [("X-Starling-Backend", "node-1")];
+    assert_eq!(client.ask("GET", "/v1/kv/b/k", &of_a_proxy).await.status, 200);
+}

@@ -119,7 +119,12 @@ impl<'a> RawParameters<'a> {
             }
         }
         for (name, value) in headers {
-            let Some(name) = name.as_str().strip_prefix(PREFIX) else { continue };
+            let Some(name) = name.as_str().strip_prefix(PREFIX) else {
+                if let Some(name) = name.as_str().strip_prefix("x-starling-") {
+                    Self::refuse_x_header(name, value, kind, own)?;
+                }
+                continue;
+            };
             // The request id is checked where it is used: an unusable one is replaced, never refused.
             if name == "request-id" {
                 continue;
@@ -140,6 +145,23 @@ impl<'a> RawParameters<'a> {
             return Err(Failure::new(Code::InvalidParameter, detail));
         }
         Ok(asked)
+    }
+
+    /// Refuses an option that was sent as `X-Starling-*`. Other headers with that prefix pass: a proxy may have set them.
+    #[cold]
+    fn refuse_x_header(
+        name: &'a str,
+        value: &'a HeaderValue,
+        kind: Kind,
+        own: TakeOwn<'_, 'a>,
+    ) -> Result<(), Failure> {
+        let text = value.to_str().unwrap_or_default();
+        if own(name, true, text)? || Self::default().take_header(name, text, kind).is_ok() {
+            let detail =
+                format!("there is no header X-Starling-{name}; send it as Starling-{name}");
+            return Err(Failure::new(Code::InvalidParameter, detail));
+        }
+        Ok(())
     }
 
     /// Looks up an option's field in `self`, and its names as a query parameter and as a header.
