@@ -443,6 +443,12 @@ fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
     } else {
         "retry, or ask for a lower level"
     };
+    // The counts are those of one replica set. During a transition, the other set may be the one that fell short.
+    if got >= required && reached.replicas.len() > usize::from(n) {
+        return format!(
+            "{what}: the key is moving, and too few of its old or of its new replicas have responded; {advice}"
+        );
+    }
     format!("{what}: {got} of {required} answers, from {n} replicas; {advice}")
 }
 

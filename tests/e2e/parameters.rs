@@ -118,3 +118,18 @@ async fn one_node_alone_has_n_1() {
     }
     assert_eq!(cluster.ask(0, Request::get(KEY)).await.expect(200).text(), "value");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compressed_json_is_refused_for_its_encoding() {
+    let cluster = Cluster::start(1).await;
+    let request = |method, path: &str, encoding: &str| {
+        let request = Request::new(method, path).header("Content-Type", "application/json");
+        request.header("Content-Encoding", encoding)
+    };
+    for (method, path) in [("POST", "/v1/batch"), ("PATCH", "/v1/buckets/b")] {
+        let packed = request(method, path, "gzip").body(vec![0x1f_u8, 0x8b, 8, 0]);
+        cluster.ask(0, packed).await.expect_problem(415, "unsupported-media-type");
+    }
+    let plain = request("PATCH", "/v1/buckets/b", "utf-8").body(r#"{"w": "ALL"}"#);
+    assert_eq!(cluster.ask(0, plain).await.expect(200).json()["w"], "all");
+}

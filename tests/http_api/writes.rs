@@ -1,6 +1,8 @@
 //! PUT and DELETE.
 
-use starling_node::operation::{OperationError, Seen, WriteAnswer};
+use starling_node::operation::{
+    Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport, Seen, WriteAnswer,
+};
 use starling_protocol::causality::{Content, Context, Shown, Text, Value};
 
 use crate::client::head;
@@ -244,4 +246,28 @@ async fn a_ttl_goes_to_the_node_and_answers_say_when_the_key_expires() {
     server.script.then(Step::Wrote(WriteAnswer { expires_ms: Some(784_111_777_042), ..answer }));
     let reply = client.ask_with(("PUT", "/v1/kv/b/k?ttl=5m"), &[], "v").await;
     assert_eq!(reply.header("starling-expires"), Some("1994-11-06T08:49:37.042Z"));
+}
+
+#[tokio::test]
+async fn a_posted_value_is_told_to_use_put() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for value in ["hello", "[1]", "{}", r#"{"colour":"red"}"#] {
+        let reply = client.ask_with(("POST", "/v1/kv/b/k"), &[], value).await;
+        assert_eq!(reply.problem(), "invalid-request");
+        assert!(reply.json()["detail"].to_string().contains("use PUT"), "{value}");
+    }
+}
+
+#[test]
+fn a_failed_write_of_a_moving_key_does_not_claim_enough_responses() {
+    let report = |id: &str| ReplicaReport {
+        node: id.parse().expect("an id"),
+        outcome: ReplicaOutcome::Pending,
+    };
+    let replicas = ["a", "b", "c", "joining"].map(report).into();
+    let reached = Reached { acks: Acks { got: 3, required: 3, n: 3 }, replicas };
+    let text =
+        OperationError::LevelNotReached { reached, maybe_applied: true, context: None }.to_string();
+    assert!(text.contains("the key is moving") && !text.contains("3 of 3"), "{text}");
 }

@@ -279,8 +279,8 @@ pub static ABOUT: [About; 64] = [
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
         "The call takes JSON",
         [
-            "The call takes a JSON body, and the request's Content-Type is another one.",
-            "Send JSON with Content-Type: application/json. A PATCH also takes application/merge-patch+json.",
+            "The call takes a JSON body, and the request's Content-Type is another one, or its body is compressed.",
+            "Send uncompressed JSON with Content-Type: application/json. A PATCH also takes application/merge-patch+json.",
         ],
     ),
     about(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
-use http::header::EXPECT;
+use http::header::{CONTENT_ENCODING, EXPECT};
 use http::request::Parts;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
@@ -138,6 +138,22 @@ impl<'a> RequestBody<'a> {
                 whole
             }
         })
+    }
+
+    /// Like [`Self::read`], for a body that the node parses as JSON.
+    ///
+    /// # Errors
+    /// Also `unsupported-media-type` if the body is compressed.
+    pub(crate) async fn read_json(&mut self, max_bytes: usize) -> Result<Bytes, Failure> {
+        let bytes = self.read(max_bytes).await?;
+        // The header alone proves nothing: some clients send plain text with `identity` or `utf-8` in it.
+        if self.head.headers.contains_key(CONTENT_ENCODING) && std::str::from_utf8(&bytes).is_err()
+        {
+            let detail =
+                "this call takes no Content-Encoding; send the JSON uncompressed, in UTF-8";
+            return Err(Failure::new(Code::UnsupportedMediaType, detail));
+        }
+        Ok(bytes)
     }
 
     /// The size of the target and the headers, which a write copies into its record.

@@ -25,8 +25,9 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 /// Reads and parses the body of a call that takes JSON.
 ///
 /// # Errors
-/// `unsupported-media-type` if the `Content-Type` is not JSON. Any error of [`RequestBody::read`]. `invalid-request` if
-/// the body is an array or does not parse; a parse error includes its line and column.
+/// `unsupported-media-type` if the `Content-Type` is not JSON, or the body is compressed. Any error of
+/// [`RequestBody::read`]. `invalid-request` if the body is an array or does not parse; a parse error includes its line
+/// and column.
 pub async fn parse<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
@@ -70,7 +71,7 @@ async fn parse_any<T: DeserializeOwned>(
     max_bytes: usize,
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {
-    let bytes = body.read(max_bytes).await?;
+    let bytes = body.read_json(max_bytes).await?;
     let bytes = without_byte_order_mark(&bytes);
     // Reject arrays here, because serde would accept an array as a struct's fields in declaration order.
     if bytes.trim_ascii_start().first() == Some(&b'[') {

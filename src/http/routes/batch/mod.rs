@@ -68,7 +68,7 @@ pub async fn run(
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
     call.timeout = asked.timeout()?;
     body.meter(call);
-    let body = body.read(MAX_BYTES).await?;
+    let body = body.read_json(MAX_BYTES).await?;
     call.complete = Instant::now();
     let ((operations, is_atomic), share) = request::read_within_memory(app, &body, form).await?;
     let first = operations.first().and_then(|first| operation::path(first).ok());

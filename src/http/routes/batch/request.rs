@@ -185,7 +185,7 @@ fn decode(said: &BatchOperation<'_>, decoded: &mut Vec<u8>) -> Result<Range<usiz
     let values = [said.value.is_some(), said.text.is_some(), said.json.is_some()];
     let count = values.iter().filter(|is_there| **is_there).count();
     match (said.method == BatchMethod::Post, said.edit.is_some()) {
-        (true, false) => return Err("a POST needs an edit".into()),
+        (true, false) => return Err("a POST needs an edit; to store a value, use PUT".into()),
         (false, true) => return Err("only a POST has an edit".into()),
         _ => {}
     }

@@ -31,9 +31,10 @@ pub async fn edit(
     let head = call.head;
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
     body.meter(call);
-    let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await?;
+    let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await;
+    let source = source.map_err(suggest_put)?;
     let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
-    make_edit(&mut write, source.clone())?;
+    make_edit(&mut write, source.clone()).map_err(suggest_put)?;
     drop(parsing);
     take_body(app, call, &mut write, source.clone())?;
     apply_unmodified_since(app, &head.headers, &mut write).await?;
@@ -46,6 +47,15 @@ pub async fn edit(
     answer.headers_mut().insert(CONTENT_TYPE, json.headers()[CONTENT_TYPE].clone());
     *answer.body_mut() = json.into_body();
     Ok(answer)
+}
+
+/// Names PUT if the body is no edit. `curl -d` sends a POST unless it is told otherwise.
+fn suggest_put(failure: Failure) -> Failure {
+    if !matches!(failure.code(), Code::InvalidRequest | Code::ValueTooLarge) {
+        return failure;
+    }
+    let detail = format!("{}. POST takes an edit; to store a value, use PUT", failure.detail());
+    failure.with_detail(detail)
 }
 
 /// Turns a plain write into a document edit. `source` is the edit's JSON. The caller reserves the memory to parse it.
