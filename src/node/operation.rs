@@ -672,6 +672,11 @@ pub trait Service: Send + Sync + 'static {
     /// Whether the node can serve.
     fn readiness(&self) -> Readiness;
 
+    /// Whether the cluster was still being set up at this moment or later. Its feature level then rises by itself.
+    fn was_setting_up(&self, _: Instant) -> bool {
+        false
+    }
+
     /// The epoch of the cluster state here.
     fn epoch(&self) -> Epoch;
 

@@ -58,6 +58,7 @@ pub struct Script {
     /// The results of the next lists, each with its delay.
     pages: Mutex<VecDeque<(Duration, Result<ListAnswer, ListError>)>>,
     pub not_ready: Mutex<Option<String>>,
+    pub is_setting_up: Mutex<bool>,
     pub go_on: Notify,
     pub waiting: Notify,
     ids: AtomicU64,
@@ -154,6 +155,7 @@ impl Script {
             lists: Mutex::default(),
             pages: Mutex::default(),
             not_ready: Mutex::default(),
+            is_setting_up: Mutex::default(),
             go_on: Notify::new(),
             waiting: Notify::new(),
             ids: AtomicU64::new(0),
@@ -537,6 +539,10 @@ impl Service for Script {
 
     fn memory(&self) -> &Memory {
         &self.memory
+    }
+
+    fn was_setting_up(&self, _: Instant) -> bool {
+        *self.is_setting_up.lock().expect("no panic")
     }
 
     fn readiness(&self) -> Readiness {

@@ -615,7 +615,7 @@ pub static ABOUT: [About; 64] = [
             StatusCode::SERVICE_UNAVAILABLE,
             "The node is not ready",
             [
-                "The node is starting or stopping, or has no layout yet.",
+                "The node is starting or stopping, or has no layout yet, or its new cluster is being set up.",
                 "Retry later, or through another node; GET /readyz tells when.",
             ],
         ),

@@ -10,8 +10,8 @@
 //! before it reports ready.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -94,6 +94,7 @@ pub struct Upgrades {
     register: Arc<Register>,
     reported: Mutex<BTreeMap<NodeId, ReportedSupport>>,
     is_setting_up: AtomicBool,
+    set_up_ended: OnceLock<Instant>,
 }
 
 struct UpgradeRounds(Arc<Upgrades>);
@@ -119,7 +120,16 @@ impl Upgrades {
         let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         let (register, reported) = (Arc::clone(register), Mutex::default());
         let is_setting_up = AtomicBool::new(false);
-        Self { runtime, layout, disk, peers, register, reported, is_setting_up }
+        Self {
+            runtime,
+            layout,
+            disk,
+            peers,
+            register,
+            reported,
+            is_setting_up,
+            set_up_ended: OnceLock::new(),
+        }
     }
 
     /// Watches for the time to raise the level, until the node stops.
@@ -161,7 +171,28 @@ impl Upgrades {
 
     /// Whether this cluster has just formed, and has not raised its feature level yet.
     pub fn is_setting_up(&self) -> bool {
-        self.is_setting_up.load(Ordering::Relaxed)
+        self.is_setting_up.load(Ordering::Acquire)
+    }
+
+    /// Whether the cluster was still being set up at `moment` or later.
+    pub fn was_setting_up(&self, moment: Instant) -> bool {
+        self.is_setting_up()
+            || self.set_up_ended.get().is_some_and(|ended| moment < *ended)
+            || self.layout.get().is_some_and(|layout| self.lacks_first_level(&layout))
+    }
+
+    /// Whether a cluster without a known older release has yet to raise its level. That outlasts [`Self::set_up`] if a
+    /// founder stops early.
+    fn lacks_first_level(&self, layout: &Layout) -> bool {
+        let is_new = |reported: &ReportedSupport| match reported {
+            ReportedSupport::Supports(abilities) => abilities.is_first,
+            ReportedSupport::Old => false,
+            ReportedSupport::Nothing => true,
+        };
+        layout.state.features.level() == FeatureLevel::default()
+            && layout.state.layout_version.get() == 1
+            && self.runtime.opened.upgraded.is_some_and(|upgraded| upgraded.is_first)
+            && self.reported.lock().values().all(is_new)
     }
 
     /// Keeps the node from reporting ready until [`Upgrades::set_up`] is done.
@@ -188,7 +219,8 @@ impl Upgrades {
             }
         };
         drop(timeout(SET_UP_WITHIN + SET_UP_EVERY * nodes, attempts).await);
-        self.is_setting_up.store(false, Ordering::Relaxed);
+        self.set_up_ended.get_or_init(Instant::now);
+        self.is_setting_up.store(false, Ordering::Release);
     }
 
     /// Updates [`Self::view`] for an operator, on a node that does not ask regularly.

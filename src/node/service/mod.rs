@@ -499,6 +499,10 @@ impl Service for Arc<Node> {
         self.readiness_view()
     }
 
+    fn was_setting_up(&self, moment: Instant) -> bool {
+        self.cluster.upgrades.was_setting_up(moment)
+    }
+
     fn epoch(&self) -> Epoch {
         self.layout.get().map_or(Epoch::default(), |layout| layout.state.epoch)
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::world::{World, address, id, path};
 use crate::cluster::upgrades::Obstacle;
 use crate::operation::{
@@ -37,6 +39,15 @@ async fn a_new_cluster_has_the_level_of_its_release_from_the_start() {
     for i in 1..=3 {
         assert_eq!(level(&world, i), Release::THIS.level);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_up_covers_the_requests_that_began_in_it_but_no_upgrade() {
+    let begun = Instant::now() - Duration::from_millis(1);
+    let new = World::new(3).started().await;
+    assert!(new.member(1).node.was_setting_up(begun));
+    assert!(!new.member(1).node.was_setting_up(Instant::now()));
+    assert!(!old(3).await.member(1).node.was_setting_up(Instant::now()));
 }
 
 #[tokio::test(start_paused = true)]
