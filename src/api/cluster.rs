@@ -222,6 +222,24 @@ pub struct TransitionView {
     pub eta_seconds: Option<u64>,
     /// The reasons why the transition is waiting.
     pub waiting_for: Vec<String>,
+    /// The nodes of the layout after the transition.
+    #[serde(default)]
+    pub nodes: Vec<PlaceView>,
+    /// The nodes that the transition does not wait for, because they were declared dead.
+    #[serde(default)]
+    pub dead: Vec<NodeId>,
+}
+
+/// A node's place in a layout.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct PlaceView {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's zone.
+    pub zone: String,
+    /// The node's share of the data.
+    pub weight: f64,
 }
 
 /// The phase of a transition.

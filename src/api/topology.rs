@@ -71,6 +71,14 @@ pub struct PlanView {
     pub eta_seconds: u64,
 }
 
+impl PlanView {
+    /// A plan that moves nothing.
+    pub const fn empty(epoch: u64) -> Self {
+        let balance = BalanceView { before: 1.0, after: 1.0 };
+        Self { epoch, moves: Vec::new(), balance, violations: Vec::new(), eta_seconds: 0 }
+    }
+}
+
 /// The data that one node receives and sends. Bytes are estimates.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]

@@ -210,3 +210,35 @@ async fn commands_that_wait_for_a_join_end_when_its_source_is_declared_dead() {
     assert!(apply("--dead", "node-4").await.status.success());
     assert_eq!(cluster.layout_version(0).await, layout + 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_apply_succeeds_and_never_advises_emptying_a_member() {
+    let mut cluster = Cluster::start(3).await;
+    let node = format!("http://{}", cluster.http(0));
+    let apply = async |flags: &str, code: i32, expected: &str| {
+        let line = format!("cluster apply --yes --node {node} {flags}");
+        let output = process::run(&line.split(' ').collect::<Vec<_>>()).await;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(output.status.code(), Some(code), "{flags}: {text}");
+        assert!(text.contains(expected) && !text.contains("empty"), "{flags}: {text}");
+    };
+    apply("--leave node-9", 1, "no node node-9").await;
+    cluster.kill9(2);
+    // The others still count the node as up.
+    apply("--replace node-3=node-3", 1, "usual settings").await;
+    let fourth = cluster.add_candidate();
+    cluster.wait_state(0, fourth, "up").await;
+    apply("--replace node-3=node-4", 0, "planned").await;
+    apply("--replace node-3=node-4", 0, "running already").await;
+    apply("--weight node-1=2", 1, "a transition is running").await;
+    let corrected = "--replace node-3=node-4 --dead node-3 --wait";
+    apply(corrected, 0, "only --dead is new").await;
+    for flags in [corrected, "--join node-4", "--leave node-3", "--replace node-2=node-2"] {
+        apply(flags, 0, "nothing to do").await;
+    }
+    apply("--replace node-2=node-4", 1, "in the cluster already").await;
+    assert_eq!(cluster.layout_version(0).await, 2);
+    apply("--weight node-4=2", 0, "planned").await;
+    apply("--weight node-4=2 --wait", 0, "already").await;
+    assert_eq!(cluster.layout_version(0).await, 3);
+}

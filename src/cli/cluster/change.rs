@@ -10,6 +10,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::repeated::{Repeated, absent, is_in_effect, is_removed, recognise};
 use super::waiting::advice;
 use crate::client::{self, Client, NodeArgs, read, send};
 use crate::exit::{Outcome, WrongUsage};
@@ -20,7 +21,7 @@ use starling_api::cluster::{
     ClusterView, NodeRole, NodeState, NodeView, PhaseView, TransitionView,
 };
 use starling_api::topology::{BalanceView, ChangeRequest, JoinRequest, PlanView};
-use starling_types::{NodeId, Weight, Zone};
+use starling_types::{NodeId, Weight};
 
 /// How often the progress of a transition is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -65,7 +66,8 @@ pub(crate) struct PlanArgs {
 }
 
 /// Changes the layout, while clients go on reading and writing. Shows the plan, and with --yes
-/// begins; `starling cluster status` shows how far it is.
+/// begins; `starling cluster status` shows how far it is. You can repeat the command: it succeeds if the change has
+/// finished or is running.
 #[derive(Args, Debug)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
@@ -137,48 +139,133 @@ fn pairs<T>(
     given.iter().map(pair).collect()
 }
 
-/// Requests a plan. Planning changes nothing, so it can be retried on another node.
-async fn planned(client: &Client, change: &ChangeRequest) -> anyhow::Result<Value> {
-    let request = client.request("POST", "/v1/cluster/plan").json(change).repeatable();
-    client::json(&send(request).await?)
+/// The part of a change that is left to do.
+enum Remainder {
+    /// The request to apply, and its plan.
+    Apply(ChangeRequest, Value),
+    /// The running transition of this cluster makes the change.
+    Await(ClusterView),
+    Nothing(ClusterView),
+}
+
+/// Plans a change. If the cluster refuses it, checks whether the command repeats an earlier one.
+async fn remainder(client: &Client, change: &ChangeRequest) -> anyhow::Result<Remainder> {
+    // Planning changes nothing, so it can be retried on another node.
+    let plan = |change: &ChangeRequest| {
+        send(client.request("POST", "/v1/cluster/plan").json(change).repeatable())
+    };
+    let response = plan(change).await?;
+    let code = response.header("starling-error");
+    if !matches!(code, Some("invalid-parameter" | "transition-running" | "node-alive")) {
+        return Ok(Remainder::Apply(change.clone(), client::json(&response)?));
+    }
+    let cluster: ClusterView = client.get("/v1/cluster").await?;
+    let repeated = recognise(&cluster, change).ok_or_else(|| client::problem(&response))?;
+    // The layout looks the same before and after a node replaces itself. Only a call to that node tells which it is.
+    for (id, _) in change.replace.iter().filter(|(old, new)| old == new) {
+        if cluster.nodes.iter().any(|node| node.id == *id && node.role == NodeRole::Joining) {
+            continue;
+        }
+        let replace = [(id.clone(), id.clone())].into();
+        let alone = plan(&ChangeRequest { replace, ..ChangeRequest::default() }).await?;
+        if alone.header("starling-error") != Some("node-alive") {
+            client::json(&alone)?;
+            return Err(client::problem(&response));
+        }
+    }
+    for id in absent(&cluster, change) {
+        tell!("the cluster has no node {id}: it has left already, unless the name is mistyped");
+    }
+    Ok(match repeated {
+        Repeated::Finished => Remainder::Nothing(cluster),
+        Repeated::Running => Remainder::Await(cluster),
+        Repeated::LacksDead(dead) => {
+            let rest =
+                ChangeRequest { dead, accept_loss: change.accept_loss, ..ChangeRequest::default() };
+            let planned = client::json(&plan(&rest).await?)?;
+            tell!("this change is running already: only --dead is new");
+            Remainder::Apply(rest, planned)
+        }
+    })
+}
+
+impl Remainder {
+    fn show(&self, as_json: bool) -> anyhow::Result<()> {
+        let (cluster, text) = match self {
+            Self::Apply(_, plan) => return output::show(plan, as_json, render),
+            Self::Await(cluster) => (cluster, "this change is running already\n"),
+            Self::Nothing(cluster) => {
+                (cluster, "nothing to do: the cluster has this change already\n")
+            }
+        };
+        output::show(&json!(PlanView::empty(cluster.epoch)), as_json, |_: &PlanView| {
+            text.to_owned()
+        })
+    }
 }
 
 pub(crate) async fn plan(args: PlanArgs) -> anyhow::Result<Outcome> {
-    let request = args.change.request()?;
-    let answer = planned(&args.node.client()?, &request).await?;
-    output::show(&answer, args.json, render)?;
+    let change = args.change.request()?;
+    remainder(&args.node.client()?, &change).await?.show(args.json)?;
     Ok(Outcome::Done)
 }
 
 pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
-    let mut request = args.change.request()?;
-    let answer = planned(&client, &request).await?;
-    if !args.yes {
-        output::show(&answer, args.json, render)?;
-        return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
+    let change = args.change.request()?;
+    let remainder = remainder(&client, &change).await?;
+    match remainder {
+        Remainder::Apply(request, plan) if args.yes => {
+            // Remember the cluster's state, so that `--wait` can compare with it.
+            let before: ClusterView = client.get("/v1/cluster").await?;
+            if args.wait {
+                refuse_leaving_witness(&before, &change)?;
+            }
+            output::show(&begin(&client, &before, request, &plan).await?, args.json, render)?;
+            if args.wait {
+                wait(&client, &before, &change, before.layout_version + 1).await?;
+            }
+        }
+        Remainder::Apply(..) => {
+            remainder.show(args.json)?;
+            return Err(WrongUsage("nothing was changed: say --yes to begin".into()).into());
+        }
+        Remainder::Await(ref before) if args.wait => {
+            remainder.show(args.json)?;
+            refuse_leaving_witness(before, &change)?;
+            let to_layout = before.transition.as_ref().map_or(0, |running| running.to_layout);
+            wait(&client, before, &change, to_layout).await?;
+        }
+        Remainder::Await(_) | Remainder::Nothing(_) => remainder.show(args.json)?,
     }
-    // Remember the cluster's state, so that `--wait` can compare with it.
-    let before: ClusterView = client.get("/v1/cluster").await?;
-    if args.wait && is_sent_away(&before.this_node, &request) {
+    Ok(Outcome::Done)
+}
+
+fn refuse_leaving_witness(cluster: &ClusterView, change: &ChangeRequest) -> Result<(), WrongUsage> {
+    if is_removed(&cluster.this_node, change) {
         let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";
-        return Err(WrongUsage(why.into()).into());
+        return Err(WrongUsage(why.into()));
     }
-    request.epoch = Some(read::<PlanView>(&answer)?.epoch);
+    Ok(())
+}
+
+/// Applies a planned request, unless the ring has changed meanwhile.
+async fn begin(
+    client: &Client,
+    before: &ClusterView,
+    mut request: ChangeRequest,
+    plan: &Value,
+) -> anyhow::Result<Value> {
+    request.epoch = Some(read::<PlanView>(plan)?.epoch);
     let mut response = send(client.request("POST", "/v1/cluster/apply").json(&request)).await?;
     // Each new bucket or token is an epoch too, but changes no plan.
     if response.header("starling-error") == Some("epoch-changed")
-        && ring_of(&client.get("/v1/cluster").await?) == ring_of(&before)
+        && ring_of(&client.get("/v1/cluster").await?) == ring_of(before)
     {
         request.epoch = None;
         response = send(client.request("POST", "/v1/cluster/apply").json(&request)).await?;
     }
-    let answer = client::json(&response)?;
-    output::show(&answer, args.json, render)?;
-    if args.wait {
-        wait(&client, &before, &request).await?;
-    }
-    Ok(Outcome::Done)
+    client::json(&response)
 }
 
 pub(crate) async fn abort(args: AbortArgs) -> anyhow::Result<Outcome> {
@@ -192,28 +279,6 @@ fn ring_of(cluster: &ClusterView) -> (u64, u64, bool) {
     (cluster.recovery, cluster.layout_version, cluster.transition.is_some())
 }
 
-/// Whether a change takes a node out of the cluster.
-fn is_sent_away(node: &NodeId, change: &ChangeRequest) -> bool {
-    let successor = change.replace.get(node);
-    change.leave.contains(node) || successor.is_some_and(|successor| successor != node)
-}
-
-/// Whether a change is in effect in the cluster.
-fn is_in_effect(cluster: &ClusterView, change: &ChangeRequest) -> bool {
-    let members = || cluster.nodes.iter().filter(|node| node.role == NodeRole::Member);
-    let member = |id: &NodeId| members().find(|node| node.id == *id);
-    let mut joined = change.join.iter().map(|joiner| &joiner.id).chain(change.replace.values());
-    // Weights are kept in thousandths.
-    let weighs = |id: &NodeId, weight: &Weight| {
-        member(id).is_some_and(|n| (n.weight - weight.as_f64()).abs() < 0.0005)
-    };
-    let lies_in = |id: &NodeId, zone: &Zone| member(id).is_some_and(|n| n.zone == zone.as_str());
-    joined.all(|id| member(id).is_some())
-        && !members().any(|node| is_sent_away(&node.id, change))
-        && change.weight.iter().all(|(id, wanted)| weighs(id, wanted))
-        && change.zone.iter().all(|(id, wanted)| lies_in(id, wanted))
-}
-
 /// Once no transition runs, the nodes that were declared dead and keep their places until the next one.
 fn lost_nodes(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
     cluster.nodes.iter().filter(|it| it.role == NodeRole::Leaving && it.state == NodeState::Down)
@@ -225,8 +290,13 @@ fn is_quiet(cluster: &ClusterView) -> bool {
     cluster.transition.is_none() && leaving.count() == lost_nodes(cluster).count()
 }
 
-/// Waits until the node that is asked knows of no transition.
-async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> anyhow::Result<()> {
+/// Waits until the node that is asked knows of no transition. `to_layout` is the layout version that has the change.
+async fn wait(
+    client: &Client,
+    before: &ClusterView,
+    change: &ChangeRequest,
+    to_layout: u64,
+) -> anyhow::Result<()> {
     let mut shown = String::new();
     loop {
         let cluster = client.get_patiently("/v1/cluster").await;
@@ -236,8 +306,7 @@ async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> 
         if is_settled || cluster.recovery > before.recovery {
             // A higher layout version alone is no proof of success: this change may have been aborted, and another one
             // applied.
-            let is_done =
-                cluster.layout_version > before.layout_version && is_in_effect(&cluster, change);
+            let is_done = cluster.layout_version >= to_layout && is_in_effect(&cluster, change);
             let lost: Vec<&str> = lost_nodes(&cluster).map(|node| node.id.as_str()).collect();
             let lost = lost.join(", ");
             ensure!(

@@ -6,6 +6,7 @@ mod explain;
 mod invite;
 mod recover;
 mod repair;
+mod repeated;
 mod ring;
 mod set;
 mod status;

@@ -23,13 +23,22 @@ use starling_types::{ACCESS_SINCE, Bucket, Epoch, FeatureLevel, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     #[error(
-        "{0} does not answer as a node that wants to join; start it with --join and an empty data \
-         directory, and see that its peer address can be reached"
+        "{0} does not answer as a node that wants to join; start it with --join, and see that its peer address can be \
+         reached. If it runs, its /readyz tells its state. If it serves, it is in a cluster already"
     )]
     NotReached(NodeId),
+    #[error("{0} runs with the data directory that the cluster knows, so it needs no replacement")]
+    HasItsDisk(NodeId),
+    #[error(
+        "{0} does not respond as a node that has lost its disk. Start it with its usual settings: if it still has its \
+         data, it needs no replacement unless it was declared dead"
+    )]
+    NotBack(NodeId),
     #[error("another node, or another data directory, answers at the peer address of {0}")]
     SomebodyElse(NodeId),
-    #[error("{0} holds data already; start it with an empty data directory")]
+    #[error(
+        "{0} holds data already, which this cluster may lack; keep that directory, and start the node with a new data_dir"
+    )]
     NotEmpty(NodeId),
     #[error(
         "{node} runs release {runs}, and this cluster has feature level {level}; start it with release {} or later",

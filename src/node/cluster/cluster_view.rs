@@ -10,6 +10,7 @@ use crate::view::{
     BalanceView, ClusterView, LastBackupView, LimitsView, MoveView, NodeRole, NodeState, NodeView,
     PhaseView, PlanView, TransitionView, rfc3339,
 };
+use starling_api::cluster::PlaceView;
 use starling_peer::messages::Candidate;
 use starling_peer::messages::Progress;
 use starling_protocol::cluster::{ClusterNode, ClusterState, Role, TransitionPhase};
@@ -25,13 +26,7 @@ impl Topology {
     pub(super) fn plan_view(&self, layout: &Layout, after: &ClusterState) -> PlanView {
         let state = &layout.state;
         let Some(transition) = &after.transition else {
-            return PlanView {
-                epoch: state.epoch.get(),
-                moves: Vec::new(),
-                balance: BalanceView { before: 1.0, after: 1.0 },
-                violations: Vec::new(),
-                eta_seconds: 0,
-            };
+            return PlanView::empty(state.epoch.get());
         };
         let bytes_of_vnode = self.bytes_of_vnode(layout);
         let mut moves: BTreeMap<NodeId, MoveView> = BTreeMap::new();
@@ -252,8 +247,28 @@ impl Topology {
             bytes_moved: bytes,
             eta_seconds: eta,
             waiting_for: waiting_for.into_iter().collect(),
+            nodes: places_after(state),
+            dead: declared_dead(state),
         })
     }
+}
+
+fn places_after(state: &ClusterState) -> Vec<PlaceView> {
+    let nodes = state.transition.as_ref().map_or(&state.nodes, |transition| &transition.nodes);
+    let place = |node: &ClusterNode| PlaceView {
+        id: node.id.clone(),
+        zone: node.zone.to_string(),
+        weight: node.weight.as_f64(),
+    };
+    nodes.iter().filter(|node| node.role != Role::Leaving).map(place).collect()
+}
+
+/// The dead nodes of the running transition. A node that replaces itself is alive, although its old disk is not.
+fn declared_dead(state: &ClusterState) -> Vec<NodeId> {
+    let Some(transition) = &state.transition else { return Vec::new() };
+    let removed = transition.dead.iter().filter(|id| transition.node(id).is_none());
+    let lost = transition.nodes.iter().filter(|node| node.role == Role::Lost);
+    removed.chain(lost.map(|node| &node.id)).cloned().collect()
 }
 
 /// Estimates a transition's remaining time from the vnodes moved so far. `None` if any node has no estimate.

@@ -15,7 +15,7 @@ use crate::operation::{
     ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
 };
 use crate::view::PlanView;
-use starling_protocol::cluster::{Change, ChangeError, ClusterState, Joiner};
+use starling_protocol::cluster::{Change, ChangeError, ClusterState, Joiner, Role};
 use starling_types::{DROPS_SINCE, NodeId, UNASKED_SINCE};
 
 /// The timeout for a candidate to describe itself.
@@ -151,14 +151,12 @@ impl Topology {
         request: ChangeRequest,
     ) -> Result<Change, TopologyError> {
         self.candidates.refresh(layout, ASK_TIMEOUT).await;
-        let candidates = self.candidates.all();
+        let mut candidates = self.candidates.all();
+        // An announcement is remembered for some seconds after its node was added.
+        candidates.retain(|id, it| !layout.state.lists(id, it.joiner.incarnation));
         let taking_places: BTreeSet<&NodeId> = request.replace.values().collect();
         let (mut join, mut named) = (Vec::new(), BTreeMap::new());
-        // Report an existing member as such. The usual error would tell the operator to empty its directory.
-        let unreached = |id: &NodeId| match layout.state.node(id) {
-            Some(_) if !taking_places.contains(id) => ChangeError::AlreadyThere(id.clone()).into(),
-            _ => TopologyError::unreached(id),
-        };
+        let unreached = |id: &NodeId| no_candidate(&layout.state, id);
         for asked in &request.join {
             let known = candidates.get(&asked.id);
             let peer = asked.peer.clone().or(known.map(|c| c.joiner.peer.clone()));
@@ -184,7 +182,8 @@ impl Topology {
             let known = candidates.get(&new).map(|candidate| candidate.joiner.clone());
             let joiner = match named.remove(&new).or(known) {
                 Some(joiner) => joiner,
-                None => self.come_back(layout, &old, &new).await?,
+                None if old == new => self.come_back(layout, &new).await?,
+                None => return Err(unreached(&new)),
             };
             replace.insert(old, joiner);
         }
@@ -204,20 +203,35 @@ impl Topology {
     async fn come_back(
         self: &Arc<Self>,
         layout: &Layout,
-        old: &NodeId,
-        new: &NodeId,
+        id: &NodeId,
     ) -> Result<Joiner, TopologyError> {
-        let listed = layout.state.node(old).filter(|_| old == new);
-        let peer = listed.and_then(|node| self.peers.starts.address_of(node));
-        let peer = peer.ok_or_else(|| TopologyError::unreached(new))?;
-        let found = self.transitions.describe(peer.as_str(), Instant::now() + ASK_TIMEOUT).await;
-        Ok(found.ok_or_else(|| TopologyError::unreached(new))?.joiner)
+        if layout.state.joining().any(|node| node.id == *id) {
+            return Err(ChangeError::TransitionRunning.into());
+        }
+        let node = layout.state.node(id).ok_or_else(|| ChangeError::UnknownNode(id.clone()))?;
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        if let Some(address) = self.peers.starts.address_of(node)
+            && let Some(found) = self.transitions.describe(address.as_str(), deadline).await
+        {
+            return Ok(found.joiner);
+        }
+        if let Some(peer) = layout.peer(id).filter(|_| node.role != Role::Lost)
+            && (Arc::ptr_eq(peer, layout.this()) || self.transitions.responds(peer).await)
+        {
+            return Err(Unfit::HasItsDisk(id.clone()).into());
+        }
+        Err(Unfit::NotBack(id.clone()).into())
     }
 }
 
-impl TopologyError {
-    fn unreached(node: &NodeId) -> Self {
-        Unfit::NotReached(node.clone()).into()
+/// The error for a node that should be added, and does not respond as a candidate.
+fn no_candidate(state: &ClusterState, id: &NodeId) -> TopologyError {
+    if state.joining().any(|node| node.id == *id) {
+        ChangeError::TransitionRunning.into()
+    } else if state.node(id).is_some() {
+        ChangeError::AlreadyThere(id.clone()).into()
+    } else {
+        Unfit::NotReached(id.clone()).into()
     }
 }
 
@@ -251,7 +265,7 @@ impl From<ProposeError> for TopologyError {
 impl From<Unfit> for TopologyError {
     fn from(error: Unfit) -> Self {
         match error {
-            Unfit::Alive(_) => Self::Alive(error.to_string()),
+            Unfit::Alive(_) | Unfit::HasItsDisk(_) => Self::Alive(error.to_string()),
             Unfit::State(error) => error.into(),
             other => Self::Wrong(other.to_string()),
         }
