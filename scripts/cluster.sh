@@ -340,7 +340,7 @@ cmd_up() {
     # A cluster may have grown beyond the limit.
     [[ $there -gt 0 && "$n" == "$there" ]] || check_count up "$n"
     if ((there > 0 && there != n)); then
-        die "$DIR holds a cluster of $there nodes; start it with: $SELF up. To make one of $n: '$SELF down', and delete that folder"
+        die "$DIR holds a cluster of $there nodes; start it with: $SELF up. To make one of $n: '$SELF down', and move that folder aside"
     fi
     find_binary
     if [[ -n "$secure" ]] && ! is_secure; then

@@ -25,8 +25,9 @@ pub enum StartError {
     Exact(#[from] ExactStoreError),
     /// The data directory belongs to another cluster.
     #[error(
-        "the data directory belongs to cluster {mine}, and {node} to cluster {theirs}; set data_dir \
-         to this node's directory in that cluster, or give it an empty one"
+        "the data directory belongs to cluster {mine}, and {node} to cluster {theirs}; keep this directory. If {node} \
+         has started on a wrong or empty one, stop {node}, and start this node again. Otherwise set data_dir to this \
+         node's directory in that cluster, or to a new one"
     )]
     OtherCluster {
         /// The cluster of this directory.
@@ -63,7 +64,7 @@ pub enum StartError {
     /// The cluster no longer knows all buckets that were dropped since the directory was copied.
     #[error(
         "more than 1,000 buckets were dropped after this copy of the data directory was made, and it could bring them \
-         back. Start the node once with --rebuild"
+         back. If the other replicas are complete, start the node once with --rebuild. Otherwise keep a copy first"
     )]
     ForgottenDrops,
     /// A dropped bucket could not be removed.
@@ -76,7 +77,7 @@ pub enum StartError {
     /// other takes.
     #[error(
         "{0}, on the same data directory or a copy of it. Stop one of the two for good. If this is \
-         to be another node, give it an id of its own, an empty data_dir and --join; it takes the \
+         to be another node, give it an id of its own, a new data_dir and --join; it takes the \
          place of {node} with `starling cluster apply --replace {node}=ID`", node = .0.node
     )]
     Duplicate(Duplicate),

@@ -54,6 +54,7 @@ async fn a_directory_of_another_cluster_is_refused() {
     let foreign = text(one.nodes[0].data_dir());
     let said = refusal(&other, 0, &["--data-dir", &foreign]).await;
     assert!(said.contains("the data directory belongs to cluster"), "{said}");
+    assert!(said.contains("keep this directory"), "{said}");
     other.launch(0);
     other.wait_ready().await;
 }

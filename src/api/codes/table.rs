@@ -334,7 +334,7 @@ pub static ABOUT: [About; 64] = [
         "The bucket is not empty",
         [
             "The properties exact and group_by can't change while any node holds something of the bucket, deleted keys included.",
-            "Use another bucket, or remove this one and all its keys with `starling bucket drop`.",
+            "Use another bucket. If nobody needs the keys of this one, remove it with `starling bucket drop`.",
         ],
     ),
     about(

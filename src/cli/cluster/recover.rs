@@ -16,7 +16,8 @@ const WARNING: &str = "\
 A forced recovery gives up the nodes that are named as lost, for good.
 - Writes that only lost nodes had acknowledged are gone. That holds for exact buckets too: each goes on
   from the latest copy among the survivors.
-- A lost node that comes back with its disk serves nothing; empty it and let it join again.
+- A lost node that comes back with its disk serves nothing. Keep its data directory: it may hold the only
+  copy of some writes. Let the node join again with a new one.
 - If a node that is named as lost still runs, it can go on answering its own clients with old data
   at level one: stop its process first.
 - The survivors may have missed recent commands. Afterwards, repeat each recent revocation of a token or

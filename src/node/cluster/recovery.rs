@@ -40,7 +40,8 @@ pub const RECOVERING: &str = "a forced recovery is under way: waiting for all su
 
 /// The reason for not serving if the nodes that were declared lost are back.
 const REFUTED: &str = "a forced recovery is under way, but a majority of the nodes answers, including nodes declared \
-                       lost. To go on with them, start this node with --rebuild; to give them up, stop them for good";
+                       lost. To go on with them, keep a copy of this node's data directory, and start it with --rebuild; \
+                       to give them up, stop them for good";
 
 /// How long a survivor has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);

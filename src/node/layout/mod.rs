@@ -110,14 +110,15 @@ pub enum LayoutError {
     /// The state does not list this node.
     #[error(
         "this node is not in the cluster's layout; it keeps its data and serves nothing. To join \
-         again, empty its data directory"
+         again, move its data directory aside. If the node was declared lost or dead, that directory may hold writes \
+         that no other node has"
     )]
     NotListed,
     /// The state lists this node with another data directory.
     #[error(
         "the cluster knows this node with another data directory, which is lost or was exchanged; \
-         it serves nothing. Put the right one back, or start with --rebuild, which copies all data \
-         from the peers"
+         it serves nothing. Put the right one back. If that is lost, keep a copy of this one, and start with \
+         --rebuild, which replaces all data with that of the peers"
     )]
     OtherIncarnation,
     /// This node was declared lost or dead.

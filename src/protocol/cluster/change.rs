@@ -109,7 +109,9 @@ pub enum ChangeError {
     )]
     AlreadyThere(NodeId),
     /// The tables count this data directory as a replica, so it would receive no data.
-    #[error("{0} was declared dead with this data directory; start it once with --rebuild")]
+    #[error(
+        "{0} was declared dead with this data directory; keep a copy of that, and start the node once with --rebuild"
+    )]
     DeclaredDead(NodeId),
     /// A node is named twice, or in two roles.
     #[error("{0} is named more than once")]

@@ -71,7 +71,7 @@ pub enum FormationError {
     #[error(
         "{0} was started with other initial_nodes, partitions or replication_factor, or its cluster has gone on without this \
          node. If {0} has ever served, keep its data directory, and start this node with --join. Otherwise give all \
-         founding nodes the same settings, and start them again with empty data directories"
+         founding nodes the same settings, move their data directories aside, and start them again"
     )]
     OtherTerms(NodeId),
     /// The sender is not a listed founder.
@@ -79,8 +79,8 @@ pub enum FormationError {
     Stranger(NodeId),
     /// Two founders have committed to different cluster ids: a data directory was replaced while the cluster formed.
     #[error(
-        "{0} has promised another cluster than this node; if this cluster never served, empty the \
-         data directories of all founding nodes and start them again"
+        "{0} has promised another cluster than this node; if this cluster never served, move the \
+         data directories of all founding nodes aside, and start them again"
     )]
     OtherPromise(NodeId),
     /// The cluster exists already, formed with another data directory of this node.

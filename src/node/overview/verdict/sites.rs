@@ -76,7 +76,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
         ),
         PullTrouble::Differs => (
             format!("Bucket {bucket} has another list of sites at {site}: make the lists equal."),
-            "Add a new site to the bucket's sites everywhere. If one site has dropped a name, all others have to drop it too.".into(),
+            "Add a new site to the bucket's sites everywhere. If one site has removed a name from that list, all others have to remove the name too.".into(),
         ),
     };
     let mut why = format!(
