@@ -171,8 +171,8 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
                 // invitation.
                 "no-authority" if is_refused => {}
                 "no-authority" => {
-                    why = "no node that answers has tls.authority_key; start the one that has it \
-                           (no-authority)"
+                    why = "no node that answers has tls.authority_key; start the one that has it. If that node is gone, \
+                           make the certificate with `starling cert node` instead (no-authority)"
                         .to_owned();
                 }
                 code => {

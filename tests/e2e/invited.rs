@@ -157,3 +157,39 @@ async fn an_invitation_needs_a_node_with_the_key_of_the_certificate_authority() 
     assert!(!output.status.success() && said.contains("tls.authority_key"), "{said}");
     assert!(output.stdout.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_dead_first_node_is_replaced_as_advised_without_a_restart_of_another() {
+    let mut secured = Secured::start(3, "auth = \"enforce\"\n").await;
+    secured.cluster.kill9(0);
+    let authority = secured.certificates.file("authority").display().to_string();
+    let token = secured.cluster.nodes[1].data_dir().join("admin-token").display().to_string();
+    let node = secured.url(1, "");
+    let command = async |line: &str| {
+        let access = ["--node", &node, "--ca", &authority, "--token-file", &token];
+        run(&line.split(' ').chain(access).collect::<Vec<_>>()).await
+    };
+    eventually("the advice is given", Duration::from_secs(60), || async {
+        let output = command("cluster invite node-4").await;
+        String::from_utf8_lossy(&output.stderr).contains("starling cert node node-4")
+    })
+    .await;
+    let place = Place::new(secured.cluster.folder(), "successor");
+    let tls = secured.certificates.cert(&["node", "node-4"]).await;
+    let key = secured.certificates.file("authority-key");
+    let settings = place.folder.join("node-4.toml").display().to_string();
+    fs::write(&settings, format!("{tls}authority_key = {key:?}\n")).expect("written");
+    let peer = secured.cluster.nodes[1].peer.address().to_string();
+    let _successor = place
+        .start(&["--config", &settings, "--id", "node-4", "--join", &peer, "--auth", "enforce"]);
+    eventually("the node is replaced", Duration::from_secs(120), || async {
+        let replace = "cluster apply --replace node-1=node-4 --dead node-1 --yes --wait";
+        command(replace).await.status.success()
+    })
+    .await;
+    eventually("invitations work again", Duration::from_secs(60), || async {
+        let output = command("cluster invite node-5").await;
+        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("warning")
+    })
+    .await;
+}

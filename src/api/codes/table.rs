@@ -478,7 +478,7 @@ pub static ABOUT: [About; 64] = [
         [
             "Invitations need the certificate authority (tls.authority), and redeeming them needs its key \
              (tls.authority_key). This node lacks the setting.",
-            "Ask a node that has the setting, or change this one's settings.",
+            "Ask a node that has the setting. If none is up, make the certificate with `starling cert node`.",
         ],
     ),
     about(

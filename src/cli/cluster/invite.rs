@@ -18,7 +18,8 @@ use starling_types::NodeId;
 const PROBE_TIME: Duration = Duration::from_secs(15);
 
 /// Prints an invitation, with which a new machine gets its certificate and joins. It works once, within an hour. Pass
-/// it to `starling server --invitation -` on that machine. It also gives an existing node a new certificate.
+/// it to `starling server --invitation -` on that machine. It also gives an existing node a new certificate. A node
+/// with tls.authority_key has to be up. Otherwise use `starling cert node`.
 #[derive(Args, Debug)]
 pub(crate) struct InviteArgs {
     /// The id of the node
@@ -30,7 +31,7 @@ pub(crate) struct InviteArgs {
 pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
     let node = NodeId::new(&args.name).map_err(|error| WrongUsage(error.to_string()))?;
     let client = args.node.client()?;
-    ensure_issuer(&args.node, &client).await?;
+    ensure_issuer(&args.node, &client, &node).await?;
     let answer = client.post_json("/v1/invitations", &NewInvitation { node }).await?;
     let InvitationView { node, expires, invitation, .. } = read(&answer)?;
     tell!("good for {node}, once, until {expires}: starling server --invitation -");
@@ -40,7 +41,7 @@ pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
 
 /// Fails if no live node has the key of the certificate authority. The invited node needs such a node to get its
 /// certificate, and the invitation lists only the nodes that are live now.
-async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> {
+async fn ensure_issuer(nodes: &NodeArgs, client: &Client, invited: &NodeId) -> anyhow::Result<()> {
     // If the node does not respond, let the next request report the error.
     if issues_certificates(client).await != Some(false) {
         return Ok(());
@@ -58,8 +59,13 @@ async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> 
     let silent: Vec<&str> = silent.map(|(node, _)| node.id.as_str()).collect();
     if silent.is_empty() {
         bail!(
-            "no node that is up has the key of the certificate authority, so an invitation would not work. Set \
-             tls.authority_key on one node, or make the certificate with: starling cert node NAME (no-authority)"
+            "no node that is up has the key of the certificate authority, so an invitation would not work \
+             (no-authority). {invited} can join without one, and no other node has to restart:\n\
+             1. Copy your folder starling-certs to its machine, and run there: \
+             starling cert node {invited} --address HOST > {invited}-tls.toml\n\
+             2. To let it issue certificates for later invitations, set tls.authority_key in that file.\n\
+             3. Start it with --config {invited}-tls.toml --id {invited} --join PEER, and your usual flags.\n\
+             4. Add it with `starling cluster apply`: see \"Replace the first node\" in docs/security.md"
         );
     }
     tell!(

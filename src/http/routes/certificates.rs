@@ -129,7 +129,9 @@ fn credentials(app: &App) -> Result<&Credentials, Failure> {
 }
 
 fn no_authority(setting: &str) -> Failure {
-    let detail = format!("this node has no {setting}; ask one that does, or set it");
+    let detail = format!(
+        "this node has no {setting}; ask one that does, or make the certificate with `starling cert node`"
+    );
     Failure::new(Code::NoAuthority, detail)
 }
 
