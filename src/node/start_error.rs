@@ -84,7 +84,7 @@ pub enum StartError {
     /// The store's log was damaged, and the node's identity was lost with it.
     #[error(
         "the log of the store was damaged or missing, and the data directory's identity was lost with it; keep a \
-         copy for analysis, then start with --rebuild, which copies all data from the peers"
+         copy of the directory, then start with --rebuild, which copies all data from the peers"
     )]
     LostIdentity,
     /// The settings name no node from which the data could be rebuilt.

@@ -78,7 +78,7 @@ pub fn put_back(cluster: &Cluster, i: usize) {
 }
 
 pub async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
-    (0..3).for_each(|i| cluster.launch_with(i, flags));
+    (0..cluster.nodes.len()).for_each(|i| cluster.launch_with(i, flags));
     cluster.wait_ready().await;
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use starling_node::operation::WriteKind;
 use starling_types::Level;
 use tokio::time::Instant;
 
@@ -166,4 +167,22 @@ async fn an_option_with_an_x_prefix_is_refused_with_its_right_name() {
     }
     let of_a_proxy = [("X-Starling-Backend", "node-1")];
     assert_eq!(client.ask("GET", "/v1/kv/b/k", &of_a_proxy).await.status, 200);
+}
+
+#[tokio::test]
+async fn only_a_put_and_a_delete_can_yield() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for method in ["PUT", "DELETE"] {
+        for (flag, kind) in [("true", WriteKind::Yielding), ("false", WriteKind::Whole)] {
+            let reply = client.ask(method, &format!("/v1/kv/b/k?yield={flag}"), &[]).await;
+            assert_eq!((reply.status, server.script.last_write().kind), (204, kind));
+        }
+    }
+    for (method, query) in
+        [("PUT", "yield=1"), ("GET", "yield=true"), ("PATCH", "ttl=1h&yield=true")]
+    {
+        let reply = client.ask(method, &format!("/v1/kv/b/k?{query}"), &[]).await;
+        assert_eq!(reply.json()["code"], "invalid-parameter", "{method}");
+    }
 }

@@ -244,7 +244,8 @@ const SPREADS_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under an unused name with \
-     --as. Or, unless sites share it, stop its clients, run `starling bucket drop {0} --yes`, and restore again"
+     --as. Or, unless sites share it, stop its clients, save its keys with `starling export`, run \
+     `starling bucket drop {0} --yes`, and restore again"
 )]
 struct OtherKind(Bucket);
 

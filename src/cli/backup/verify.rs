@@ -89,8 +89,8 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
     let name = backup.name.as_deref().unwrap_or_default();
     anyhow::ensure!(
         backup.is_sound(),
-        "backup {name} is not sound: {} missing, {} damaged. Delete the damaged files, because later backups would use \
-         them too, and make a new backup",
+        "backup {name} is not sound: {} missing, {} damaged. Move the damaged files out of the target, because later \
+         backups would use them too, and make a new backup",
         backup.missing.len(),
         backup.damaged.len()
     );

@@ -14,9 +14,14 @@ pub(crate) struct Yielding {
 }
 
 impl Yielding {
+    pub(super) const fn on() -> Self {
+        Self { is_on: AtomicBool::new(true) }
+    }
+
     /// Other kinds of bucket keep both writes, or refuse one. Warns if the cluster's feature level is too low.
     pub(crate) fn where_needed(bucket: &Bucket, limits: Limits) -> Self {
-        let yielding = Self { is_on: AtomicBool::new(limits.is_lww || limits.has_documents) };
+        let yielding =
+            if limits.is_lww || limits.has_documents { Self::on() } else { Self::default() };
         if !limits.can_yield {
             yielding.give_up(bucket);
         }

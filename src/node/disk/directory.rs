@@ -65,14 +65,14 @@ pub enum DirectoryError {
     )]
     NewerPart(u8),
     #[error(
-        "the data directory is damaged ({0}); start the node with `starling server --rebuild`, which \
-         empties it and copies all data from the peers"
+        "the data directory is damaged ({0}); keep a copy of it, then start the node with \
+         `starling server --rebuild`, which empties it and copies all data from the peers"
     )]
     Damaged(#[source] frame::FrameError),
     /// A running process was restored from a snapshot that included its memory.
     #[error(
         "this node's machine was restored together with its memory, so the data directory may hold versions that \
-         clash with those of other nodes. Start the node once with --rebuild"
+         clash with those of other nodes. Keep a copy of the directory. Start the node once with --rebuild"
     )]
     Forgotten,
     #[error("the data directory can't be read: {0}")]

@@ -295,7 +295,7 @@ impl Restoring<'_> {
         if !is_away && last_drop(&self.client, &job.destination).await? > drop_before {
             *counts = RestoredKeys::default();
             bail!(
-                "it was dropped during the restore, and may hold some keys now. Drop it again, and restore again"
+                "it was dropped during the restore, and may hold some keys now. To complete it, restore again"
             );
         }
         outcome?;

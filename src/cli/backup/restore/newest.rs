@@ -30,8 +30,8 @@ impl LatestBackup {
         let target = &target.name;
         match backup {
             Some(Self { name, .. }) => tell!(
-                "starling: to restore the buckets without a newer history, run this against the same nodes: \
-                 starling backup restore {target} {name} --without-history"
+                "starling: to restore the buckets without a newer history, run this against the same nodes, and then \
+                 again without --dry-run: starling backup restore {target} {name} --without-history --dry-run"
             ),
             None => tell!(
                 "starling: buckets without a history are not restored, and {target} has no complete backup of their cluster"

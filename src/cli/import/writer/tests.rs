@@ -136,6 +136,20 @@ async fn a_failed_write_is_retried_unchanged_before_its_siblings() {
 }
 
 #[tokio::test]
+async fn writes_stop_yielding_if_another_site_is_older() {
+    let (client, asked) = node(|number, _| {
+        let mut refusal = failed(409);
+        refusal["code"] = "upgrade-unfinished".into();
+        only(if number == 0 { refusal } else { done() })
+    })
+    .await;
+    let mut writer = writer(client, false).expect("a writer");
+    writer.yielding = Yielding::on();
+    writer.write(batch(&[r#"{"key":"a","text":""}"#]).expect("valid")).await.expect("written");
+    assert_eq!((asked.lock().len(), writer.yielding.parameter()), (2, ""));
+}
+
+#[tokio::test]
 async fn a_permanent_failure_names_its_entry() {
     let (client, _) =
         node(|_, _| (StatusCode::OK, json!({"failed": 1, "results": [failed(413)]}))).await;

@@ -118,7 +118,9 @@ pub(super) fn take_back(emptied: &[NodeId], more: &str) -> String {
 pub fn node_lost(facts: &Facts) -> Option<Finding> {
     let of = |act: String| Finding::new(Severity::Warn, "node-lost", facts.data(), act);
     if let Some(id) = &facts.to_rebuild {
-        let why = format!("{id} was declared dead with the data directory that it runs on.");
+        let why = format!(
+            "{id} was declared dead with the data directory that it runs on. --rebuild empties it, so keep a copy."
+        );
         return Some(of(format!("Start {id} once with --rebuild.")).because(why));
     }
     if let Some(id) = facts.emptied.first() {

@@ -43,7 +43,12 @@ async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
         site.shell.ends(0, "cluster wait").await;
 
         let old = json!({"title": "old", "more": 1});
-        assert_eq!(site.values("b").await, json!({"written": client, "left": old}), "{kind}");
+        let mut written = client.clone();
+        if kind.contains("documents") {
+            // The client has neither set nor removed this field.
+            written["more"] = 1.into();
+        }
+        assert_eq!(site.values("b").await, json!({"written": written, "left": old}), "{kind}");
         for bucket in ["at", "missing"] {
             let expected = json!({"written": client, "deleted": old, "left": old});
             assert_eq!(site.values(bucket).await, expected, "{bucket} {kind}");
