@@ -47,7 +47,7 @@ impl Yielding {
         if self.is_on.swap(false, Ordering::Relaxed) {
             tell!(
                 "starling: warning: this command may overwrite a client's simultaneous write in {bucket}. Clients win \
-                 once all sites of the bucket respond, and have finished the upgrade to 0.6.0"
+                 once all sites of the bucket have finished the upgrade to 0.6.0"
             );
         }
     }

@@ -18,8 +18,8 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct SiteLevels {
     /// The sites that can read yielding writes. A feature level never falls.
     confirmed: Mutex<BTreeSet<ClusterId>>,
-    /// When each site was last asked. Locked during a call, so that the writes of a batch share it.
-    asked: tokio::sync::Mutex<BTreeMap<ClusterId, Instant>>,
+    /// The last refusal because of each site, and its time. Locked during a call, so that the writes of a batch share it.
+    refused: tokio::sync::Mutex<BTreeMap<ClusterId, (Instant, OperationError)>>,
 }
 
 pub(super) fn reads_yielding_writes(site: &ReplicationResponse) -> bool {
@@ -40,26 +40,34 @@ impl Sharing {
     /// Asks the other sites of a bucket for their feature levels.
     ///
     /// # Errors
-    /// [`OperationError::LevelTooLow`], also for a site that does not respond.
+    /// [`OperationError::LevelTooLow`] for an older site, and [`OperationError::NotReady`] for one that does not respond.
     pub async fn confirm_yielding(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let layout = self.parts.layout.serving()?;
-        let mut asked = self.levels.asked.lock().await;
+        let mut refused = self.levels.refused.lock().await;
         let sites: Vec<_> = layout.state.features.sites().of(bucket).collect();
         for (name, site) in sites {
-            let is_confirmed = || self.levels.confirmed.lock().contains(&site.cluster);
-            let is_due = asked.get(&site.cluster).is_none_or(|at| at.elapsed() >= ASK_AGAIN_AFTER);
-            if is_due && !is_confirmed() {
-                let response = self.ask_in_time(&layout, bucket, (name, site), DESCRIBE).await;
-                asked.insert(site.cluster, Instant::now());
-                if response.is_ok_and(|response| reads_yielding_writes(&response)) {
+            if self.levels.confirmed.lock().contains(&site.cluster) {
+                continue;
+            }
+            if let Some((at, refusal)) = refused.get(&site.cluster)
+                && at.elapsed() < ASK_AGAIN_AFTER
+            {
+                return Err(refusal.clone());
+            }
+            let refusal = match self.ask_in_time(&layout, bucket, (name, site), DESCRIBE).await {
+                Ok(response) if reads_yielding_writes(&response) => {
                     self.levels.confirmed.lock().insert(site.cluster);
+                    continue;
                 }
-            }
-            if !is_confirmed() {
-                return Err(OperationError::LevelTooLow(format!(
-                    "site {name} does not respond or needs release 0.6.0, and can take yielding writes"
-                )));
-            }
+                Ok(_) => OperationError::LevelTooLow(format!(
+                    "site {name} needs release 0.6.0, and can take yielding writes"
+                )),
+                Err(_) => OperationError::NotReady(format!(
+                    "site {name} has to confirm that it takes yielding writes, and does not respond; retry when it does"
+                )),
+            };
+            refused.insert(site.cluster, (Instant::now(), refusal.clone()));
+            return Err(refusal);
         }
         Ok(())
     }

@@ -61,9 +61,12 @@ impl Field {
     fn yield_to(&mut self, before: &Self, after: &Self, seen: &Slots) {
         let is_kept = |entry: &FieldEntry| after.entries.iter().any(|it| it.id() == entry.id());
         let is_replaced = !before.entries.is_empty() && !before.entries.iter().any(is_kept);
+        let is_object = |field: &Self| matches!(field.shown(), Some((Json::Object(_), _)));
         match (before.shown(), after.shown()) {
             (None, None) => {}
-            (None, Some(_)) | (Some(_), None) => self.withdraw(seen),
+            // An edit creates the objects along its path, and must not discard their other fields.
+            (None, Some(_)) if !is_object(self) || !is_object(after) => self.withdraw(seen),
+            (Some(_), None) => self.withdraw(seen),
             _ if is_replaced => self.withdraw(seen),
             (Some((Json::Array(before), _)), Some((Json::Array(after), _))) => {
                 self.withdraw_elements(

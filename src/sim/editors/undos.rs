@@ -75,7 +75,7 @@ impl Shared {
     async fn undo(&self, raced: &RacedKey, seed: u64) {
         let random = &mut StdRng::seed_from_u64(seed);
         let earlier = match raced.context {
-            None => Some(json!({"title": "earlier", "more": 1})),
+            None => Some(json!({"title": "earlier", "same": 1})),
             Some(_) => random.random_bool(0.7).then(|| json!({"title": "earlier", "same": 1})),
         };
         let mut write = self.write_of(raced.key, WriteKind::Yielding, earlier, random);

@@ -27,7 +27,7 @@ async fn documents_are_restored_and_imported_as_json_that_takes_edits_again() {
     shell.ends(0, &format!("export docs {}", file.display())).await;
     let name = shell.json(&format!("backup create {}", target.display())).await["name"].take();
     let plan = target.join("backups").join(name.as_str().expect("a name")).join("plan.json");
-    assert!(std::fs::read_to_string(plan).expect("it is there").contains(r#""format":3"#));
+    assert!(std::fs::read_to_string(plan).expect("it is there").contains(r#""format":4"#));
 
     let new =
         Cluster::with(1, "default_bucket.resolve = \"lww\"\ndefault_bucket.sloppy = true\n").await;
@@ -58,7 +58,8 @@ async fn a_backup_has_the_later_format_only_if_the_previous_release_would_misrea
     for (command, format) in [
         ("bucket set b --ttl 1h", 1),
         ("bucket set b --exact true", 3),
-        ("bucket set b --documents true", 3),
+        ("bucket set b --documents true", 4),
+        ("bucket set b --resolve lww", 4),
         ("bucket set b --limit stored_bytes=1GiB", 2),
         ("index create b by-name /name", 2),
     ] {

@@ -26,6 +26,11 @@ async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
 async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
     let (internet, fra, nyc) = with_lww(Release::THIS).await;
     share(&fra, &nyc).await;
+    // With `LevelTooLow`, a command would go on without yielding.
+    internet.cut("nyc").await;
+    assert!(matches!(put_yielding(&fra, "first").await, Err(OperationError::NotReady(_))));
+    internet.connect("nyc", &nyc);
+    sleep(Duration::from_secs(30)).await;
     put_yielding(&fra, "first").await.unwrap();
     internet.cut("nyc").await;
     nyc.put(1, &key(), "client").ok().await;

@@ -61,10 +61,20 @@ fn a_deleted_document_stays_deleted_and_is_purged() {
 }
 
 #[test]
-fn a_put_stays_whole_beside_an_undo_that_deletes_or_creates_the_document() {
+fn a_put_stays_whole_beside_an_undo_that_deletes_the_document() {
     let client = r#"{"same":1,"title":"new"}"#;
     assert_eq!(outcome(DAMAGED, "", put(client)), client);
-    assert_eq!(outcome("", EARLIER, put(client)), client);
+}
+
+#[test]
+fn a_deleted_document_or_object_comes_back_beside_an_edit() {
+    let client = || edit(r#"{"set": {"/o/x": 3}}"#);
+    for before in ["", r#"{"a":1}"#] {
+        assert_eq!(
+            outcome(before, r#"{"a":1,"o":{"x":1,"y":2}}"#, client()),
+            r#"{"a":1,"o":{"x":3,"y":2}}"#
+        );
+    }
 }
 
 #[test]

@@ -50,7 +50,7 @@ async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
         }
         assert_eq!(site.values("b").await, json!({"written": written, "left": old}), "{kind}");
         for bucket in ["at", "missing"] {
-            let expected = json!({"written": client, "deleted": old, "left": old});
+            let expected = json!({"written": written, "deleted": old, "left": old});
             assert_eq!(site.values(bucket).await, expected, "{bucket} {kind}");
         }
     }

@@ -28,9 +28,10 @@ async fn a_recovery_takes_each_bucket_from_its_newest_source() {
 
     let new = Site { target: old.target.clone(), ..Site::start(1, &[]).await };
     let (_, told) = new.backup(4, "restore --at latest").await;
-    new.shell
-        .ends(0, &told[told.rfind("backup restore").expect("it has the next command")..])
-        .await;
+    let preview = &told[told.rfind("backup restore").expect("it has the next command")..];
+    new.shell.ends(0, preview).await;
+    assert_eq!(new.values("plain").await, json!({}));
+    new.shell.ends(0, &preview.replace(" --dry-run", "")).await;
     for (bucket, value) in [("followed", "later"), ("ended", "saved"), ("plain", "saved")] {
         assert_eq!(new.values(bucket).await, json!({"k": value}), "{bucket}");
     }
