@@ -1,6 +1,7 @@
 //! The names of a store's files. Its directory may have other files too, such as the node's own log.
 
 use crate::ingest::is_prepared_file;
+use crate::inventory::SYNCED_FILE;
 use crate::monitor::TRIAL_FILE;
 use crate::open::CUT_SHORT_FILE;
 use crate::salvage::DOUBTS_FILE;
@@ -49,16 +50,26 @@ impl Numbered {
 }
 
 pub(crate) fn is_of_a_store(name: &str) -> bool {
-    let own = [CURRENT, IDENTITY, "LOG", CUT_SHORT_FILE, DOUBTS_FILE, MISSED_FILE, TRIAL_FILE];
+    let own = [
+        CURRENT,
+        IDENTITY,
+        "LOG",
+        CUT_SHORT_FILE,
+        DOUBTS_FILE,
+        MISSED_FILE,
+        SYNCED_FILE,
+        TRIAL_FILE,
+    ];
     let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
     let rest = numbered.iter().find_map(|begin| name.strip_prefix(begin));
     let rest = rest.map(|rest| rest.strip_suffix(".dbtmp").unwrap_or(rest));
+    let rest = rest.or_else(|| name.strip_suffix(".dbtmp"));
     own.contains(&name) || is_data(name) || is_prepared_file(name) || rest.is_some_and(is_number)
 }
 
 /// Whether this is the name of a store file that contains data.
 pub(crate) fn is_data(name: &str) -> bool {
-    let ends = [".sst", ".log", ".dbtmp", ".blob"];
+    let ends = [".sst", ".log", ".blob"];
     ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number) || is_value_file(name)
 }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use super::log_format::{append, sound_part};
 use super::open::replace_file;
-pub(crate) use contents::ManifestContents;
+pub(crate) use contents::{ManifestContents, first_number};
 
 const DELETED_FILE: u32 = 6;
 const COLUMN_FAMILY: u32 = 200;

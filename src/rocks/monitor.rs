@@ -331,11 +331,13 @@ pub(super) fn damaged_file(error: &rocksdb::Error) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// Whether RocksDB could not open a file that may be intact. An opening reports that as corruption too.
+/// Whether RocksDB could not open a file that may be intact, or has found it short, as while it is being copied. RocksDB
+/// may call that corruption, but the inventory deals with it.
 pub(super) fn is_inaccessible(text: &str) -> bool {
     let causes =
         ["No such file", "Permission denied", "Operation not permitted", "Too many open files"];
-    causes.iter().any(|cause| text.contains(cause))
+    let short = ["truncated block read", "file is too short", "file size mismatch"];
+    causes.iter().chain(&short).any(|cause| text.contains(cause))
 }
 
 /// Whether RocksDB reports a bad sector, which appears as an I/O error and not as a checksum mismatch.

@@ -16,7 +16,7 @@ use starling_storage::{EngineError, OpenError, Space};
 use super::database::Database;
 use super::file_names::{CURRENT, Numbered, is_of_a_store};
 use super::ingest::remove_prepared_files;
-use super::inventory::Inventory;
+use super::inventory::{Inventory, SYNCED_FILE};
 use super::log_format;
 use super::marker;
 use super::monitor::{damaged_file, free_bytes, is_inaccessible, is_unreadable};
@@ -38,8 +38,8 @@ pub enum Recovery {
 /// a crash in between would leave an intact-looking log, and the loss would go unnoticed.
 pub(super) const CUT_SHORT_FILE: &str = "CUT_SHORT";
 
-/// The text of that file if a whole log is missing.
-pub(super) const LOG_IS_MISSING: &str = "a log is missing";
+/// The text of that file if the inventory has found the loss.
+pub(super) const LOG_IS_MISSING: &str = "a log is missing or too short";
 
 /// Opens the directory. First gives up its missing files, and replaces data files that are known to be damaged or that
 /// prevent opening: see [`salvage`].
@@ -94,11 +94,15 @@ fn give_up_missing(inventory: &Inventory) -> Result<(), OpenError> {
     if !new.is_empty() {
         set_aside.give_up(&new)?;
     }
-    set_aside.collect(is_value_file).map_err(failed)?;
+    set_aside
+        .collect(|name| is_value_file(name) || inventory.short_logs.contains(name))
+        .map_err(failed)?;
     let names: Vec<String> = inventory.missing.iter().map(|file| file.name.clone()).collect();
     if Numbered::Log.among(&names).next().is_some() {
         note_cut(folder.held(), LOG_IS_MISSING).map_err(failed)?;
     }
+    // If writes are lost, their sequence numbers are used again.
+    forget(folder.held(), SYNCED_FILE).map_err(failed)?;
     let data_files: BTreeSet<u64> = Numbered::Data.among(&names).collect();
     if !data_files.is_empty() {
         salvage::give_up(folder.held(), &data_files)?;

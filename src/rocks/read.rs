@@ -17,7 +17,7 @@ use starling_storage::{
 use starling_types::Order;
 
 use super::database::Database;
-use super::monitor::damaged_file;
+use super::monitor::{damaged_file, is_inaccessible};
 use super::options::{self, begin_with_bucket};
 use super::values::Pointer;
 
@@ -299,7 +299,9 @@ fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> Read
 pub(super) fn classified(space: Space, error: &rocksdb::Error) -> ReadError {
     let cause = EngineError::new(error);
     match error.kind() {
-        ErrorKind::Corruption => ReadError::Corrupt { space, cause },
+        ErrorKind::Corruption if !is_inaccessible(error.as_ref()) => {
+            ReadError::Corrupt { space, cause }
+        }
         _ => ReadError::Io { space, cause },
     }
 }

@@ -231,6 +231,10 @@ impl Committer {
         self.counters.batches.load(Ordering::Relaxed) > 0
     }
 
+    pub(super) fn synced_sequence(&self) -> u64 {
+        self.counters.synced_sequence()
+    }
+
     pub(super) fn turn(&self) -> CommitTurn<'_> {
         CommitTurn { committer: self, _held: self.turn.lock() }
     }

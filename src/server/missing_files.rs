@@ -31,7 +31,7 @@ pub(super) enum MissingFiles {
 /// A store was not opened, because its missing files may hold the only copies of keys.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "files in {dir} are missing or too short: {files}. No other replica is known for some of this node's data, so \
+    "files in {dir} are missing, damaged or too short: {files}. No other replica is known for some of this node's data, so \
      nothing was changed. Put the files back, and start again. If they are gone for good, start once with \
      --accept-loss", dir = dir.display()
 )]
@@ -69,9 +69,12 @@ pub(super) async fn repairable(store: &RocksStore) -> Broken {
         sleep(LOOK_EVERY).await;
         // With a more urgent notice, the store would not open again.
         let first = store.file_notices().into_iter().next();
-        let missing = first.filter(|notice| notice.condition == FileCondition::Missing);
+        let missing = first.filter(|it| {
+            matches!(it.condition, FileCondition::Missing | FileCondition::ManifestLost)
+        });
         if let Some(notice) = missing.as_ref().filter(|_| missing == before)
-            && Node::knows_other_replicas(store).await
+            && (notice.condition == FileCondition::ManifestLost
+                || Node::knows_other_replicas(store).await)
         {
             let cause = format!("{} is missing or too short", notice.path.display());
             return Broken { cause: EngineError::new(&cause), damaged: None };

@@ -114,8 +114,8 @@ pub enum OpenError {
     /// RocksDB found a file corrupt.
     #[error(
         "the data in {dir} is damaged and was not opened: {cause}. If files are missing, put them back, \
-         and start again. Otherwise keep a copy of the directory for \
-         analysis; then `starling server --rebuild`, with this node's settings, empties it and copies \
+         and start again. Otherwise keep a copy of the directory. If other nodes have its \
+         keys, `starling server --rebuild`, with this node's settings, empties it and copies \
          all data from the other replicas", dir = dir.display()
     )]
     Corrupt {
@@ -149,8 +149,8 @@ pub enum OpenError {
     },
     /// The system refused: permissions, a full or failing disk, too many open files.
     #[error(
-        "{dir} can't be opened: {cause}; check that it is writable, that the disk has room, and \
-         the limit of open files (`ulimit -n`)", dir = dir.display()
+        "{dir} can't be opened: {cause}; check that it is writable and belongs to the node's user (`chown -R`), that \
+         the disk has room, and the limit of open files (`ulimit -n`)", dir = dir.display()
     )]
     Io {
         dir: PathBuf,
@@ -163,14 +163,15 @@ pub enum OpenError {
     /// One store was copied over another one.
     #[error(
         "{dir} has files of two stores, or of two states of one store: {file} does not fit. Nothing was deleted. Move \
-         this directory away, and copy the node's files into an empty one while the node is stopped. If you have \
+         this directory away and keep it, and copy the node's files into an empty one while the node is stopped. If you have \
          added only {file}, move it out instead", dir = dir.display()
     )]
     Mixed { dir: PathBuf, file: String },
     /// A folder was mounted or renamed over the directory's path while it was in use.
     #[error(
         "{dir} is no longer the folder in which this node has started: a disk was mounted or unmounted, or folders \
-         were renamed. Check that it has this node's data now, and start the node again", dir = dir.display()
+         were renamed. Check that it has this node's data now, and start the node again. If the node has taken writes, \
+         they are in the earlier folder: see \"A disk is mounted late\" in docs/topology.md", dir = dir.display()
     )]
     Replaced { dir: PathBuf },
 }

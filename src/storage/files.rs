@@ -27,6 +27,8 @@ pub enum FileCondition {
     MetadataMissing,
     /// The file is missing or too short. The store still uses it if it returns.
     Missing,
+    /// The manifest was removed, cut or exchanged. Closing the store writes a new one.
+    ManifestLost,
     /// A folder with the store as it was before files were given up.
     StoreKept,
     /// The file was given up, and the node has not dropped all its records yet.
@@ -35,8 +37,8 @@ pub enum FileCondition {
     SetAside,
     /// The file was given up when the store was opened.
     GivenUp,
-    /// The log has vanished or was cut, and its writes were flushed from memory.
-    LogSaved,
+    /// A log or a data file has vanished or was cut, and the process could still save its writes.
+    Saved,
 }
 
 impl fmt::Display for FileNotice {
@@ -55,14 +57,21 @@ impl fmt::Display for FileNotice {
             }
             FileCondition::MetadataMissing => write!(
                 f,
-                "{path} is missing or too short, and has the node's own metadata: put it back, or the next start \
-                 needs --rebuild"
+                "{path} is missing or too short, and has the node's own metadata: put it back before the node stops. \
+                 Otherwise it needs --rebuild. If no other node has its keys, save them now with `starling export`"
             ),
             FileCondition::Missing => write!(
                 f,
                 "{path} is missing or too short: put it back if you can. If all data of the node has other replicas, \
-                 the node repairs itself. Otherwise a start with --accept-loss gives the file up"
+                 the node repairs itself. Otherwise a start with --accept-loss gives the file up. Before that, try \
+                 `starling export`: the running node may still read the file"
             ),
+            FileCondition::ManifestLost => {
+                write!(
+                    f,
+                    "{path} was removed or overwritten. The node writes a new one when it closes its store, so don't kill it"
+                )
+            }
             FileCondition::StoreKept => write!(
                 f,
                 "{path} keeps the store as it was before files were given up. The node removes this folder after a \
@@ -79,7 +88,7 @@ impl fmt::Display for FileNotice {
             FileCondition::GivenUp => {
                 write!(f, "{path} was missing or too short, and the node has gone on without it")
             }
-            FileCondition::LogSaved => write!(
+            FileCondition::Saved => write!(
                 f,
                 "{path} was removed or cut, and its writes were saved from memory. Keep clean-up jobs out of this \
                  folder: its *.log files hold data"

@@ -116,7 +116,7 @@ pub const LARGE_NODES_SINCE: FeatureLevel = FeatureLevel(4);
 /// From this level on, every member of an exact bucket reads a page of changes from one snapshot.
 pub const PAGE_REVISIONS_SINCE: FeatureLevel = FeatureLevel(4);
 
-/// From this level on, a node's status names its missing files.
+/// From this level on, a node's status names its missing files, and its store notes how far its logs are durable.
 pub const FILE_NOTICES_SINCE: FeatureLevel = FeatureLevel(5);
 
 /// From this level on, a write can yield to concurrent ones.

@@ -126,6 +126,7 @@ async fn a_waiting_node_takes_files_that_are_copied_in_or_gets_its_place_back() 
         }
         cluster.wait_ready().await;
         assert_all_keys(&cluster, 2, "all").await;
+        assert_ne!(verdict(&cluster).await["code"], "same-name");
     }
 }
 
@@ -241,6 +242,7 @@ async fn keys_come_back_although_all_nodes_have_lacked_their_files() {
     let target = cluster.folder().join("rescued").display().to_string();
     ends(&rescue, 0, "cluster wait").await;
     ends(&rescue, 0, &format!("backup create {target}")).await;
+    assert!(ends(&cluster, 0, "cluster wait").await.contains("10 keys have no undamaged copy"));
     ends(&cluster, 0, "cluster repair --accept-loss").await;
     ends(&cluster, 0, &format!("backup restore {target} --only-missing")).await;
     assert_all_keys(&cluster, 0, "all").await;

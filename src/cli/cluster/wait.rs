@@ -30,13 +30,21 @@ pub(crate) struct WaitArgs {
 }
 
 pub(crate) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
-    let mut wait =
-        Wait { client: args.node.client()?, args: &args, compared_since: None, may_stop: true };
+    let mut wait = Wait {
+        client: args.node.client()?,
+        args: &args,
+        compared_since: None,
+        may_stop: true,
+        warning: None,
+    };
     polling::until(Some(args.timeout), async || wait.check().await).await?;
     if let Some(id) = args.only.as_ref().filter(|_| !wait.may_stop) {
         tell!(
             "starling: note: even now, some keys have too few replicas to keep a quorum without {id}"
         );
+    }
+    if let Some(warning) = &wait.warning {
+        tell!("starling: warning: {warning} See `starling cluster status`");
     }
     output::write_line(&match &args.only {
         Some(id) => format!("{id} is ready, and its replicas are equal to the others"),
@@ -52,6 +60,8 @@ struct Wait<'a> {
     compared_since: Option<Instant>,
     /// Whether the awaited nodes could stop at the last check.
     may_stop: bool,
+    /// The verdict of the last check, if keys are damaged. No wait repairs those.
+    warning: Option<String>,
 }
 
 impl Wait<'_> {
@@ -63,6 +73,8 @@ impl Wait<'_> {
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
         // Older releases have no verdict, and don't report `may_stop`.
         self.may_stop = cluster.verdict.is_none() || nodes.iter().all(|node| node.may_stop);
+        let damaged = cluster.verdict.as_ref().filter(|it| it.code == "damaged-keys");
+        self.warning = damaged.map(|it| it.sentence.clone());
         let clients = nodes.iter().map(|node| self.args.node.client_for(&cluster, node));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         for client in &clients {

@@ -24,11 +24,12 @@ pub const fn alarm_of(notice: &FileNotice) -> &'static str {
         | FileCondition::LogUnsaved
         | FileCondition::MetadataMissing
         | FileCondition::Missing
+        | FileCondition::ManifestLost
         | FileCondition::BeingReplaced => MISSING_FILE,
         FileCondition::Forbidden => FORBIDDEN_FILE,
         FileCondition::StoreKept => KEPT_STORE,
         FileCondition::SetAside => FILE_SET_ASIDE,
-        FileCondition::GivenUp | FileCondition::LogSaved => LOST_FILE,
+        FileCondition::GivenUp | FileCondition::Saved => LOST_FILE,
     }
 }
 

@@ -97,8 +97,13 @@ impl Look<'_> {
         let (known, new): (Vec<_>, _) = all.partition(|id| self.layout.state.node(id).is_some());
         // A candidate with a member's name is usually that member after a disk loss. But if the member still sends its
         // status, the candidate is a second node with the same name.
-        let (namesakes, emptied) = known.into_iter().partition(|id| {
+        let (mut namesakes, emptied): (Vec<_>, _) = known.into_iter().partition(|id| {
             self.reported.get(id).is_some_and(|reported| reported.at.elapsed() < FRESH)
+        });
+        // At the member's own address, it was the member itself before it got its disk back.
+        namesakes.retain(|id| {
+            let mut addresses = self.view.nodes.iter().filter(|it| it.id == *id).map(|it| &it.peer);
+            addresses.next() != addresses.next()
         });
         Candidates { new, namesakes, emptied }
     }

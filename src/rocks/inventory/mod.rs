@@ -3,7 +3,9 @@
 //! RocksDB checks only 16 data files when it opens, and takes a missing log for an empty one. So [`Inventory`] runs before
 //! an opening changes anything, and `watch` repeats its checks on the open store. The rules are in correctness, section 8.
 
+mod removed;
 mod strangers;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -25,6 +27,7 @@ use crate::open::open_error;
 use crate::set_aside::SetAside;
 use crate::{CheckpointReader, marker, operator_files, parking};
 use starling_storage::{EngineError, OpenError, Space};
+pub(crate) use synced::SYNCED_FILE;
 pub(crate) use watch::{FileNotices, FileWatch};
 
 /// A file that a store needs.
@@ -84,6 +87,8 @@ pub struct Inventory {
     pub(crate) missing: Vec<NeededFile>,
     /// The data files that the store needs and has.
     pub(crate) whole: BTreeSet<String>,
+    /// The logs in `missing` whose intact part can still be replayed.
+    pub(crate) short_logs: BTreeSet<String>,
 }
 
 impl Inventory {
@@ -99,6 +104,7 @@ impl Inventory {
             set_aside: Arc::new(SetAside::load(folder)?),
             missing: Vec::new(),
             whole: BTreeSet::new(),
+            short_logs: BTreeSet::new(),
         };
         parking::unpark(folder.held()).map_err(|error| folder.error(&error))?;
         let names = operator_files::names(folder.held()).map_err(|error| folder.error(&error))?;
@@ -128,8 +134,12 @@ impl Inventory {
 
     fn check_store(&mut self, names: &[String]) -> Result<(), OpenError> {
         let (number, manifest) = self.read_manifest()?;
-        let is_live = |file: u64| manifest.data_files.contains_key(&file);
-        strangers::refuse(&self.folder, names, &manifest.store_id, is_live)?;
+        let dir = self.folder.held();
+        let reached = synced::reached(dir);
+        if let Some(file) = strangers::in_closed_store(dir, names, &manifest, reached) {
+            return Err(OpenError::Mixed { dir: self.folder.named().into(), file });
+        }
+        let lacks_writes = reached.is_some() && synced::noted(dir, &manifest.store_id) > reached;
         for (number, listed) in &manifest.data_files {
             let family = manifest.families.get(&listed.family).map_or("", String::as_str);
             let file = NeededFile::data(*number, listed.bytes, family);
@@ -147,11 +157,21 @@ impl Inventory {
         // A log that was given up must not be replayed: later writes have its sequence numbers.
         let is_missed = |log: &u64| self.set_aside.has_missed(&Numbered::Log.name(*log));
         let logs: BTreeSet<u64> = Numbered::Log.among(names).filter(|it| !is_missed(it)).collect();
-        for log in manifest.live_logs(number, &logs) {
+        let live = manifest.live_logs(number, &logs);
+        let are_short = lacks_writes && live.is_subset(&logs);
+        for log in live {
             let file = NeededFile::new(Numbered::Log.name(log), 0);
             if !logs.contains(&log) || self.lacks(&file)? {
                 self.missing.push(file);
+            } else if are_short {
+                self.short_logs.insert(file.name.clone());
+                self.missing.push(file);
             }
+        }
+        // A half-copied manifest lists files that were deleted long ago.
+        if manifest.is_torn && !self.missing().is_empty() {
+            let (name, listed) = (Numbered::Manifest.name(number), self.missing()[0]);
+            return Err(self.corrupt(&format!("{name} is too short, or {listed} is missing")));
         }
         self.check_value_files()
     }

@@ -14,7 +14,8 @@ use super::*;
 use crate::tests::copy_of;
 use crate::values::tests::{key, large, open, records, set};
 use crate::{Recovery, RocksOptions, RocksStore};
-use starling_storage::{Batch, FileCondition, Store as _, Syncing};
+use starling_storage::{Batch, FileCondition, ReadError, Store as _, Syncing};
+use starling_types::FILE_NOTICES_SINCE;
 
 /// More than the 16 that RocksDB checks.
 const DATA_FILES: u64 = 40;
@@ -96,8 +97,8 @@ async fn each_missing_or_short_file_is_named_and_nothing_is_changed() {
 async fn each_of_several_logs_is_missed() {
     let dir = tempdir().unwrap();
     open(dir.path()).await.close().await.unwrap();
-    let store = open(dir.path()).await;
-    // The unflushed hint keeps all logs alive.
+    let store = RocksStore::open(dir.path(), &RocksOptions::default()).unwrap();
+    // The hint stays in its large memtable, and keeps all logs alive.
     let mut batch = Batch::new();
     batch.put(Space::Hints, "hint", "x");
     store.commit(batch, Syncing::Always).await.unwrap();
@@ -179,7 +180,7 @@ async fn a_log_that_is_removed_or_emptied_under_an_open_store_loses_nothing() {
         let log = last_with(dir.path(), ".log");
         harm(&log);
         set(&store, 200 + round, Some("v".into())).await;
-        notices(&store, FileCondition::LogSaved, &log).await;
+        notices(&store, FileCondition::Saved, &log).await;
         set(&store, 300 + round, Some("v".into())).await;
         let copy = copy_of(dir.path());
         let survivor = open(copy.path()).await;
@@ -190,16 +191,123 @@ async fn a_log_that_is_removed_or_emptied_under_an_open_store_loses_nothing() {
 
 #[tokio::test]
 async fn an_open_store_writes_its_manifest_and_current_again() {
+    let harms: [fn(&Path); 3] = [
+        |manifest| fs::remove_file(manifest).unwrap(),
+        |manifest| fs::write(manifest, "").unwrap(),
+        |manifest| crate::open::replace_file(manifest, &fs::read(manifest).unwrap()).unwrap(),
+    ];
+    for harm in harms {
+        let dir = tempdir().unwrap();
+        let store = filled(dir.path()).await;
+        fs::remove_file(dir.path().join(CURRENT)).unwrap();
+        until("it is back", || dir.path().join(CURRENT).exists()).await;
+        let manifest =
+            dir.path().join(Numbered::Manifest.name(current_manifest(dir.path()).unwrap()));
+        harm(&manifest);
+        notices(&store, FileCondition::ManifestLost, &manifest).await;
+        store.close().await.unwrap();
+        assert!(take(dir.path()).unwrap().missing().is_empty());
+        assert_eq!(records(&open(dir.path()).await).await.len(), RECORDS);
+    }
+}
+
+#[tokio::test]
+async fn an_open_store_outlasts_the_repetition_of_the_copy_that_it_began_with() {
+    let dir = killed().await;
+    let older = contents(dir.path());
+    let store = open(dir.path()).await;
+    set(&store, 200, Some("v".into())).await;
+    copy_into(dir.path(), &older);
+    store.close().await.unwrap();
+    assert_eq!(records(&open(dir.path()).await).await.len(), RECORDS + 1);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn removed_data_files_that_are_still_open_are_written_again() {
     let dir = tempdir().unwrap();
     let store = filled(dir.path()).await;
-    fs::remove_file(dir.path().join(CURRENT)).unwrap();
-    until("it is back", || dir.path().join(CURRENT).exists()).await;
-    let manifest = dir.path().join(Numbered::Manifest.name(current_manifest(dir.path()).unwrap()));
-    fs::remove_file(&manifest).unwrap();
-    notices(&store, FileCondition::Missing, &manifest).await;
+    let (before, files) = (records(&store).await, all_with(dir.path(), ".sst"));
+    files.iter().for_each(|name| fs::remove_file(dir.path().join(name)).unwrap());
+    until("they are back", || all_with(dir.path(), ".sst") == files).await;
     store.close().await.unwrap();
+    assert!(records(&open(dir.path()).await).await == before);
+}
+
+#[tokio::test]
+async fn a_read_of_a_short_data_file_reports_no_damage() {
+    let dir = killed().await;
+    let file = last_with(dir.path(), ".sst");
+    let (store, bytes) = (open(dir.path()).await, fs::read(&file).unwrap());
+    fs::write(&file, &bytes[..5]).unwrap();
+    let read = store.get(Space::Records, key(DATA_FILES - 1)).await;
+    assert!(matches!(read, Err(ReadError::Io { .. })) && store.is_damaged().is_none(), "{read:?}");
+    fs::write(&file, bytes).unwrap();
+    assert_eq!(records(&store).await.len(), RECORDS);
+}
+
+#[tokio::test]
+async fn a_log_that_lacks_durable_writes_is_named_and_its_intact_part_is_replayed() {
+    let dir = tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    set(&store, 200, Some("v".into())).await;
+    store.sync().await.unwrap();
+    let id = fs::read(dir.path().join("IDENTITY")).unwrap();
+    until("it is noted", || synced::noted(dir.path(), &id) == synced::reached(dir.path())).await;
+    let harms: [fn(&mut Vec<u8>); 2] =
+        [|log| log.truncate(log.len() - 1), |log| *log.last_mut().unwrap() ^= 1];
+    for harm in harms {
+        let copy = copy_of(dir.path());
+        assert!(take(copy.path()).unwrap().missing().is_empty());
+        let log = last_with(copy.path(), ".log");
+        let mut bytes = fs::read(&log).unwrap();
+        harm(&mut bytes);
+        fs::write(&log, bytes).unwrap();
+        assert_eq!(take(copy.path()).unwrap().missing(), all_with(copy.path(), ".log"));
+        let survivor = open(copy.path()).await;
+        assert_ne!(survivor.recovery(), &Recovery::Whole);
+        assert_eq!(records(&survivor).await.len(), RECORDS);
+        survivor.close().await.unwrap();
+        assert!(take(copy.path()).unwrap().missing.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_short_manifest_and_files_of_others_are_named() {
+    let (dir, other) = (killed().await, killed().await);
+    let name = Numbered::Manifest.name(current_manifest(dir.path()).unwrap());
+    for stranger in ["20270101.log", "MANIFEST-000002"] {
+        fs::copy(other.path().join(&name), dir.path().join(stranger)).unwrap();
+        assert!(matches!(take(dir.path()), Err(OpenError::Mixed { file, .. }) if file == stranger));
+        fs::remove_file(dir.path().join(stranger)).unwrap();
+    }
+    let manifest = fs::read(dir.path().join(&name)).unwrap();
+    fs::write(dir.path().join(&name), &manifest[..manifest.len() - 1]).unwrap();
+    fs::remove_file(last_with(dir.path(), ".log")).unwrap();
+    assert!(take(dir.path()).err().unwrap().to_string().contains(&format!("{name} is too short")));
+}
+
+#[tokio::test]
+async fn an_interrupted_creation_is_repeated() {
+    let dir = tempdir().unwrap();
+    fs::write(dir.path().join("000000.dbtmp"), "").unwrap();
+    assert_eq!(open(dir.path()).await.recovery(), &Recovery::Whole);
+}
+
+#[tokio::test]
+async fn an_older_copy_from_the_same_opening_is_refused() {
+    let dir = tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    let older = contents(dir.path());
+    set(&store, 200, Some("v".into())).await;
+    let all_logged = contents(dir.path());
+    store.close().await.unwrap();
+    copy_into(dir.path(), &older);
+    assert!(matches!(take(dir.path()), Err(OpenError::Mixed { .. })));
+    // A crash during the flush leaves this.
+    copy_into(dir.path(), &all_logged);
     assert!(take(dir.path()).unwrap().missing().is_empty());
-    assert_eq!(records(&open(dir.path()).await).await.len(), RECORDS);
 }
 
 /// Makes permissions apply to root too, on this thread and on those that it starts.

@@ -15,17 +15,18 @@ use parking_lot::Mutex;
 use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use tokio::time::Instant;
 
-use super::{Defect, NeededFile, current_manifest, strangers};
+use super::{Defect, NeededFile, current_manifest, removed, strangers, synced};
 use crate::closing::flush;
 use crate::data_folder::{DataFolder, FileIdentity};
 use crate::database::Database;
 use crate::file_names::{CURRENT, IDENTITY, Numbered};
 use crate::open::replace_file;
-use crate::operator_files;
 use crate::stop::Stop;
 use crate::writer::Committer;
+use crate::{marker, operator_files};
 use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, FileCondition, FileNotice, OpenError, Space};
+use starling_types::FILE_NOTICES_SINCE;
 
 const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
 
@@ -33,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1
 const REST_FACTOR: u32 = 100;
 const LONGEST_REST: Duration = LOOK_EVERY.saturating_mul(30);
 
-/// The most logs that are reported as saved.
+/// The most files that are reported as saved.
 const MOST_SAVED: usize = 4;
 
 /// The result of the last look.
@@ -48,15 +49,18 @@ pub(crate) struct FileWatch {
     first_log: u64,
     /// The logs with unflushed writes. `None` if a log was removed or cut.
     logs: BTreeMap<u64, Option<SeenLog>>,
+    /// The number of the manifest that RocksDB appends to. `None` beside it if that was removed, cut or exchanged.
+    manifest: (u64, Option<SeenLog>),
+    noted_sequence: u64,
     next_check: Instant,
     /// The result of the last check of all files.
     defects: Vec<FileNotice>,
     given_up: Vec<FileNotice>,
-    saved_logs: Vec<FileNotice>,
+    saved: Vec<FileNotice>,
     notices: FileNotices,
 }
 
-/// A log as it was last seen.
+/// A log or the manifest, as it was last seen.
 struct SeenLog {
     identity: FileIdentity,
     bytes: u64,
@@ -95,10 +99,12 @@ impl FileWatch {
             store_id: fs::read(folder.held().join(IDENTITY)).unwrap_or_default(),
             first_log: Numbered::Log.among(&names).max().unwrap_or_default(),
             logs: BTreeMap::new(),
+            manifest: (0, None),
+            noted_sequence: 0,
             next_check: Instant::now(),
             defects: Vec::new(),
             given_up: notices.lock().clone(),
-            saved_logs: Vec::new(),
+            saved: Vec::new(),
             notices: Arc::clone(notices),
             folder,
         };
@@ -120,10 +126,17 @@ impl FileWatch {
         if let Some(error) = error.as_ref().filter(|error| Some(error.kind()) != last) {
             tracing::warn!(%error, "the store's files can't be checked");
         }
-        let mut notices = [&self.defects[..], &self.given_up, &self.saved_logs].concat();
+        let mut notices = [&self.defects[..], &self.given_up, &self.saved].concat();
         notices.extend(self.database().set_aside().notices());
         for (log, _) in self.logs.iter().filter(|(_, seen)| seen.is_none()) {
             notices.push(self.notice(FileCondition::LogUnsaved, &Numbered::Log.name(*log)));
+        }
+        if let (number @ 1.., None) = self.manifest {
+            notices
+                .push(self.notice(FileCondition::ManifestLost, &Numbered::Manifest.name(number)));
+        }
+        if error.as_ref().is_some_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            notices.push(self.notice(FileCondition::Forbidden, ""));
         }
         if matches!(self.folder.named().try_exists(), Ok(false)) {
             let path = self.folder.named().into();
@@ -150,9 +163,20 @@ impl FileWatch {
         if self.folder.check().is_err() {
             return Ok(());
         }
+        self.check_manifest()?;
         self.check_logs(&names)?;
-        self.restore_current(&names)?;
-        self.database().set_returned_files_aside()
+        self.database().set_returned_files_aside()?;
+        self.note_synced()
+    }
+
+    fn note_synced(&mut self) -> io::Result<()> {
+        let sequence = self.committer.synced_sequence();
+        if sequence > self.noted_sequence && marker::highest(self.database()) >= FILE_NOTICES_SINCE
+        {
+            synced::note(self.folder.held(), &self.store_id, sequence)?;
+            self.noted_sequence = sequence;
+        }
+        Ok(())
     }
 
     fn check_files(&mut self, names: &[String]) -> io::Result<()> {
@@ -160,8 +184,10 @@ impl FileWatch {
         let live: BTreeSet<u64> =
             needed.iter().filter_map(|file| Numbered::Data.number(&file.name)).collect();
         let is_live = |number: u64| live.contains(&number);
-        if let Err(error) = strangers::refuse(&self.folder, names, &self.store_id, is_live) {
-            self.folder.abandon(error);
+        if let Some(file) =
+            strangers::data_file(self.folder.held(), names, &self.store_id, is_live, None)
+        {
+            self.folder.abandon(OpenError::Mixed { dir: self.folder.named().into(), file });
         }
         let with_defect = |file: NeededFile| Some((file.defect_in(self.folder.held())?, file));
         let mut defects: Vec<_> = needed.into_iter().filter_map(with_defect).collect();
@@ -173,6 +199,7 @@ impl FileWatch {
         let mut notices = Vec::new();
         for (defect, file) in defects {
             let condition = match defect {
+                Defect::Missing if self.save_data_file(&file) => continue,
                 Defect::Missing if file.is_metadata => FileCondition::MetadataMissing,
                 Defect::Missing => FileCondition::Missing,
                 Defect::Unreadable | Defect::Unlinkable => FileCondition::Forbidden,
@@ -188,7 +215,22 @@ impl FileWatch {
         Ok(())
     }
 
-    /// The data files, the value files and the manifest. Closing the store writes a missing manifest again.
+    fn save_data_file(&mut self, file: &NeededFile) -> bool {
+        let is_saved = Numbered::Data.number(&file.name).is_some()
+            && self.folder.check().is_ok()
+            && removed::write_again(self.folder.held(), file).unwrap_or(false);
+        if is_saved {
+            self.note_saved(&file.name);
+        }
+        is_saved
+    }
+
+    fn note_saved(&mut self, name: &str) {
+        self.saved.insert(0, self.notice(FileCondition::Saved, name));
+        self.saved.truncate(MOST_SAVED);
+    }
+
+    /// The data files and the value files.
     fn needed_files(&self) -> io::Result<Vec<NeededFile>> {
         let mut needed = Vec::new();
         for file in self.database().db().live_files().map_err(io::Error::other)? {
@@ -198,19 +240,45 @@ impl FileWatch {
         for (id, bytes) in self.database().values().needed_files() {
             needed.push(NeededFile::new(id.to_string(), bytes));
         }
-        let manifest = current_manifest(self.folder.held());
-        needed.extend(manifest.map(|it| NeededFile::new(Numbered::Manifest.name(it), 1)));
         Ok(needed)
     }
 
-    fn restore_current(&self, names: &[String]) -> io::Result<()> {
-        let path = self.folder.held().join(CURRENT);
-        if let [manifest] = Vec::from_iter(Numbered::Manifest.among(names))[..]
-            && !path.try_exists()?
-        {
-            tracing::error!("the file {CURRENT} of the store was removed, and is written again");
-            replace_file(&path, format!("{}\n", Numbered::Manifest.name(manifest)).as_bytes())?;
+    /// Notes a manifest that no longer gets RocksDB's records, and keeps `CURRENT` pointing at the one in use.
+    fn check_manifest(&mut self) -> io::Result<()> {
+        let dir = self.folder.held();
+        let (number, before) = &self.manifest;
+        let name = Numbered::Manifest.name(*number);
+        let seen = match SeenLog::at(&dir.join(&name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            seen => Some(seen?),
+        };
+        // Read this afterwards, because RocksDB changes it before it removes a manifest.
+        let is_current_wrong = match current_manifest(dir) {
+            Some(next) if next > *number => {
+                self.manifest =
+                    (next, Some(SeenLog::at(&dir.join(Numbered::Manifest.name(next)))?));
+                return Ok(());
+            }
+            Some(named) => {
+                named < *number
+                    && strangers::store_id_in(dir, named).as_ref() == Some(&self.store_id)
+            }
+            None => !dir.join(CURRENT).try_exists()?,
+        };
+        if is_current_wrong {
+            tracing::error!(
+                "the file {CURRENT} of the store was removed or overwritten, and is written again"
+            );
+            replace_file(&dir.join(CURRENT), format!("{name}\n").as_bytes())?;
         }
+        if let (Some(seen), Some(before)) = (&seen, before)
+            && seen.identity == before.identity
+            && !seen.continues(Some(before))
+        {
+            // Closing writes a new manifest if this one is missing or has another length. A cut one regains its length.
+            fs::rename(dir.join(&name), dir.join(format!("{name}.cut")))?;
+        }
+        self.manifest.1 = seen.filter(|seen| before.is_some() && seen.continues(before.as_ref()));
         Ok(())
     }
 
@@ -233,7 +301,7 @@ impl FileWatch {
         }
         // Ask again, because RocksDB may have flushed and removed a log meanwhile.
         let oldest = self.oldest_log()?;
-        self.logs.retain(|number, _| *number >= oldest);
+        self.logs.retain(|number, _| (oldest..oldest + strangers::FARTHEST_LOG).contains(number));
         if self.logs.values().any(Option::is_none) {
             self.save_logs()?;
         }
@@ -250,8 +318,7 @@ impl FileWatch {
         let flushed = std::mem::replace(&mut self.logs, unflushed);
         for (number, _) in flushed.into_iter().filter(|(_, seen)| seen.is_none()) {
             let name = Numbered::Log.name(number);
-            self.saved_logs.insert(0, self.notice(FileCondition::LogSaved, &name));
-            self.saved_logs.truncate(MOST_SAVED);
+            self.note_saved(&name);
             if !self.folder.held().join(&name).exists() {
                 self.database().set_aside().note_missed(&[&name])?;
             }

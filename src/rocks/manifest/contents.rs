@@ -31,7 +31,9 @@ pub(crate) struct ManifestContents {
     pub families: BTreeMap<u64, String>,
     pub data_files: BTreeMap<u64, ListedFile>,
     /// Logs with lower numbers are flushed.
-    oldest_log: u64,
+    pub oldest_log: u64,
+    /// The last record is incomplete.
+    pub is_torn: bool,
     logs: BTreeSet<u64>,
 }
 
@@ -43,8 +45,9 @@ pub(crate) struct ListedFile {
 impl ManifestContents {
     /// `None` if the manifest has a field that this release never writes.
     pub(crate) fn parse(manifest: &[u8]) -> Option<Self> {
-        let mut contents = Self::default();
-        for record in sound_part(manifest)?.records {
+        let sound = sound_part(manifest)?;
+        let mut contents = Self { is_torn: sound.end < manifest.len(), ..Self::default() };
+        for record in sound.records {
             contents.apply(Fields(&record))?;
         }
         Some(contents)
@@ -96,6 +99,11 @@ impl ManifestContents {
         }
         Some(())
     }
+}
+
+/// Decodes the varint at the start of these bytes.
+pub(crate) fn first_number(bytes: &[u8]) -> Option<u64> {
+    Fields(bytes).number()
 }
 
 /// The unread rest of a record.

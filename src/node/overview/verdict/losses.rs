@@ -153,7 +153,11 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
         "For {}, too few of the disks take writes. Reads go on.",
         count(u64::from(facts.copies.unwritable), "partition")
     );
-    let text = "Make room on them, or add a node: then each holds less.";
+    let text = if facts.failing.is_empty() {
+        "Make room on them, or add a node: then each holds less."
+    } else {
+        "The nodes' logs have the error. Check the free space, and the owner of the data directory (`chown -R`)."
+    };
     Some(finding.because(why).advise("The disks", text, None))
 }
 

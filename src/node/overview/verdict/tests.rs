@@ -77,7 +77,8 @@ fn nodes_that_lost_their_disks_are_replaced_by_one_command() {
     let view = check(&facts, Severity::Bad, "no-quorum", sentence);
     let places = "--replace node-1=node-1 --replace node-2=node-2";
     let command = format!("starling cluster apply {places} --accept-loss --yes");
-    assert_eq!(view.advice[0].command.as_deref(), Some(&*command));
+    assert!(view.advice[0].text.contains("not mounted"), "{view:?}");
+    assert_eq!(view.advice[1].command.as_deref(), Some(&*command));
     assert!(view.also.is_empty(), "{view:?}");
     let facts = Facts { emptied: ids([1, 2]), ..well(5) };
     let view = verdict(&facts);
@@ -464,7 +465,7 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
 #[test]
 fn a_majority_with_empty_disks_needs_a_forced_recovery() {
     let facts = Facts { emptied: ids(2..=3), ..without_quorum(3, [], &[]) };
-    let command = verdict(&facts).advice.remove(0).command;
+    let command = verdict(&facts).advice.remove(1).command;
     assert_eq!(
         command.as_deref(),
         Some("starling cluster recover --survivors node-1 --lost node-2,node-3 --yes")
