@@ -12,16 +12,23 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::tests::copy_of;
-use crate::values::tests::{key, large, open, records, set};
+use crate::values::tests::{key, large, records, set};
 use crate::{Recovery, RocksOptions, RocksStore};
 use starling_storage::{Batch, FileCondition, ReadError, Store as _, Syncing};
-use starling_types::FILE_NOTICES_SINCE;
+use starling_types::{FILE_NOTICES_SINCE, VALUE_FILES_SINCE};
 
 /// More than the 16 that RocksDB checks.
 const DATA_FILES: u64 = 40;
 
 /// The records of [`filled`].
 const RECORDS: usize = DATA_FILES as usize + 2;
+
+/// Opens a store whose memtables are so large that only the test flushes them.
+async fn open(dir: &Path) -> RocksStore {
+    let store = RocksStore::open(dir, &RocksOptions::default()).unwrap();
+    store.require(VALUE_FILES_SINCE).await.unwrap();
+    store
+}
 
 /// Opens a store with many data files, a value file, and two records in its log.
 async fn filled(dir: &Path) -> RocksStore {
@@ -97,8 +104,8 @@ async fn each_missing_or_short_file_is_named_and_nothing_is_changed() {
 async fn each_of_several_logs_is_missed() {
     let dir = tempdir().unwrap();
     open(dir.path()).await.close().await.unwrap();
-    let store = RocksStore::open(dir.path(), &RocksOptions::default()).unwrap();
-    // The hint stays in its large memtable, and keeps all logs alive.
+    let store = open(dir.path()).await;
+    // The unflushed hint keeps all logs alive.
     let mut batch = Batch::new();
     batch.put(Space::Hints, "hint", "x");
     store.commit(batch, Syncing::Always).await.unwrap();

@@ -150,7 +150,7 @@ impl FileWatch {
     fn check(&mut self) -> io::Result<()> {
         let names = operator_files::names(self.folder.held())?;
         if fs::read(self.folder.held().join(IDENTITY))
-            .is_ok_and(|id| !id.starts_with(&self.store_id))
+            .is_ok_and(|id| !id.is_empty() && !id.starts_with(&self.store_id))
         {
             let dir = self.folder.named().into();
             self.folder.abandon(OpenError::Mixed { dir, file: IDENTITY.into() });
