@@ -60,7 +60,7 @@ struct Wait<'a> {
     compared_since: Option<Instant>,
     /// Whether the awaited nodes could stop at the last check.
     may_stop: bool,
-    /// The verdict of the last check, if keys are damaged. No wait repairs those.
+    /// The verdict of the last check, if keys may be lost. No wait repairs that.
     warning: Option<String>,
 }
 
@@ -73,8 +73,9 @@ impl Wait<'_> {
         let nodes = awaited(&cluster, self.args.only.as_ref())?;
         // Older releases have no verdict, and don't report `may_stop`.
         self.may_stop = cluster.verdict.is_none() || nodes.iter().all(|node| node.may_stop);
-        let damaged = cluster.verdict.as_ref().filter(|it| it.code == "damaged-keys");
-        self.warning = damaged.map(|it| it.sentence.clone());
+        let risk =
+            cluster.verdict.as_ref().filter(|it| matches!(&*it.code, "damaged-keys" | "alarm"));
+        self.warning = risk.map(|it| it.sentence.clone());
         let clients = nodes.iter().map(|node| self.args.node.client_for(&cluster, node));
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         for client in &clients {

@@ -3,6 +3,7 @@
 //! RocksDB checks only 16 data files when it opens, and takes a missing log for an empty one. So [`Inventory`] runs before
 //! an opening changes anything, and `watch` repeats its checks on the open store. The rules are in correctness, section 8.
 
+mod appended;
 mod removed;
 mod strangers;
 mod synced;

@@ -39,8 +39,8 @@ pub(super) fn in_closed_store(
     let is_foreign =
         |number: &u64| store_id_in(dir, *number).is_some_and(|id| id != manifest.store_id);
     let is_too_far = |log: &u64| *log > manifest.oldest_log + FARTHEST_LOG;
-    data_file(dir, names, &manifest.store_id, is_live, reached)
-        .or_else(|| later_manifest(dir, names))
+    later_manifest(dir, names)
+        .or_else(|| data_file(dir, names, &manifest.store_id, is_live, reached))
         .or_else(|| {
             Some(Numbered::Manifest.name(Numbered::Manifest.among(names).find(is_foreign)?))
         })

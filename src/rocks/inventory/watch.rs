@@ -3,9 +3,8 @@
 //! It gives up no data file and no value file. Only an opening does that, so a file that returns before then is used again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _};
-use std::path::Path;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -15,9 +14,10 @@ use parking_lot::Mutex;
 use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use tokio::time::Instant;
 
+use super::appended::AppendedFile;
 use super::{Defect, NeededFile, current_manifest, removed, strangers, synced};
 use crate::closing::flush;
-use crate::data_folder::{DataFolder, FileIdentity};
+use crate::data_folder::DataFolder;
 use crate::database::Database;
 use crate::file_names::{CURRENT, IDENTITY, Numbered};
 use crate::open::replace_file;
@@ -48,9 +48,9 @@ pub(crate) struct FileWatch {
     /// The number of the log that the opening has begun.
     first_log: u64,
     /// The logs with unflushed writes. `None` if a log was removed or cut.
-    logs: BTreeMap<u64, Option<SeenLog>>,
+    logs: BTreeMap<u64, Option<AppendedFile>>,
     /// The number of the manifest that RocksDB appends to. `None` beside it if that was removed, cut or exchanged.
-    manifest: (u64, Option<SeenLog>),
+    manifest: (u64, Option<AppendedFile>),
     noted_sequence: u64,
     next_check: Instant,
     /// The result of the last check of all files.
@@ -58,31 +58,6 @@ pub(crate) struct FileWatch {
     given_up: Vec<FileNotice>,
     saved: Vec<FileNotice>,
     notices: FileNotices,
-}
-
-/// A log or the manifest, as it was last seen.
-struct SeenLog {
-    identity: FileIdentity,
-    bytes: u64,
-    /// The first bytes. A log that was emptied regains its length with the next write, but then begins with zeros.
-    head: Vec<u8>,
-}
-
-impl SeenLog {
-    const HEAD_BYTES: usize = 7;
-
-    fn at(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
-        let metadata = file.metadata()?;
-        let mut head = Vec::new();
-        file.take(Self::HEAD_BYTES as u64).read_to_end(&mut head)?;
-        Ok(Self { identity: FileIdentity::of(&metadata), bytes: metadata.len(), head })
-    }
-
-    fn continues(&self, before: Option<&Self>) -> bool {
-        self.head != [0; Self::HEAD_BYTES]
-            && before.is_none_or(|it| self.identity == it.identity && self.bytes >= it.bytes)
-    }
 }
 
 impl FileWatch {
@@ -248,7 +223,7 @@ impl FileWatch {
         let dir = self.folder.held();
         let (number, before) = &self.manifest;
         let name = Numbered::Manifest.name(*number);
-        let seen = match SeenLog::at(&dir.join(&name)) {
+        let seen = match AppendedFile::at(&dir.join(&name), before.as_ref()) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             seen => Some(seen?),
         };
@@ -256,7 +231,7 @@ impl FileWatch {
         let is_current_wrong = match current_manifest(dir) {
             Some(next) if next > *number => {
                 self.manifest =
-                    (next, Some(SeenLog::at(&dir.join(Numbered::Manifest.name(next)))?));
+                    (next, Some(AppendedFile::at(&dir.join(Numbered::Manifest.name(next)), None)?));
                 return Ok(());
             }
             Some(named) => {
@@ -273,12 +248,12 @@ impl FileWatch {
         }
         if let (Some(seen), Some(before)) = (&seen, before)
             && seen.identity == before.identity
-            && !seen.continues(Some(before))
+            && !seen.is_intact
         {
             // Closing writes a new manifest if this one is missing or has another length. A cut one regains its length.
             fs::rename(dir.join(&name), dir.join(format!("{name}.cut")))?;
         }
-        self.manifest.1 = seen.filter(|seen| before.is_some() && seen.continues(before.as_ref()));
+        self.manifest.1 = seen.filter(|seen| before.is_some() && seen.is_intact);
         Ok(())
     }
 
@@ -292,8 +267,9 @@ impl FileWatch {
                 Some(None) => continue,
                 before => before.and_then(Option::as_ref),
             };
-            let seen = match SeenLog::at(&self.folder.held().join(Numbered::Log.name(number))) {
-                Ok(seen) => Some(seen).filter(|seen| seen.continues(before)),
+            let path = self.folder.held().join(Numbered::Log.name(number));
+            let seen = match AppendedFile::at(&path, before) {
+                Ok(seen) => Some(seen).filter(|seen| seen.is_intact),
                 Err(error) if error.kind() == ErrorKind::NotFound => None,
                 Err(_) => continue,
             };
