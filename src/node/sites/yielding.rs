@@ -1,6 +1,7 @@
 //! Admits a yielding write only if all sites of its bucket can read it. Otherwise their pulls would stall at its key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,9 +19,11 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct SiteLevels {
     /// The sites that can read yielding writes. A feature level never falls.
     confirmed: Mutex<BTreeSet<ClusterId>>,
-    /// The last refusal because of each site, and its time. Locked during a call, so that the writes of a batch share it.
-    refused: tokio::sync::Mutex<BTreeMap<ClusterId, (Instant, OperationError)>>,
+    refused: Mutex<BTreeMap<ClusterId, Arc<LastRefusal>>>,
 }
+
+/// The last refusal because of a site, and its time. Locked during a call, so that the writes of a batch share that call.
+type LastRefusal = tokio::sync::Mutex<Option<(Instant, OperationError)>>;
 
 pub(super) fn reads_yielding_writes(site: &ReplicationResponse) -> bool {
     site.feature_level >= Some(YIELDING_SINCE.get())
@@ -43,13 +46,14 @@ impl Sharing {
     /// [`OperationError::LevelTooLow`] for an older site, and [`OperationError::NotReady`] for one that does not respond.
     pub async fn confirm_yielding(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let layout = self.parts.layout.serving()?;
-        let mut refused = self.levels.refused.lock().await;
         let sites: Vec<_> = layout.state.features.sites().of(bucket).collect();
         for (name, site) in sites {
+            let refused = Arc::clone(self.levels.refused.lock().entry(site.cluster).or_default());
+            let mut refused = refused.lock().await;
             if self.levels.confirmed.lock().contains(&site.cluster) {
                 continue;
             }
-            if let Some((at, refusal)) = refused.get(&site.cluster)
+            if let Some((at, refusal)) = &*refused
                 && at.elapsed() < ASK_AGAIN_AFTER
             {
                 return Err(refusal.clone());
@@ -66,7 +70,7 @@ impl Sharing {
                     "site {name} has to confirm that it takes yielding writes, and does not respond; retry when it does"
                 )),
             };
-            refused.insert(site.cluster, (Instant::now(), refusal.clone()));
+            *refused = Some((Instant::now(), refusal.clone()));
             return Err(refusal);
         }
         Ok(())
