@@ -20,17 +20,21 @@ impl Yielding {
 
     /// Other kinds of bucket keep both writes, or refuse one. Warns if the cluster's feature level is too low.
     pub(crate) fn where_needed(bucket: &Bucket, limits: Limits) -> Self {
-        let yielding =
-            if limits.is_lww || limits.has_documents { Self::on() } else { Self::default() };
+        let is_needed = (limits.is_lww || limits.has_documents) && !limits.is_exact;
+        let yielding = if is_needed { Self::on() } else { Self::default() };
         if !limits.can_yield {
             yielding.give_up(bucket);
         }
         yielding
     }
 
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
     /// The text to append to the query of the next write.
     pub(crate) fn parameter(&self) -> &'static str {
-        if self.is_on.load(Ordering::Relaxed) { "&yield=true" } else { "" }
+        if self.is_on() { "&yield=true" } else { "" }
     }
 
     /// Whether the error `code` is due to the parameter that was `sent`, as with an older site. The write then has to be

@@ -1,5 +1,6 @@
 //! Decides what an undo does with one key. It does no I/O.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use base64::Engine as _;
@@ -17,6 +18,8 @@ use crate::node_clock::NodeClock;
 use starling_api::batch::{KeyName, WRITTEN};
 use starling_types::{Bucket, Key, Ttl};
 
+pub const WRITTEN_MEANWHILE: &str =
+    "a client wrote it during the undo, and that write stays; check its value";
 const CHANGED_LATER: &str = "it was changed after --to";
 const NO_FIELDS: &str =
     "it was changed after --to, and was not always one JSON object of up to 50,000 fields";
@@ -51,6 +54,16 @@ pub enum Difference {
     Field(String, ThreeValues<String>),
 }
 
+impl Difference {
+    /// `None` for the whole key.
+    fn field(&self) -> Option<&str> {
+        match self {
+            Self::Key(_) => None,
+            Self::Field(path, _) => Some(path),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct KeyPlan {
     pub key: Key,
@@ -76,6 +89,25 @@ impl KeyPlan {
             skipped: vec![(why.into(), whole(key, now))],
             ..Self::new(&key.key, KeyAction::Nothing)
         }
+    }
+
+    /// Corrects a written plan by the one that a read after the write has led to. That plan is never carried out, because
+    /// it could overwrite a client's write that came after the undo.
+    pub fn correct_by(&mut self, after: Self) {
+        let skipped: BTreeSet<Option<&str>> =
+            self.skipped.iter().map(|(_, it)| it.field()).collect();
+        let mut open = after.changes;
+        open.extend(after.skipped.into_iter().map(|(_, difference)| difference));
+        open.retain(|difference| !skipped.contains(&difference.field()));
+        let fields: BTreeSet<Option<&str>> = open.iter().map(Difference::field).collect();
+        if fields.is_empty() {
+            return;
+        }
+        self.changes.retain(|it| after.has_done_part && !fields.contains(&it.field()));
+        if self.changes.is_empty() {
+            self.action = KeyAction::Nothing;
+        }
+        self.skipped.extend(open.into_iter().map(|it| (WRITTEN_MEANWHILE.to_owned(), it)));
     }
 
     /// Turns the planned changes into skipped ones.

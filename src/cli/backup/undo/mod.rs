@@ -355,7 +355,10 @@ impl Undoing<'_> {
             if self.workspace.progress(&self.args.bucket).is_none_or(|before| before < reached) {
                 self.workspace.advance(&self.args.bucket, &reached)?;
             }
-            self.writer.write_each(&keys, |plan| report.add(plan)).await.map_err(unfinished)?;
+            self.writer
+                .write_each(&self.window, &keys, |plan| report.add(plan))
+                .await
+                .map_err(unfinished)?;
             self.bar
                 .set_message(format!("{} undone", counted(report.counts.writes(), "key", "keys")));
         }

@@ -121,3 +121,20 @@ fn half_written_siblings_are_completed_but_resolved_ones_stay() {
     let resolved = Entry { modified: Some(rfc3339(now_ms())), ..value("a") };
     assert_eq!(decide([Some(&both), None, Some(&resolved)], &[], |_| ()), SKIPPED);
 }
+
+#[test]
+fn a_field_in_which_a_client_has_won_counts_as_skipped() {
+    let good = value(r#"{"a":1,"b":1}"#);
+    let bad = value(r#"{"a":2,"b":2}"#);
+    for (after, action, skipped) in [
+        (Some(r#"{"a":1,"b":1}"#), KeyAction::PutBack, 0),
+        (Some(r#"{"a":1,"b":1,"c":3}"#), KeyAction::PutBack, 0),
+        (Some(r#"{"a":1,"b":3}"#), KeyAction::PutBack, 1),
+        (Some(r#"{"a":2,"b":2,"c":3}"#), KeyAction::Nothing, 2),
+        (None, KeyAction::Nothing, 1),
+    ] {
+        let mut written = plan([Some(&good), Some(&bad), Some(&bad)], &[], |_| ());
+        written.correct_by(plan([Some(&good), Some(&bad), after.map(value).as_ref()], &[], |_| ()));
+        assert_eq!((written.action, written.skipped.len()), (action, skipped), "{after:?}");
+    }
+}

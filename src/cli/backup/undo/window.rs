@@ -193,6 +193,11 @@ impl Window {
         Ok(())
     }
 
+    /// Whether the changes so far have a write or a deletion of this key after `--to`.
+    pub fn has_later_write(&self, key: &Key) -> anyhow::Result<bool> {
+        Ok(self.map.contains(&tagged(LATER, key.as_bytes()))?)
+    }
+
     fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
         Ok(self
             .map

@@ -1,13 +1,14 @@
 //! Reads the present state of the window's keys, and writes their earlier one.
 
 use std::cell::Cell;
+use std::collections::HashMap;
 
 use anyhow::{anyhow, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::decision::{KeyPlan, UndoRules};
-use super::window::WindowKey;
+use super::decision::{KeyPlan, UndoRules, WRITTEN_MEANWHILE};
+use super::window::{Window, WindowKey};
 use crate::backup::history::file::KeyState;
 use crate::client::{Client, KeyName, problem, quoted_key};
 use crate::exit::NotUnique;
@@ -59,7 +60,7 @@ impl UndoWriter<'_> {
             run_batch_with(self.client, QUORUM, keys.iter().map(read).collect(), |at, result| {
                 let plan = match result {
                     OperationResult::Failed(failed) => match failed.status {
-                        404 => self.rules.decide(keys[at], None),
+                        404 => self.plan_absent(keys[at], failed.context.as_deref()),
                         413 => {
                             large.push(at);
                             return Ok(());
@@ -80,6 +81,16 @@ impl UndoWriter<'_> {
         Ok(())
     }
 
+    /// No condition tells two deletions apart. But with the read's context, the write replaces no later deletion, and
+    /// yields to it.
+    fn plan_absent(&self, key: &WindowKey, context: Option<&str>) -> KeyPlan {
+        let mut plan = self.rules.decide(key, None);
+        if let Some(first) = plan.operations.first_mut().filter(|_| self.yielding.is_on()) {
+            first["context"] = context.into();
+        }
+        plan
+    }
+
     /// Plans a key whose present value does not fit into a batch. The history has that value, unless it was written later.
     async fn plan_large(&self, key: &WindowKey) -> anyhow::Result<KeyPlan> {
         let path = format!(
@@ -97,6 +108,7 @@ impl UndoWriter<'_> {
     /// Undoes each key by itself, and gives its last plan to `ended`.
     pub async fn write_each(
         &self,
+        window: &Window,
         keys: &[WindowKey],
         mut ended: impl FnMut(KeyPlan) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -126,10 +138,49 @@ impl UndoWriter<'_> {
             planning.await?;
             groups
                 .extend(postponed.chunks(plans.len().max(1)).map(|keys| (attempt, keys.to_vec())));
+            self.spare_deleted(window, &mut plans).await?;
+            for (_, plan) in plans.extract_if(.., |(_, plan)| plan.operations.is_empty()) {
+                ended(plan)?;
+            }
             let outdated = self.write(plans, &mut ended).await?;
             groups.extend((!outdated.is_empty()).then_some((attempt + 1, outdated)));
         }
         Ok(())
+    }
+
+    /// Gives up the plans for absent keys that a client has deleted again just before they were read.
+    async fn spare_deleted(
+        &self,
+        window: &Window,
+        plans: &mut [(&WindowKey, KeyPlan)],
+    ) -> anyhow::Result<()> {
+        let revives = |plan: &KeyPlan| !plan.operations[0]["if_none_match"].is_null();
+        if plans.iter().any(|(_, plan)| revives(plan)) {
+            window.catch_up(self.client, self.rules.bucket).await?;
+        }
+        for (_, plan) in plans {
+            if revives(plan) && window.has_later_write(&plan.key)? {
+                plan.give_up(WRITTEN_MEANWHILE);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the keys of yielding writes again, because such a write succeeds even if a client's write wins.
+    async fn confirm(
+        &self,
+        written: Vec<(&WindowKey, KeyPlan)>,
+        mut ended: impl FnMut(KeyPlan) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let keys: Vec<&WindowKey> = written.iter().map(|(key, _)| *key).collect();
+        let mut plans: HashMap<&[u8], KeyPlan> =
+            written.into_iter().map(|(key, plan)| (key.key.as_bytes(), plan)).collect();
+        let correct = |key: &WindowKey, after: KeyPlan| {
+            let mut plan = plans.remove(key.key.as_bytes()).expect("each key is read once");
+            plan.correct_by(after);
+            ended(plan)
+        };
+        self.plan(&keys, correct).await
     }
 
     /// Carries the plans out. Returns the keys that have changed since they were read.
@@ -139,6 +190,7 @@ impl UndoWriter<'_> {
         mut ended: impl FnMut(KeyPlan) -> anyhow::Result<()>,
     ) -> anyhow::Result<Vec<&'k WindowKey>> {
         let mut outdated = Vec::new();
+        let mut unconfirmed = Vec::new();
         while !plans.is_empty() {
             let operations = self.next_batch(&mut plans);
             let sent: Vec<_> = plans.drain(..operations.len()).collect();
@@ -163,11 +215,13 @@ impl UndoWriter<'_> {
                         ended(plan)?;
                     }
                     OperationResult::Failed(failed) => return Err(failure(&plan.key, &failed)),
-                    _ if plan.operations.is_empty() => ended(plan)?,
-                    _ => plans.push((key, plan)),
+                    _ if !plan.operations.is_empty() => plans.push((key, plan)),
+                    _ if yields.is_empty() => ended(plan)?,
+                    _ => unconfirmed.push((key, plan)),
                 }
             }
         }
+        self.confirm(unconfirmed, ended).await?;
         Ok(outdated)
     }
 

@@ -57,6 +57,24 @@ async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_yields_to_a_repeated_deletion_and_names_the_key() {
+    let site = Site::start(1, &["b --resolve lww"]).await;
+    let keys = ["b/again", "b/once"];
+    for key in keys {
+        site.put(key, json!("old")).await;
+    }
+    let from = site.moment("b").await;
+    for key in keys {
+        site.delete(key).await;
+    }
+    let line = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    let (shown, _) = site.pause_at("again", 4, &line, site.delete("b/again")).await;
+    assert!(shown.contains("skipped \"again\": a client wrote it during the undo"), "{shown}");
+    assert!(shown.contains("put back 1 key,"), "{shown}");
+    assert_eq!(site.values("b").await, json!({"once": "old"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_changes_nothing_and_a_restore_leaves_changes_on() {
     let site = Site::start(1, &[]).await;
     site.shell.ends(0, "bucket set own --resolve lww").await;
