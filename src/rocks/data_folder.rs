@@ -10,11 +10,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
+use crate::file_names::{CURRENT, is_data};
 use crate::open::{io_error, sync_dir};
+use crate::operator_files::names;
+use crate::parking;
 use starling_storage::{HELD_FOLDERS, OpenError};
+
+/// The most files that are reported as saved.
+const MOST_SAVED: usize = 4;
 
 /// A data directory that is held open until the last clone is dropped.
 #[derive(Clone)]
@@ -26,6 +33,8 @@ struct HeldFolder {
     identity: FileIdentity,
     /// The reason why this process has to leave the folder alone.
     abandoned: OnceLock<OpenError>,
+    /// The last files that were saved from memory. They are kept here, so that their alarm outlasts a reopening.
+    saved: Mutex<Vec<String>>,
     _descriptor: File,
 }
 
@@ -65,6 +74,7 @@ impl DataFolder {
             held,
             identity,
             abandoned: OnceLock::new(),
+            saved: Mutex::default(),
             _descriptor: descriptor,
         })))
     }
@@ -89,6 +99,34 @@ impl DataFolder {
             self.abandon(OpenError::Replaced { dir: self.named().into() });
         }
         self.0.abandoned.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Whether the folder has a store, or a part of one. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`OpenError::Io`].
+    pub fn has_data(&self) -> Result<bool, OpenError> {
+        let names = names(self.held()).map_err(|error| self.error(&error))?;
+        Ok(names.iter().any(|name| name == CURRENT || is_data(name)))
+    }
+
+    /// The subfolders into which somebody has put a store. Blocks on the disk.
+    pub fn nested_stores(&self) -> Vec<PathBuf> {
+        let mut names = names(self.held()).unwrap_or_default();
+        names.retain(|name| {
+            !name.starts_with(parking::FOLDER) && self.held().join(name).join(CURRENT).exists()
+        });
+        names.iter().map(|name| self.named().join(name)).collect()
+    }
+
+    pub(crate) fn note_saved(&self, name: &str) {
+        let mut saved = self.0.saved.lock();
+        saved.insert(0, name.into());
+        saved.truncate(MOST_SAVED);
+    }
+
+    pub(crate) fn saved(&self) -> Vec<String> {
+        self.0.saved.lock().clone()
     }
 
     /// Makes [`Self::check`] fail.

@@ -1,7 +1,7 @@
 //! The names of a store's files. Its directory may have other files too, such as the node's own log.
 
 use crate::ingest::is_prepared_file;
-use crate::inventory::SYNCED_FILE;
+use crate::inventory::synced::SYNCED_FILE;
 use crate::monitor::TRIAL_FILE;
 use crate::open::CUT_SHORT_FILE;
 use crate::salvage::DOUBTS_FILE;

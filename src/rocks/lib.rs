@@ -316,7 +316,12 @@ impl Inner {
         writers.join();
         let flushed = self.database.load().as_deref().map_or(Ok(()), flush);
         tidying.join();
-        (self.database.swap(None), flushed)
+        let database = self.database.swap(None);
+        if let Some(database) = database.as_deref().filter(|_| flushed.is_ok()) {
+            // After a failure, the earlier note claims less.
+            drop(inventory::synced::note_closed(database));
+        }
+        (database, flushed)
     }
 
     /// Wakes the writer as soon as the other ready tasks have run, so that their batches share one group commit.

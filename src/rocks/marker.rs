@@ -9,18 +9,24 @@ use rocksdb::{ColumnFamilyDescriptor, DB, Options};
 
 use super::RocksStore;
 use super::database::Database;
+use super::inventory::synced::{SYNCED_FILE, ensure_file};
 use super::options::unused;
 use starling_storage::{CommitError, EngineError, Space};
-use starling_types::{FeatureLevel, Release};
+use starling_types::{FILE_NOTICES_SINCE, FeatureLevel, Release};
 
 fn name(level: FeatureLevel) -> Option<String> {
     level.release_needed().map(|release| format!("needs starling {release}"))
 }
 
+/// Whether a column family is the marker of this level.
+pub(super) fn marks(family: &str, level: FeatureLevel) -> bool {
+    name(level).is_some_and(|marker| marker == family)
+}
+
 /// Whether a column family is a space or a marker of this release.
 pub(super) fn is_known_family(family: &str) -> bool {
     Space::ALL.iter().any(|space| space.name() == family)
-        || Release::claimed().level.up_to().filter_map(name).any(|marker| marker == family)
+        || Release::claimed().level.up_to().any(|level| marks(family, level))
 }
 
 /// Finds the directory's marker column families that this release knows. Returns their highest feature level, and their
@@ -51,13 +57,19 @@ pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), C
     let shared = store.inner.shared.clone();
     let made = store.inner.read(move |database| {
         let (db, _creating) = (database.db(), database.creating().lock());
+        if level >= FILE_NOTICES_SINCE
+            && let Err(error) = ensure_file(database.folder().held(), SYNCED_FILE)
+        {
+            return Ok(Err(EngineError::new(&error)));
+        }
         let mut lacking =
             level.up_to().filter_map(name).filter(|name| db.cf_handle(name).is_none());
         let mut spaces = Space::ALL.into_iter().filter(|space| space.since() <= level);
         let marked = lacking.try_for_each(|name| db.create_cf(name, &unused()));
-        Ok(marked.and_then(|()| spaces.try_for_each(|space| database.add(space, &shared))))
+        let added = marked.and_then(|()| spaces.try_for_each(|space| database.add(space, &shared)));
+        Ok(added.map_err(|error| EngineError::new(&error)))
     });
     let failed = |cause| CommitError::Unknown { cause };
     let made = made.await.map_err(|error| failed(EngineError::new(&error)))?;
-    made.map_err(|error| failed(EngineError::new(&error)))
+    made.map_err(failed)
 }

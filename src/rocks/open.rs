@@ -16,7 +16,7 @@ use starling_storage::{EngineError, OpenError, Space};
 use super::database::Database;
 use super::file_names::{CURRENT, Numbered, is_of_a_store};
 use super::ingest::remove_prepared_files;
-use super::inventory::{Inventory, SYNCED_FILE};
+use super::inventory::{Inventory, synced};
 use super::log_format;
 use super::marker;
 use super::monitor::{damaged_file, free_bytes, is_inaccessible, is_unreadable};
@@ -101,8 +101,13 @@ fn give_up_missing(inventory: &Inventory) -> Result<(), OpenError> {
     if Numbered::Log.among(&names).next().is_some() {
         note_cut(folder.held(), LOG_IS_MISSING).map_err(failed)?;
     }
-    // If writes are lost, their sequence numbers are used again.
-    forget(folder.held(), SYNCED_FILE).map_err(failed)?;
+    if let Some(log) = &inventory.absent_empty_log {
+        synced::ensure_file(folder.held(), log).map_err(failed)?;
+    }
+    if inventory.notes_syncs {
+        // If writes are lost, their sequence numbers are used again.
+        synced::reset(folder.held()).map_err(failed)?;
+    }
     let data_files: BTreeSet<u64> = Numbered::Data.among(&names).collect();
     if !data_files.is_empty() {
         salvage::give_up(folder.held(), &data_files)?;

@@ -11,7 +11,7 @@ use crate::file_names::{CURRENT, is_of_a_store};
 use crate::open::sync_dir;
 use crate::operator_files::names;
 
-const FOLDER: &str = "waiting-store";
+pub(crate) const FOLDER: &str = "waiting-store";
 
 pub(crate) fn park(dir: &Path) -> io::Result<()> {
     let parked = dir.join(FOLDER);

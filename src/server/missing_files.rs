@@ -58,8 +58,21 @@ impl MissingFiles {
         if missing.len() > MOST_NAMED {
             files += &format!(" and {} more", missing.len() - MOST_NAMED);
         }
+        if let Some(why) = inventory.why_logs_are_short() {
+            files += &format!(". {why}");
+        }
         Err(FilesAreMissing { dir: inventory.folder().named().into(), files })
     }
+}
+
+/// The notice that calls for a reopening, if any.
+fn reason_to_reopen(notices: &[FileNotice]) -> Option<&FileNotice> {
+    // With a more urgent notice, the store would not open again.
+    let first = notices.first().filter(|it| {
+        matches!(it.condition, FileCondition::Missing | FileCondition::ManifestLost)
+    })?;
+    // Without its manifest, a crash would cost the whole store. That outweighs a wait for other missing files.
+    notices.iter().find(|it| it.condition == FileCondition::ManifestLost).or(Some(first))
 }
 
 /// Resolves once a file of an open store stays missing, and reopening the store will repair it.
@@ -67,11 +80,7 @@ pub(super) async fn repairable(store: &RocksStore) -> Broken {
     let mut before: Option<FileNotice> = None;
     loop {
         sleep(LOOK_EVERY).await;
-        // With a more urgent notice, the store would not open again.
-        let first = store.file_notices().into_iter().next();
-        let missing = first.filter(|it| {
-            matches!(it.condition, FileCondition::Missing | FileCondition::ManifestLost)
-        });
+        let missing = reason_to_reopen(&store.file_notices()).cloned();
         if let Some(notice) = missing.as_ref().filter(|_| missing == before)
             && (notice.condition == FileCondition::ManifestLost
                 || Node::knows_other_replicas(store).await)

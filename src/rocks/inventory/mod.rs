@@ -6,7 +6,7 @@
 mod appended;
 mod removed;
 mod strangers;
-mod synced;
+pub(crate) mod synced;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -27,8 +27,9 @@ use crate::manifest::ManifestContents;
 use crate::open::open_error;
 use crate::set_aside::SetAside;
 use crate::{CheckpointReader, marker, operator_files, parking};
-use starling_storage::{EngineError, OpenError, Space};
-pub(crate) use synced::SYNCED_FILE;
+use starling_storage::{EngineError, KeyRange, OpenError, ScanLimit, Space};
+use starling_types::FILE_NOTICES_SINCE;
+use synced::{SYNCED_FILE, SyncNote};
 pub(crate) use watch::{FileNotices, FileWatch};
 
 /// A file that a store needs.
@@ -90,6 +91,10 @@ pub struct Inventory {
     pub(crate) whole: BTreeSet<String>,
     /// The logs in `missing` whose intact part can still be replayed.
     pub(crate) short_logs: BTreeSet<String>,
+    /// An absent log that is known to have been empty.
+    pub(crate) absent_empty_log: Option<String>,
+    /// The store's feature level requires the file [`SYNCED_FILE`].
+    pub(crate) notes_syncs: bool,
 }
 
 impl Inventory {
@@ -106,6 +111,8 @@ impl Inventory {
             missing: Vec::new(),
             whole: BTreeSet::new(),
             short_logs: BTreeSet::new(),
+            absent_empty_log: None,
+            notes_syncs: false,
         };
         parking::unpark(folder.held()).map_err(|error| folder.error(&error))?;
         let names = operator_files::names(folder.held()).map_err(|error| folder.error(&error))?;
@@ -128,6 +135,34 @@ impl Inventory {
         names.filter(|name| !self.set_aside.has_missed(name)).collect()
     }
 
+    /// A sentence on the logs that are present, and count as missing all the same. Blocks on the disk.
+    pub fn why_logs_are_short(&self) -> Option<&'static str> {
+        if self.short_logs.is_empty() {
+            None
+        } else if self.folder.held().join(SYNCED_FILE).exists() {
+            Some(
+                "The log lacks writes that the node had made durable. If this is a copy of a running node, stop that node, \
+                 and copy its files again into an empty folder",
+            )
+        } else {
+            Some("The file SYNCED is missing, which tells whether the log is whole")
+        }
+    }
+
+    /// Whether the store is whole, and has no record, no hint and no exact bucket. Blocks on the disk.
+    pub fn is_without_keys(&self) -> bool {
+        let spaces = [Space::Records, Space::Hints, Space::Exact, Space::Log];
+        let Ok(store) = CheckpointReader::open_incomplete(self.folder.held(), &spaces) else {
+            return false;
+        };
+        let is_empty = |space: Space| {
+            store
+                .page(space, &KeyRange::all(), ScanLimit::ONE)
+                .is_ok_and(|it| it.entries.is_empty())
+        };
+        self.missing.is_empty() && spaces.into_iter().all(is_empty)
+    }
+
     /// Opens the node's own metadata for reading. `None` if it can't be read. Blocks on the disk.
     pub fn metadata(&self) -> Option<CheckpointReader> {
         CheckpointReader::open_incomplete(self.folder.held(), &[Space::Meta]).ok()
@@ -140,7 +175,11 @@ impl Inventory {
         if let Some(file) = strangers::in_closed_store(dir, names, &manifest, reached) {
             return Err(OpenError::Mixed { dir: self.folder.named().into(), file });
         }
-        let lacks_writes = reached.is_some() && synced::noted(dir, &manifest.store_id) > reached;
+        let note = SyncNote::read(dir, &manifest.store_id);
+        self.notes_syncs =
+            manifest.families.values().any(|it| marker::marks(it, FILE_NOTICES_SINCE));
+        let may_lack_writes = reached.is_some_and(|reached| note.sequence > reached)
+            || (self.notes_syncs && self.lacks(&NeededFile::new(SYNCED_FILE.into(), 0))?);
         for (number, listed) in &manifest.data_files {
             let family = manifest.families.get(&listed.family).map_or("", String::as_str);
             let file = NeededFile::data(*number, listed.bytes, family);
@@ -158,8 +197,14 @@ impl Inventory {
         // A log that was given up must not be replayed: later writes have its sequence numbers.
         let is_missed = |log: &u64| self.set_aside.has_missed(&Numbered::Log.name(*log));
         let logs: BTreeSet<u64> = Numbered::Log.among(names).filter(|it| !is_missed(it)).collect();
-        let live = manifest.live_logs(number, &logs);
-        let are_short = lacks_writes && live.is_subset(&logs);
+        let mut live = manifest.live_logs(number, &logs);
+        if let Some(log) = note.empty_log.filter(|it| !logs.contains(it) && !is_missed(it))
+            && !may_lack_writes
+            && live.remove(&log)
+        {
+            self.absent_empty_log = Some(Numbered::Log.name(log));
+        }
+        let are_short = may_lack_writes && live.is_subset(&logs);
         for log in live {
             let file = NeededFile::new(Numbered::Log.name(log), 0);
             if !logs.contains(&log) || self.lacks(&file)? {

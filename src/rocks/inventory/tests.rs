@@ -261,7 +261,10 @@ async fn a_log_that_lacks_durable_writes_is_named_and_its_intact_part_is_replaye
     set(&store, 200, Some("v".into())).await;
     store.sync().await.unwrap();
     let id = fs::read(dir.path().join("IDENTITY")).unwrap();
-    until("it is noted", || synced::noted(dir.path(), &id) == synced::reached(dir.path())).await;
+    let noted = || Some(SyncNote::read(dir.path(), &id).sequence);
+    until("it is noted", || noted() == synced::reached(dir.path())).await;
+    fs::remove_file(dir.path().join(SYNCED_FILE)).unwrap();
+    until("it is noted again", || noted() == synced::reached(dir.path())).await;
     let harms: [fn(&mut Vec<u8>); 2] =
         [|log| log.truncate(log.len() - 1), |log| *log.last_mut().unwrap() ^= 1];
     for harm in harms {
@@ -278,6 +281,41 @@ async fn a_log_that_lacks_durable_writes_is_named_and_its_intact_part_is_replaye
         survivor.close().await.unwrap();
         assert!(take(copy.path()).unwrap().missing.is_empty());
     }
+}
+
+#[tokio::test]
+async fn a_log_is_doubted_without_the_note_of_its_syncs() {
+    let dir = tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    let copy = copy_of(dir.path());
+    assert!(take(copy.path()).unwrap().missing().is_empty());
+    fs::remove_file(copy.path().join(SYNCED_FILE)).unwrap();
+    assert!(take(copy.path()).unwrap().why_logs_are_short().unwrap().contains(SYNCED_FILE));
+    assert_eq!(records(&open(copy.path()).await).await.len(), RECORDS);
+    assert!(take(copy.path()).unwrap().missing().is_empty());
+}
+
+#[tokio::test]
+async fn only_the_empty_log_of_a_closed_store_is_not_missed() {
+    let dir = tempdir().unwrap();
+    let mut store = filled(dir.path()).await;
+    store.require(FILE_NOTICES_SINCE).await.unwrap();
+    let mut note = Vec::new();
+    // The second opening writes nothing.
+    for _ in 0..2 {
+        store.close().await.unwrap();
+        note = fs::read(dir.path().join(SYNCED_FILE)).unwrap();
+        fs::remove_file(last_with(dir.path(), ".log")).unwrap();
+        store = open(dir.path()).await;
+        assert_eq!(store.recovery(), &Recovery::Whole);
+        assert_eq!(records(&store).await.len(), RECORDS);
+    }
+    set(&store, 200, Some("v".into())).await;
+    let copy = copy_of(dir.path());
+    fs::write(copy.path().join(SYNCED_FILE), note).unwrap();
+    fs::remove_file(last_with(copy.path(), ".log")).unwrap();
+    assert_eq!(take(copy.path()).unwrap().missing().len(), 1);
 }
 
 #[tokio::test]

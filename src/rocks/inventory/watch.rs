@@ -15,7 +15,8 @@ use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use tokio::time::Instant;
 
 use super::appended::AppendedFile;
-use super::{Defect, NeededFile, current_manifest, removed, strangers, synced};
+use super::synced::{SYNCED_FILE, SyncNote, ensure_file};
+use super::{Defect, NeededFile, current_manifest, removed, strangers};
 use crate::closing::flush;
 use crate::data_folder::DataFolder;
 use crate::database::Database;
@@ -34,9 +35,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1
 const REST_FACTOR: u32 = 100;
 const LONGEST_REST: Duration = LOOK_EVERY.saturating_mul(30);
 
-/// The most files that are reported as saved.
-const MOST_SAVED: usize = 4;
-
 /// The result of the last look.
 pub(crate) type FileNotices = Arc<Mutex<Vec<FileNotice>>>;
 
@@ -51,12 +49,10 @@ pub(crate) struct FileWatch {
     logs: BTreeMap<u64, Option<AppendedFile>>,
     /// The number of the manifest that RocksDB appends to. `None` beside it if that was removed, cut or exchanged.
     manifest: (u64, Option<AppendedFile>),
-    noted_sequence: u64,
     next_check: Instant,
     /// The result of the last check of all files.
     defects: Vec<FileNotice>,
     given_up: Vec<FileNotice>,
-    saved: Vec<FileNotice>,
     notices: FileNotices,
 }
 
@@ -75,11 +71,9 @@ impl FileWatch {
             first_log: Numbered::Log.among(&names).max().unwrap_or_default(),
             logs: BTreeMap::new(),
             manifest: (0, None),
-            noted_sequence: 0,
             next_check: Instant::now(),
             defects: Vec::new(),
             given_up: notices.lock().clone(),
-            saved: Vec::new(),
             notices: Arc::clone(notices),
             folder,
         };
@@ -92,6 +86,9 @@ impl FileWatch {
             // Closing writes new files, which could overwrite those that were just copied in.
             watch.next_check = Instant::now();
             watch.look(failure);
+            if let Some(name) = watch.lost_manifest() {
+                watch.folder.note_saved(&name);
+            }
         })
     }
 
@@ -101,14 +98,16 @@ impl FileWatch {
         if let Some(error) = error.as_ref().filter(|error| Some(error.kind()) != last) {
             tracing::warn!(%error, "the store's files can't be checked");
         }
-        let mut notices = [&self.defects[..], &self.given_up, &self.saved].concat();
+        let mut notices = [&self.defects[..], &self.given_up].concat();
+        for name in self.folder.saved() {
+            notices.push(self.notice(FileCondition::Saved, &name));
+        }
         notices.extend(self.database().set_aside().notices());
         for (log, _) in self.logs.iter().filter(|(_, seen)| seen.is_none()) {
             notices.push(self.notice(FileCondition::LogUnsaved, &Numbered::Log.name(*log)));
         }
-        if let (number @ 1.., None) = self.manifest {
-            notices
-                .push(self.notice(FileCondition::ManifestLost, &Numbered::Manifest.name(number)));
+        if let Some(name) = self.lost_manifest() {
+            notices.push(self.notice(FileCondition::ManifestLost, &name));
         }
         if error.as_ref().is_some_and(|error| error.kind() == ErrorKind::PermissionDenied) {
             notices.push(self.notice(FileCondition::Forbidden, ""));
@@ -144,12 +143,20 @@ impl FileWatch {
         self.note_synced()
     }
 
-    fn note_synced(&mut self) -> io::Result<()> {
+    fn lost_manifest(&self) -> Option<String> {
+        let (number @ 1.., None) = self.manifest else { return None };
+        Some(Numbered::Manifest.name(number))
+    }
+
+    fn note_synced(&self) -> io::Result<()> {
+        if marker::highest(self.database()) < FILE_NOTICES_SINCE {
+            return Ok(());
+        }
+        let dir = self.folder.held();
+        ensure_file(dir, SYNCED_FILE)?;
         let sequence = self.committer.synced_sequence();
-        if sequence > self.noted_sequence && marker::highest(self.database()) >= FILE_NOTICES_SINCE
-        {
-            synced::note(self.folder.held(), &self.store_id, sequence)?;
-            self.noted_sequence = sequence;
+        if sequence > SyncNote::read(dir, &self.store_id).sequence {
+            SyncNote { store_id: self.store_id.clone(), sequence, empty_log: None }.write(dir)?;
         }
         Ok(())
     }
@@ -190,19 +197,14 @@ impl FileWatch {
         Ok(())
     }
 
-    fn save_data_file(&mut self, file: &NeededFile) -> bool {
+    fn save_data_file(&self, file: &NeededFile) -> bool {
         let is_saved = Numbered::Data.number(&file.name).is_some()
             && self.folder.check().is_ok()
             && removed::write_again(self.folder.held(), file).unwrap_or(false);
         if is_saved {
-            self.note_saved(&file.name);
+            self.folder.note_saved(&file.name);
         }
         is_saved
-    }
-
-    fn note_saved(&mut self, name: &str) {
-        self.saved.insert(0, self.notice(FileCondition::Saved, name));
-        self.saved.truncate(MOST_SAVED);
     }
 
     /// The data files and the value files.
@@ -294,7 +296,7 @@ impl FileWatch {
         let flushed = std::mem::replace(&mut self.logs, unflushed);
         for (number, _) in flushed.into_iter().filter(|(_, seen)| seen.is_none()) {
             let name = Numbered::Log.name(number);
-            self.note_saved(&name);
+            self.folder.note_saved(&name);
             if !self.folder.held().join(&name).exists() {
                 self.database().set_aside().note_missed(&[&name])?;
             }
