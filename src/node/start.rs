@@ -81,7 +81,7 @@ use starling_protocol::cluster::{ClusterState, StampedState};
 use starling_protocol::merkle::Shape;
 use starling_storage::{Doubtful, Store};
 use starling_telemetry::{Metrics, Tracer};
-use starling_types::{NodeId, Release};
+use starling_types::{ClusterId, NodeId, Release};
 
 /// How long a stop waits for work that was begun.
 const DRAIN: Duration = Duration::from_secs(4);
@@ -136,6 +136,11 @@ impl Node {
     /// [`DirectoryError`].
     pub async fn owner_of(store: &dyn Store) -> Result<Option<NodeId>, DirectoryError> {
         Directory::new(store).owner().await
+    }
+
+    /// The cluster that a store belongs to. `None` if it has none, or if that can't be read.
+    pub async fn cluster_of(store: &dyn Store) -> Option<ClusterId> {
+        Some(Directory::new(store).state().await.ok()??.cluster)
     }
 
     /// Whether all data of a store has another replica, by the cluster state in that store.

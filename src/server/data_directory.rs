@@ -1,15 +1,11 @@
-//! Holds a node's data directory, opens its store, and empties it for a rebuild.
+//! Holds a node's data directory, and opens its store.
 
-use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
-use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -18,16 +14,11 @@ use crate::missing_files::{FilesAreMissing, MissingFiles};
 use crate::store_limits::StoreLimits;
 use starling_config::Settings;
 use starling_http::Opening;
-use starling_node::{Node, Randomness, StartError};
-use starling_peer::PeerAddress;
-use starling_peer::http::takes_connections;
+use starling_node::{Node, Randomness};
 use starling_protocol::cluster::renewal::NewCluster;
 use starling_rocks::{DataFolder, Inventory, Recovery, RocksOptions, RocksStore};
 use starling_storage::{OpenError, Store};
-use starling_types::NodeId;
-
-/// How long a node may take to accept a connection.
-const CONNECT: Duration = Duration::from_secs(3);
+use starling_types::{ClusterId, NodeId};
 
 /// Opens the folder that `data_dir` names now. The process uses no other one afterwards.
 pub(super) async fn hold(settings: &Settings) -> anyhow::Result<DataFolder> {
@@ -47,43 +38,6 @@ pub(super) async fn abandoned(folder: &DataFolder) -> OpenError {
     }
 }
 
-/// Empties the data directory. Refuses if no peer is reachable to restore the data from, if the directory belongs to
-/// another node, or if it is in use.
-pub(super) async fn empty(settings: &Settings, folder: &DataFolder) -> anyhow::Result<()> {
-    const NOTHING_DELETED: &str = "nothing was deleted";
-    let peers = settings.named_peers();
-    if peers.is_empty() {
-        return Err(anyhow::Error::from(StartError::NobodyToRebuildFrom).context(NOTHING_DELETED));
-    }
-    if !is_any_there(&peers, settings.peer).await {
-        let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
-        anyhow::bail!(
-            "none of {} answers, so no data can be copied from them; {NOTHING_DELETED}. If other \
-             nodes are running, list them in `join` instead of `initial_nodes`; otherwise retry once a peer is up",
-            names.join(", ")
-        );
-    }
-    let dir = folder.named();
-    if let Some(owner) =
-        owner(folder).await.context(NOTHING_DELETED)?.filter(|owner| *owner != settings.id)
-    {
-        anyhow::bail!(
-            "{} belongs to node {owner}, and this node is {}; nothing was deleted",
-            dir.display(),
-            settings.id
-        );
-    }
-    let emptied = folder.clone();
-    spawn_blocking(move || RocksStore::destroy(emptied.held()))
-        .await?
-        .with_context(|| format!("can't empty {}", dir.display()))?;
-    tracing::warn!(
-        dir = %dir.display(),
-        "the data directory was emptied; start without --rebuild from now on, or it will be emptied again"
-    );
-    Ok(())
-}
-
 /// Prepares the data directory for a new cluster. Call this before opening any socket, so that this node can't talk to
 /// its old cluster.
 pub(super) async fn renew(
@@ -99,33 +53,40 @@ pub(super) async fn renew(
     Ok(renewed?)
 }
 
-/// The node that owns the data directory; `None` if the directory is new, or too damaged to tell.
-pub(super) async fn owner(folder: &DataFolder) -> anyhow::Result<Option<NodeId>> {
+pub(super) async fn has_data(folder: &DataFolder) -> anyhow::Result<bool> {
     let folder = folder.clone();
-    spawn_blocking(move || read_owner(&folder)).await?
+    Ok(spawn_blocking(move || folder.has_data()).await??)
 }
 
-fn read_owner(folder: &DataFolder) -> anyhow::Result<Option<NodeId>> {
+/// The facts about a closed store. Each has its default if there is no store, or if it is too damaged to tell.
+#[derive(Default)]
+pub(super) struct FolderContents {
+    pub owner: Option<NodeId>,
+    pub cluster: Option<ClusterId>,
+    pub is_without_keys: bool,
+}
+
+pub(super) async fn contents(folder: &DataFolder) -> anyhow::Result<FolderContents> {
+    let folder = folder.clone();
+    spawn_blocking(move || read_contents(&folder)).await?
+}
+
+/// Blocks on the disk.
+pub(super) fn read_contents(folder: &DataFolder) -> anyhow::Result<FolderContents> {
     let inventory = match Inventory::take(folder) {
         Err(OpenError::Corrupt { cause, .. } | OpenError::Unreadable { cause, .. }) => {
             tracing::warn!(%cause, "the data directory can't be opened");
-            return Ok(None);
+            return Ok(FolderContents::default());
         }
         inventory => inventory?,
     };
-    let Some(metadata) = inventory.metadata() else { return Ok(None) };
-    match Handle::current().block_on(Node::owner_of(&metadata)) {
-        // The owner can no longer be determined.
-        Err(error) if error.is_damage() => Ok(None),
-        owner => Ok(owner?),
-    }
-}
-
-/// Whether any of these nodes accepts connections.
-async fn is_any_there(peers: &BTreeSet<PeerAddress>, own: SocketAddr) -> bool {
-    let connected = peers.iter().map(|peer| takes_connections(peer, own, CONNECT));
-    let connected: FuturesUnordered<_> = connected.collect();
-    connected.any(|is_there| async move { is_there }).await
+    let Some(metadata) = inventory.metadata() else { return Ok(FolderContents::default()) };
+    let owner = match Handle::current().block_on(Node::owner_of(&metadata)) {
+        Err(error) if error.is_damage() => None,
+        owner => owner?,
+    };
+    let cluster = Handle::current().block_on(Node::cluster_of(&metadata));
+    Ok(FolderContents { owner, cluster, is_without_keys: inventory.is_without_keys() })
 }
 
 /// Opens the store; `damaged` is a data file that is to be replaced first.

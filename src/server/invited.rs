@@ -120,7 +120,7 @@ fn key_in(dir: &Path) -> anyhow::Result<PrivateKey> {
 async fn owner_of(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     let dir = &settings.data_dir;
     if RocksStore::is_in(dir) {
-        return data_directory::owner(&data_directory::hold(settings).await?).await;
+        return Ok(data_directory::contents(&data_directory::hold(settings).await?).await?.owner);
     }
     let kept = fs::read_to_string(dir.join(INVITED_FILE)).unwrap_or_default();
     let kept = kept.parse::<toml::Table>().unwrap_or_default();

@@ -9,12 +9,15 @@ mod census;
 mod clock;
 mod controls;
 mod data_directory;
+mod first_start;
 mod freed_memory;
 pub mod invited;
 mod missing_files;
+mod named_peers;
 mod observer;
 mod peer_port;
 mod pid_file;
+mod rebuild;
 mod samples;
 mod security;
 mod service_manager;
@@ -35,9 +38,10 @@ use self::backup::NodeCheckpoints;
 use self::census::register_census;
 use self::clock::clock_of;
 pub use self::controls::Controls;
-use self::data_directory::{abandoned, empty, hold, open_again, open_store, renew};
+use self::data_directory::{abandoned, hold, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
 use self::missing_files::MissingFiles;
+use self::named_peers::NamedPeers;
 use self::observer::ProcessObserver;
 use self::peer_port::PeerPort;
 use self::pid_file::PidFile;
@@ -124,13 +128,19 @@ pub async fn run(
     warn_of_open_ports(&settings);
     let start = start.into();
     let folder = hold(&settings).await?;
+    let credentials = open_credentials(&settings).await?;
+    let credentials = credentials.as_ref();
+    let peers = NamedPeers { settings: &settings, credentials };
+    let mut stop = Box::pin(stop);
+    tokio::select! {
+        checked = first_start::check(&folder, &start.start, peers) => checked?,
+        () = &mut stop => return Ok(()),
+    }
     if let Start::NewCluster(asked) = &start.start {
         renew(&settings, &folder, asked, start.missing_files()).await?;
     }
-    let credentials = open_credentials(&settings).await?;
-    let listeners = Listeners::open(&settings, credentials.as_ref())?;
+    let listeners = Listeners::open(&settings, credentials)?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let credentials = credentials.as_ref();
     let ended = tokio::select! {
         ended = run_listening(&settings, &folder, credentials, listeners, start, &controls, stop) => ended,
         reason = abandoned(&folder) => Err(reason.into()),
@@ -159,7 +169,7 @@ async fn run_listening(
     tokio::pin!(stop);
     let opening = async {
         if options.start == Start::Rebuild {
-            empty(settings, folder).await?;
+            rebuild::empty(folder, NamedPeers { settings, credentials }).await?;
         }
         open_store(settings, folder, options.missing_files(), None).await
     };

@@ -219,6 +219,79 @@ async fn a_clean_up_of_all_logs_loses_no_write() {
     cluster.ask(0, Request::get("/v1/kv/b/later")).await.expect(200);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_manifest_is_written_again_although_another_file_is_missing() {
+    let mut cluster = filled(1).await;
+    let dir = cluster.nodes[0].data_dir();
+    let put_back = take_away(value_file(&cluster, 0));
+    says(&cluster, 0, "/v1/cluster", "is missing or too short").await;
+    let manifest = fs::read_to_string(dir.join("CURRENT")).expect("readable");
+    fs::remove_file(dir.join(manifest.trim())).expect("removable");
+    says(&cluster, 0, "/readyz", "Put the files back").await;
+    put_back();
+    says(&cluster, 0, "/v1/cluster", &format!("{} was removed or cut", manifest.trim())).await;
+    cluster.kill9(0);
+    start_all(&mut cluster, &[]).await;
+    assert_all_keys(&cluster, 0, "all").await;
+}
+
+/// Waits until node i has refused to start, and checks its reason.
+async fn refuses(cluster: &mut Cluster, i: usize, reason: &str) {
+    eventually(reason, PATIENCE, || async { cluster.nodes[i].log().contains(reason) }).await;
+    assert_eq!(cluster.ended(i).await.code(), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_is_absent_or_one_level_too_deep_forms_no_empty_cluster() {
+    let mut cluster = filled(1).await;
+    cluster.kill9(0);
+    let dir = cluster.nodes[0].data_dir();
+    let away = cluster.folder().join("away");
+    fs::rename(&dir, &away).expect("movable");
+    cluster.launch_with(0, &["--new-cluster", "copy"]);
+    refuses(&mut cluster, 0, "--new-cluster opens a copied data directory").await;
+    copy(&away, &dir.join("nested"));
+    cluster.launch(0);
+    refuses(&mut cluster, 0, "nested has the data of node node-1").await;
+    for name in contents(&away).keys() {
+        fs::rename(dir.join("nested").join(name), dir.join(name)).expect("movable");
+    }
+    start_all(&mut cluster, &["--new-cluster", "copy"]).await;
+    assert_all_keys(&cluster, 0, "all").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_deletes_no_keys_of_another_cluster() {
+    let mut cluster = filled(3).await;
+    cluster.kill9(0);
+    let dir = cluster.nodes[0].data_dir();
+    for has_keys in [true, false] {
+        let mut other = if has_keys { filled(1).await } else { Cluster::start(1).await };
+        other.kill9(0);
+        fs::remove_dir_all(&dir).expect("removable");
+        copy(&other.nodes[0].data_dir(), &dir);
+        cluster.launch_with(0, &["--rebuild"]);
+        if has_keys {
+            refuses(&mut cluster, 0, "has keys of cluster").await;
+            assert!(contents(&dir) == contents(&other.nodes[0].data_dir()));
+        }
+    }
+    cluster.wait_ready().await;
+    assert_all_keys(&cluster, 0, "quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_from_an_empty_peer_deletes_nothing() {
+    let mut cluster = filled(2).await;
+    cluster.kill9(0);
+    start_without_disk(&mut cluster, 1).await;
+    says(&cluster, 1, "/readyz", "node-1").await;
+    let before = contents(&cluster.nodes[0].data_dir());
+    cluster.launch_with(0, &["--rebuild"]);
+    refuses(&mut cluster, 0, "responds as a member of a cluster").await;
+    assert!(contents(&cluster.nodes[0].data_dir()) == before);
+}
+
 /// Follows "Get lost keys back" in docs/repair.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_although_all_nodes_have_lacked_their_files() {

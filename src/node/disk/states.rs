@@ -159,7 +159,7 @@ impl Directory<'_> {
         Ok(())
     }
 
-    pub(super) async fn state(self) -> Result<Option<ClusterState>, DirectoryError> {
+    pub(crate) async fn state(self) -> Result<Option<ClusterState>, DirectoryError> {
         let whole = self.store.get(Space::Meta, MetaKey::ClusterState.into()).await?;
         let delta = self.store.get(Space::Meta, MetaKey::StateDelta.into()).await?;
         Ok(whole.map(|whole| decode_state(&whole, delta)).transpose()?)
