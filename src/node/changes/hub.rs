@@ -264,13 +264,14 @@ impl Hub {
                 true => changes.peers.call(&layout.stamp, peer, request, deadline, None).await.ok(),
                 false => None,
             };
-            let reached = match answer {
-                Some(Answer::Changes(answer)) if let ChangesAnswer::Reached(stamp) = *answer => {
-                    stamp
-                }
+            let reached = if let Some(Answer::Changes(answer)) = answer
+                && let ChangesAnswer::Reached(stamp) = *answer
+            {
+                stamp
+            } else {
                 // The call failed, so rounds may be missing this node's changes. Forget its last stamp, so that its
                 // next successful response wakes the readers.
-                _ => ChangeStamp::default(),
+                ChangeStamp::default()
             };
             if std::mem::replace(&mut heard, reached) != reached {
                 sleep(SETTLE).await;

@@ -225,8 +225,13 @@ impl Node {
 
     /// Whether clients should be sent here.
     pub(crate) fn readiness_view(&self) -> Readiness {
-        let why = match &*self.runtime.phase.borrow() {
-            Phase::Serving if let Some(why) = self.disk.failure() => why,
+        let phase = self.runtime.phase.borrow();
+        if *phase == Phase::Serving
+            && let Some(why) = self.disk.failure()
+        {
+            return Readiness::NotReady(why);
+        }
+        let why = match &*phase {
             Phase::Serving if self.first_state.is_merging.load(Ordering::Relaxed) => {
                 "the folders of the new cluster are being merged; `starling cluster status` shows how far".into()
             }
