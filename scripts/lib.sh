@@ -22,6 +22,16 @@ die() {
     exit 1
 }
 
+# Prints a command so that it can be pasted into a shell.
+say_command() {
+    local word line='$' quote="'\\''"
+    for word in "$@"; do
+        [[ "$word" =~ ^[A-Za-z0-9_./:,@+-]+$ ]] || word="'${word//\'/"$quote"}'"
+        line+=" $word"
+    done
+    printf '\n%s\n' "$line"
+}
+
 as_root() {
     if [[ $(id -u) -eq 0 ]]; then
         "$@"
@@ -138,6 +148,10 @@ has_rust() {
 
 ensure_rust() {
     has_rust && return
+    if [[ "$(rustup toolchain list 2>/dev/null)" == *stable-* ]] && RUSTUP_TOOLCHAIN=stable has_rust; then
+        export RUSTUP_TOOLCHAIN=stable
+        return
+    fi
     local wanted
     wanted="$(wanted_rust)"
     say "installing Rust (at least $wanted)"
@@ -147,7 +161,8 @@ ensure_rust() {
     if command -v rustup >/dev/null; then
         # A failure here is reported below, in one line.
         rustup toolchain install stable --profile minimal -c clippy -c rustfmt || true
-        rustup default stable || true
+        # Only for this script: the user's other projects may need the old default.
+        export RUSTUP_TOOLCHAIN=stable
     else
         curl --proto '=https' --tlsv1.2 -sSf --max-time 60 https://sh.rustup.rs |
             sh -s -- -y --no-modify-path --profile minimal -c clippy -c rustfmt || true

@@ -20,7 +20,7 @@ cluster="$ROOT/scripts/cluster.sh"
 
 # Shows a command, then runs it.
 show() {
-    printf '\n$ %s\n' "$*"
+    say_command "$@"
     "$@"
 }
 
@@ -31,7 +31,7 @@ put() {
 # get URL EXPECTED
 get() {
     local answer
-    printf '\n$ %s\n' "curl $1"
+    say_command curl --noproxy '*' "$1"
     answer="$(fetch --max-time 15 "$1")" || die "the read failed; see: scripts/cluster.sh status"
     say "$answer"
     [[ "$answer" == "$2" ]] || die "expected: $2"

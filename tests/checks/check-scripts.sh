@@ -15,6 +15,29 @@ expect() {
     [[ $status -eq $1 && "$output" == $2 ]] || die "'${*:3}' ended with $status, not $1, or did not print '$2': $output"
 }
 
+words=('*' 'http://a/b?c=d&e' "Ada's flock" '' plain)
+pasted="$(say_command printf '<%s>' "${words[@]}")"
+[[ "$(bash -c "${pasted#*\$ }")" == "$(printf '<%s>' "${words[@]}")" ]] || die "this command can't be pasted: $pasted"
+
+# The default toolchain is too old. `stable` is installed once, and nothing else is asked of rustup.
+# shellcheck disable=SC2317 # ensure_rust calls these
+with_old_rust() {
+    unset RUSTUP_TOOLCHAIN
+    cargo() { :; }
+    rustc() { if [[ "${RUSTUP_TOOLCHAIN:-}" == stable ]]; then say "rustc $(wanted_rust).0"; else say "rustc 1.63.0"; fi; }
+    rustup() {
+        case "$1 $2" in
+            "toolchain list") cat "$WORK/toolchains" ;;
+            "toolchain install") say stable-host >"$WORK/toolchains" ;;
+            *) say "unexpected: rustup $*" ;;
+        esac
+    }
+    ensure_rust
+    has_rust
+}
+expect 0 "installing Rust (at least $(wanted_rust))" with_old_rust
+expect 0 '' with_old_rust
+
 # A copy of test.sh, with steps that take no time.
 mkdir -p "$WORK/scripts" "$WORK/tests/checks"
 cp "$ROOT"/scripts/{test,lib}.sh "$WORK/scripts"
