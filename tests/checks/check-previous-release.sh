@@ -61,4 +61,4 @@ python3 -m venv "$WORK/venv"
 "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check "$WORK/old/clients/python" pytest
 (cd "$WORK/old/clients/python" && "$WORK/venv/bin/pytest" -q -m cluster)
 (cd "$WORK/old/clients/typescript" && npm ci --no-audit --no-fund && npm run test:cluster)
-(cd "$WORK/old" && cargo test --locked --target-dir "$CACHE_DIR/previous-release" --package starling-client --test behaviours cluster::)
+(cd "$WORK/old" && cargo test --locked --target-dir "$CACHE_DIR/previous-release" --package starling-client --test behaviours -- --include-ignored cluster::)

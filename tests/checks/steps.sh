@@ -367,7 +367,7 @@ step_typescript_cluster() {
 
 step_rust_cluster() {
     build_binary
-    rust_tests "${TEST_BUILD[@]}" --test behaviours -- cluster::
+    rust_tests "${TEST_BUILD[@]}" --test behaviours -- --ignored cluster::
 }
 
 # test_framework FOLDER

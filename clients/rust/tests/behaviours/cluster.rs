@@ -1,5 +1,4 @@
-//! Runs the behaviours against a real cluster, and kills nodes between their steps. Skipped unless `CLUSTER_BINARY` is
-//! set.
+//! Runs the behaviours against a real cluster, and kills nodes between their steps. `CLUSTER_BINARY` names the server.
 
 use std::env;
 use std::net::{TcpListener, UdpSocket};
@@ -73,11 +72,9 @@ fn reserve_ports() -> (u16, Vec<UdpSocket>) {
 }
 
 #[tokio::test]
+#[ignore = "needs the server's binary: run scripts/test.sh rust-cluster"]
 async fn behaviours_hold_while_nodes_die() {
-    if env::var_os("CLUSTER_BINARY").is_none() {
-        eprintln!("skipped: CLUSTER_BINARY names no binary");
-        return;
-    }
+    assert!(env::var_os("CLUSTER_BINARY").is_some(), "set CLUSTER_BINARY to the server's binary");
     let cluster = Arc::new(Cluster::start());
     let mut wrong = Vec::new();
     for (number, (name, behaviour)) in behaviours("cluster").into_iter().enumerate() {
