@@ -63,9 +63,9 @@ pub(super) struct ServerArgs {
     /// out of later starts
     #[arg(long)]
     rebuild: bool,
-    /// Go on without the files that the data directory lacks, even if no other node has their keys. Leave it out of later
-    /// starts
-    #[arg(long, conflicts_with = "rebuild")]
+    /// Go on without the files that the data directory lacks, even if no other node has their keys. With --rebuild,
+    /// empty the directory even then. Leave it out of later starts
+    #[arg(long)]
     accept_loss: bool,
     /// Open a copied data directory as part of a new cluster, which sends nothing to the old one. Give all copies the
     /// same NAME. Later starts with that NAME change nothing

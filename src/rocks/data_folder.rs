@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
-use crate::file_names::{CURRENT, is_data};
+use crate::file_names::{CURRENT, follows_current};
 use crate::open::{io_error, sync_dir};
 use crate::operator_files::names;
 use crate::parking;
@@ -107,7 +107,7 @@ impl DataFolder {
     /// [`OpenError::Io`].
     pub fn has_data(&self) -> Result<bool, OpenError> {
         let names = names(self.held()).map_err(|error| self.error(&error))?;
-        Ok(names.iter().any(|name| name == CURRENT || is_data(name)))
+        Ok(names.iter().any(|name| name == CURRENT || follows_current(name)))
     }
 
     /// The subfolders into which somebody has put a store. Blocks on the disk.

@@ -67,6 +67,11 @@ pub(crate) fn is_of_a_store(name: &str) -> bool {
     own.contains(&name) || is_data(name) || is_prepared_file(name) || rest.is_some_and(is_number)
 }
 
+/// Whether a store gets this file only after [`CURRENT`]. Its first manifest comes before.
+pub(crate) fn follows_current(name: &str) -> bool {
+    is_data(name) || name == SYNCED_FILE || Numbered::Manifest.number(name) > Some(1)
+}
+
 /// Whether this is the name of a store file that contains data.
 pub(crate) fn is_data(name: &str) -> bool {
     let ends = [".sst", ".log", ".blob"];

@@ -6,38 +6,65 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 use tokio::task::spawn_blocking;
+use tokio::time::{Duration, Instant, sleep};
 
 use crate::Start;
 use crate::data_directory::{has_data, read_contents};
-use crate::named_peers::NamedPeers;
-use starling_config::Settings;
+use crate::named_peers::{ASK_EVERY, NamedPeers};
 use starling_rocks::DataFolder;
+use starling_types::NodeId;
+
+/// Copies that start together with an empty node get this time to form their cluster.
+const FORMING_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn check(
     folder: &DataFolder,
     start: &Start,
     peers: NamedPeers<'_>,
 ) -> anyhow::Result<()> {
-    if *start == Start::Rebuild || has_data(folder).await? {
-        return Ok(());
+    let is_empty = !has_data(folder).await?;
+    let held = folder.clone();
+    let settings = peers.settings;
+    let id = settings.id.clone();
+    let may_form =
+        *start != Start::Rebuild && (settings.join.is_empty() || settings.expected_nodes.is_some());
+    let look_elsewhere = move || {
+        if is_empty {
+            refuse_unmounted(&held)?;
+        }
+        if may_form {
+            refuse_nested(&held, &id)?;
+        }
+        anyhow::Ok(())
+    };
+    spawn_blocking(look_elsewhere).await??;
+    match start {
+        Start::NewCluster(asked) if is_empty => await_cluster(folder, &asked.name, &peers).await,
+        _ => Ok(()),
     }
-    let empty = folder.clone();
-    let settings = peers.settings.clone();
-    spawn_blocking(move || look_elsewhere(&empty, &settings)).await??;
-    if let Start::NewCluster(_) = start {
-        let dir = folder.named().display();
-        // The flag may stay in the settings of a node that is added or replaced later.
-        tracing::warn!(%dir, "--new-cluster finds no data; asking the peers for a cluster to join");
+}
+
+/// The flag may stay in the settings of a node that is added or replaced later. Such a node must not join the old cluster.
+async fn await_cluster(
+    folder: &DataFolder,
+    name: &str,
+    peers: &NamedPeers<'_>,
+) -> anyhow::Result<()> {
+    let dir = folder.named().display();
+    tracing::warn!(%dir, "--new-cluster finds no data; asking the peers whether that cluster exists");
+    let give_up = Instant::now() + FORMING_TIMEOUT;
+    while !peers.have_begun(name).await {
         ensure!(
-            !peers.clusters().await.is_empty(),
-            "--new-cluster opens a copied data directory, but {dir} has no data. Copy the node's files into it, or correct \
-             data_dir. To start an empty node, leave the flag out"
+            Instant::now() < give_up && !peers.settings.named_peers().is_empty(),
+            "--new-cluster opens a copied data directory, but {dir} has no data, and no peer has begun the cluster {name}. \
+             Copy the node's files into it, or correct data_dir. Only a node that should start empty leaves the flag out"
         );
+        sleep(ASK_EVERY).await;
     }
     Ok(())
 }
 
-fn look_elsewhere(folder: &DataFolder, settings: &Settings) -> anyhow::Result<()> {
+fn refuse_unmounted(folder: &DataFolder) -> anyhow::Result<()> {
     let dir = folder.named().display();
     if let Ok(planned) = fs::read_to_string("/etc/fstab")
         && let Ok(mounted) = fs::read_to_string("/proc/self/mounts")
@@ -49,18 +76,26 @@ fn look_elsewhere(folder: &DataFolder, settings: &Settings) -> anyhow::Result<()
              start again. If that disk is gone for good, remove its line from /etc/fstab"
         );
     }
-    let may_form = settings.join.is_empty() || settings.expected_nodes.is_some();
-    let is_own = |nested: &PathBuf| {
-        let contents = DataFolder::hold(nested).ok().and_then(|it| read_contents(&it).ok());
-        contents.is_some_and(|it| it.owner.as_ref() == Some(&settings.id))
-    };
-    if may_form && let Some(nested) = folder.nested_stores().into_iter().find(is_own) {
-        bail!(
-            "{dir} has no data, but {} has the data of node {}. Move those files up into {dir}, or correct data_dir. To start \
-             without that data, move its folder elsewhere, or one level further down",
-            nested.display(),
-            settings.id
-        );
+    Ok(())
+}
+
+/// A package may have started the node once before its data was copied, so a store without keys counts as empty here.
+fn refuse_nested(folder: &DataFolder, id: &NodeId) -> anyhow::Result<()> {
+    for path in folder.nested_stores() {
+        let nested = DataFolder::hold(&path).ok().and_then(|it| read_contents(&it).ok());
+        let nested = nested.unwrap_or_default();
+        if nested.owner.as_ref() != Some(id) || nested.is_without_keys {
+            continue;
+        }
+        let own = read_contents(folder)?;
+        if !folder.has_data()? || (own.is_without_keys && own.cluster != nested.cluster) {
+            bail!(
+                "{dir} has no keys, but {path} has the data of node {id}. Set data_dir to that folder, or put it in the place \
+                 of {dir}. To start without that data, move its folder elsewhere, or one level further down",
+                dir = folder.named().display(),
+                path = path.display()
+            );
+        }
     }
     Ok(())
 }

@@ -92,7 +92,7 @@ pub enum Start {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartOptions {
     pub start: Start,
-    /// Give up the files that the data directory lacks, even if no other replica has their keys.
+    /// Give up the files that the data directory lacks, or all files in a rebuild, even if no other replica has their keys.
     pub accepts_loss: bool,
 }
 
@@ -130,7 +130,7 @@ pub async fn run(
     let folder = hold(&settings).await?;
     let credentials = open_credentials(&settings).await?;
     let credentials = credentials.as_ref();
-    let peers = NamedPeers { settings: &settings, credentials };
+    let peers = NamedPeers::new(&settings, credentials);
     let mut stop = Box::pin(stop);
     tokio::select! {
         checked = first_start::check(&folder, &start.start, peers) => checked?,
@@ -169,7 +169,8 @@ async fn run_listening(
     tokio::pin!(stop);
     let opening = async {
         if options.start == Start::Rebuild {
-            rebuild::empty(folder, NamedPeers { settings, credentials }).await?;
+            let peers = NamedPeers::new(settings, credentials);
+            rebuild::empty(folder, &peers, options.accepts_loss, &listeners.answers).await?;
         }
         open_store(settings, folder, options.missing_files(), None).await
     };

@@ -1,81 +1,110 @@
 //! Calls the peers that the settings name, before this process has a node.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::security::peer_options;
 use starling_config::Settings;
 use starling_peer::http::{HttpTransport, takes_connections};
 use starling_peer::messages::{Answer, Envelope, Reply, Request, decode_with, encode};
 use starling_peer::{Lane, PeerAddress, Transport as _, Written};
+use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_tls::Credentials;
-use starling_types::{ClusterId, DataIncarnation, Release};
+use starling_types::{DataIncarnation, Release};
 
 /// How long a peer may take to accept a connection, or to respond.
 const CALL_MS: u32 = 3_000;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CALL_MS as u64);
 
-/// Peers that start together with this process get this time to open their stores.
-const PATIENCE: Duration = Duration::from_secs(20);
-const ASK_EVERY: Duration = Duration::from_millis(250);
+/// The pause between two rounds of calls.
+pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy)]
 pub(super) struct NamedPeers<'a> {
     pub settings: &'a Settings,
-    pub credentials: Option<&'a Arc<Credentials>>,
+    transport: HttpTransport,
 }
 
-impl NamedPeers<'_> {
+impl Drop for NamedPeers<'_> {
+    fn drop(&mut self) {
+        self.transport.shutdown();
+    }
+}
+
+impl<'a> NamedPeers<'a> {
+    pub(super) fn new(settings: &'a Settings, credentials: Option<&Arc<Credentials>>) -> Self {
+        Self { settings, transport: HttpTransport::new(peer_options(settings, credentials), 0) }
+    }
+
     /// Whether any of them accepts connections.
-    pub(super) async fn is_any_there(self) -> bool {
+    pub(super) async fn is_any_there(&self) -> bool {
         let peers = self.settings.named_peers();
         let connect = |peer| takes_connections(peer, self.settings.peer, CALL_TIMEOUT);
         let connected: FuturesUnordered<_> = peers.iter().map(connect).collect();
         connected.any(std::future::ready).await
     }
 
-    /// The clusters that they are in. Empty if none of them reports one in time.
-    pub(super) async fn clusters(self) -> BTreeSet<ClusterId> {
-        let peers = self.settings.named_peers();
-        let transport = HttpTransport::new(peer_options(self.settings, self.credentials), 0);
-        let give_up = Instant::now() + PATIENCE;
-        loop {
-            let places =
-                join_all(peers.iter().map(|peer| transport.places_of(peer))).await.concat();
-            let responses = join_all(places.iter().map(|it| self.cluster_at(&transport, it))).await;
-            let clusters: BTreeSet<ClusterId> = responses.into_iter().flatten().collect();
-            if !clusters.is_empty() || peers.is_empty() || Instant::now() >= give_up {
-                transport.shutdown();
-                return clusters;
-            }
-            sleep(ASK_EVERY).await;
+    /// The states of the peers that are in a cluster.
+    pub(super) async fn states(&self) -> Vec<ClusterState> {
+        let state_in = |answer: Answer| match answer {
+            Answer::State(state) => Some(*state),
+            _ => None,
+        };
+        self.call_all(None, &Request::State).await.into_iter().filter_map(state_in).collect()
+    }
+
+    /// Whether a peer is in a cluster that `--new-cluster` has begun under this name.
+    pub(super) async fn have_begun(&self, name: &str) -> bool {
+        let survey = Request::Survey(self.settings.advertise_peer.clone());
+        self.call_all(None, &survey).await.into_iter().any(|answer| {
+            let Answer::Newcomer(peer) = answer else { return false };
+            peer.cluster.is_some() && peer.renewal.is_some_and(|it| it.asked.name == name)
+        })
+    }
+
+    /// Whether a node runs on the data directory that its cluster knows. It may have moved to a named address.
+    pub(super) async fn has_its_data(&self, node: &ClusterNode) -> bool {
+        let to = Some(node.incarnation);
+        if let Ok(address) = PeerAddress::new(&node.peer)
+            && self.call(&address, to, &Request::State).await.is_some()
+        {
+            return true;
         }
+        !self.call_all(to, &Request::State).await.is_empty()
+    }
+
+    async fn call_all(&self, to: Option<DataIncarnation>, request: &Request) -> Vec<Answer> {
+        let peers = self.settings.named_peers();
+        let places = join_all(peers.iter().map(|it| self.transport.places_of(it))).await.concat();
+        let answers = join_all(places.iter().map(|place| self.call(place, to, request))).await;
+        answers.into_iter().flatten().collect()
     }
 
     /// The first call to an older release fails, and tells the transport which version to speak.
-    async fn cluster_at(self, transport: &HttpTransport, peer: &PeerAddress) -> Option<ClusterId> {
+    async fn call(
+        &self,
+        peer: &PeerAddress,
+        to: Option<DataIncarnation>,
+        request: &Request,
+    ) -> Option<Answer> {
         let envelope = Envelope {
             from: self.settings.id.clone(),
             incarnation: DataIncarnation::new(0),
-            to: None,
+            to,
             stamp: None,
             timeout_ms: CALL_MS,
             request_id: None,
-            request: Request::State,
+            request: request.clone(),
         };
-        let version = transport.version(peer);
+        let version = self.transport.version(peer);
         let request = Written { version, bytes: encode(&envelope, version).ok()? };
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let response = transport.call(peer, Lane::Control, request, deadline).await.ok()?;
-        match decode_with::<Reply>(&response, Release::claimed().messages) {
-            Ok((Ok(Answer::State(state)), _)) => Some(state.cluster),
-            _ => None,
-        }
+        let response = self.transport.call(peer, Lane::Control, request, deadline).await.ok()?;
+        let (reply, _) = decode_with::<Reply>(&response, Release::claimed().messages).ok()?;
+        reply.ok()
     }
 }

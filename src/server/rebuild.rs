@@ -1,18 +1,54 @@
-//! Empties a data directory for `--rebuild`, unless no peer could give its data back.
+//! Empties a data directory for `--rebuild`, once the peers can give its data back.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
+use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-use crate::data_directory::{FolderContents, contents, has_data};
-use crate::named_peers::NamedPeers;
+use crate::data_directory::{contents, has_data};
+use crate::named_peers::{ASK_EVERY, NamedPeers};
+use starling_http::Opening;
 use starling_node::StartError;
+use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_rocks::{DataFolder, RocksStore};
+use starling_types::{ClusterId, NodeId};
 
 const NOTHING_DELETED: &str = "nothing was deleted";
 
-pub(super) async fn empty(folder: &DataFolder, peers: NamedPeers<'_>) -> anyhow::Result<()> {
-    check(folder, peers).await?;
+/// The reason why a directory may have keys that no peer can give back.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum MissingSource {
+    #[error(
+        "no peer responds as a member of a cluster. Start the other nodes on their data, without --rebuild"
+    )]
+    NoMember,
+    #[error("this node has the only replica of some data, as in a bucket with n = 1")]
+    OnlyReplica,
+    #[error(
+        "some writes may be only here and on {0}. Start each such node on its data, without --rebuild, or let its \
+         replacement finish. If it has another address now, name that in `join`"
+    )]
+    Silent(String),
+}
+
+pub(super) async fn empty(
+    folder: &DataFolder,
+    peers: &NamedPeers<'_>,
+    accepts_loss: bool,
+    clients: &Opening,
+) -> anyhow::Result<()> {
+    ensure_peers(peers).await?;
     let dir = folder.named().display();
+    let id = &peers.settings.id;
+    let contents = contents(folder).await.context(NOTHING_DELETED)?;
+    if let Some(owner) = contents.owner.filter(|owner| owner != id) {
+        bail!("{dir} belongs to node {owner}, and this node is {id}; {NOTHING_DELETED}");
+    }
+    if !accepts_loss && !contents.is_without_keys && has_data(folder).await? {
+        await_sources(peers, contents.cluster, clients).await?;
+    }
     let emptied = folder.clone();
     spawn_blocking(move || RocksStore::destroy(emptied.held()))
         .await?
@@ -24,40 +60,91 @@ pub(super) async fn empty(folder: &DataFolder, peers: NamedPeers<'_>) -> anyhow:
     Ok(())
 }
 
-async fn check(folder: &DataFolder, peers: NamedPeers<'_>) -> anyhow::Result<()> {
+async fn ensure_peers(peers: &NamedPeers<'_>) -> anyhow::Result<()> {
     let names: Vec<String> = peers.settings.named_peers().iter().map(ToString::to_string).collect();
     if names.is_empty() {
         return Err(anyhow::Error::from(StartError::NobodyToRebuildFrom).context(NOTHING_DELETED));
     }
-    let names = names.join(", ");
     ensure!(
         peers.is_any_there().await,
-        "none of {names} answers, so no data can be copied from them; {NOTHING_DELETED}. If other nodes are running, list \
-         them in `join` instead of `initial_nodes`; otherwise retry once a peer is up"
+        "none of {} answers, so no data can be copied from them; {NOTHING_DELETED}. If other nodes are running, list \
+         them in `join` instead of `initial_nodes`; otherwise retry once a peer is up",
+        names.join(", ")
     );
-    let dir = folder.named().display();
-    let id = &peers.settings.id;
-    let FolderContents { owner, cluster, is_without_keys } =
-        contents(folder).await.context(NOTHING_DELETED)?;
-    if let Some(owner) = owner.filter(|owner| owner != id) {
-        bail!("{dir} belongs to node {owner}, and this node is {id}; {NOTHING_DELETED}");
+    Ok(())
+}
+
+/// `cluster` is `None` if the directory is too damaged to tell.
+async fn await_sources(
+    peers: &NamedPeers<'_>,
+    cluster: Option<ClusterId>,
+    clients: &Opening,
+) -> anyhow::Result<()> {
+    let mut logged = None;
+    while let Some(missing) = missing_source(peers, cluster).await? {
+        let why = format!(
+            "--rebuild waits, and has deleted nothing: {missing}. To keep this node's data, start it without --rebuild. To \
+             empty it all the same, keep a copy of its directory, and add --accept-loss"
+        );
+        clients.meets_trouble(&why);
+        if logged.as_ref() != Some(&missing) {
+            tracing::warn!("{why}");
+            logged = Some(missing);
+        }
+        sleep(ASK_EVERY).await;
     }
-    if is_without_keys || !has_data(folder).await? {
-        return Ok(());
-    }
-    // An open port proves no data: the peers may be empty, or may have been started with `--rebuild` too.
-    let theirs = peers.clusters().await;
-    let Some(other) = theirs.first() else {
+    clients.tries_again();
+    Ok(())
+}
+
+async fn missing_source(
+    peers: &NamedPeers<'_>,
+    cluster: Option<ClusterId>,
+) -> anyhow::Result<Option<MissingSource>> {
+    let states = peers.states().await;
+    let Some(first) = states.first() else { return Ok(Some(MissingSource::NoMember)) };
+    let own = cluster.unwrap_or(first.cluster);
+    let newest =
+        states.iter().filter(|it| it.cluster == own).max_by_key(|it| (it.recovery, it.epoch));
+    let Some(state) = newest else {
         bail!(
-            "none of {names} responds as a member of a cluster, so no data can be copied from them; {NOTHING_DELETED}. \
-             Start the other nodes on their data, without --rebuild, and retry once they are up"
+            "{} has keys of cluster {own}, and the peers are in cluster {}; {NOTHING_DELETED}. Check data_dir on this node \
+             and on the peers. If this directory is the wrong one, move its files elsewhere, and start again",
+            peers.settings.data_dir.display(),
+            first.cluster
         );
     };
-    if let Some(own) = cluster.filter(|own| !theirs.contains(own)) {
-        bail!(
-            "{dir} has keys of cluster {own}, and the peers are in cluster {other}; {NOTHING_DELETED}. Check data_dir on \
-             this node and on the peers. If this directory is the wrong one, move its files elsewhere, and start again"
-        );
+    let id = &peers.settings.id;
+    // The operator has given up the data of a node that was removed, or declared dead or lost.
+    if state.node(id).is_none_or(|node| !state.may_live(node)) {
+        return Ok(None);
     }
-    Ok(())
+    let others: Vec<&ClusterNode> =
+        state.nodes.iter().filter(|node| node.id != *id && state.may_live(node)).collect();
+    let have_data = join_all(others.iter().map(|node| peers.has_its_data(node))).await;
+    let sources = others.iter().zip(have_data).filter(|(_, has_data)| *has_data);
+    Ok(uncovered(state, id, &sources.map(|(node, _)| &node.id).collect()))
+}
+
+/// Looks for a vnode in which a quorum can do without all of the `sources`.
+fn uncovered(
+    state: &ClusterState,
+    id: &NodeId,
+    sources: &BTreeSet<&NodeId>,
+) -> Option<MissingSource> {
+    let mut silent = BTreeSet::new();
+    for table in state.tables.iter() {
+        for partition in table.vnodes_of(id) {
+            let replicas = table.replicas(partition).count();
+            if replicas == 1 {
+                return Some(MissingSource::OnlyReplica);
+            }
+            let lacking: Vec<&NodeId> =
+                table.replicas(partition).filter(|node| !sources.contains(node)).collect();
+            if 2 * lacking.len() > replicas {
+                silent.extend(lacking.into_iter().filter(|node| *node != id).map(NodeId::as_str));
+            }
+        }
+    }
+    (!silent.is_empty()).then(|| MissingSource::Silent(Vec::from_iter(silent).join(", ")))
 }

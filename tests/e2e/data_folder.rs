@@ -250,12 +250,18 @@ async fn a_copy_that_is_absent_or_one_level_too_deep_forms_no_empty_cluster() {
     fs::rename(&dir, &away).expect("movable");
     cluster.launch_with(0, &["--new-cluster", "copy"]);
     refuses(&mut cluster, 0, "--new-cluster opens a copied data directory").await;
-    copy(&away, &dir.join("nested"));
-    cluster.launch(0);
-    refuses(&mut cluster, 0, "nested has the data of node node-1").await;
-    for name in contents(&away).keys() {
-        fs::rename(dir.join("nested").join(name), dir.join(name)).expect("movable");
+    for (name, has_started) in [("first", false), ("second", true)] {
+        if has_started {
+            start_all(&mut cluster, &[]).await;
+            cluster.kill9(0);
+        }
+        fs::rename(&away, dir.join(name)).expect("movable");
+        cluster.launch(0);
+        refuses(&mut cluster, 0, &format!("{name} has the data of node node-1")).await;
+        fs::rename(dir.join(name), &away).expect("movable");
     }
+    fs::remove_dir_all(&dir).expect("removable");
+    fs::rename(away, dir).expect("movable");
     start_all(&mut cluster, &["--new-cluster", "copy"]).await;
     assert_all_keys(&cluster, 0, "all").await;
 }
@@ -288,8 +294,55 @@ async fn a_rebuild_from_an_empty_peer_deletes_nothing() {
     says(&cluster, 1, "/readyz", "node-1").await;
     let before = contents(&cluster.nodes[0].data_dir());
     cluster.launch_with(0, &["--rebuild"]);
-    refuses(&mut cluster, 0, "responds as a member of a cluster").await;
+    says(&cluster, 0, "/readyz", "responds as a member of a cluster").await;
     assert!(contents(&cluster.nodes[0].data_dir()) == before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_waits_until_its_sources_have_every_quorum_write() {
+    let mut cluster = filled(3).await;
+    cluster.kill9(1);
+    cluster.kill9(2);
+    let before = contents(&cluster.nodes[2].data_dir());
+    cluster.launch_with(2, &["--rebuild"]);
+    says(&cluster, 2, "/readyz", "may be only here and on node-2").await;
+    assert!(contents(&cluster.nodes[2].data_dir()) == before);
+    cluster.launch(1);
+    cluster.wait_ready().await;
+    assert!(cluster.nodes[2].log().contains("was emptied"));
+    assert_all_keys(&cluster, 2, "quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_deletes_the_only_replica_only_with_consent() {
+    let mut cluster = filled(3).await;
+    ends(&cluster, 0, "bucket set lone --n 1").await;
+    for i in 0..3 {
+        cluster.wait_settled(i).await;
+    }
+    cluster.kill9(2);
+    let dir = cluster.nodes[2].data_dir();
+    let before = contents(&dir);
+    cluster.launch_with(2, &["--rebuild"]);
+    says(&cluster, 2, "/readyz", "has the only replica").await;
+    assert!(cluster.sigterm(2).await.success());
+    assert!(contents(&dir) == before);
+    cluster.launch_with(2, &["--rebuild", "--accept-loss"]);
+    eventually("it is emptied", PATIENCE, || async { value_files(&dir).is_empty() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_node_with_the_name_of_a_new_cluster_joins_only_that_cluster() {
+    let mut cluster = filled(3).await;
+    cluster.sigterm_all().await;
+    start_all(&mut cluster, &["--new-cluster", "real"]).await;
+    cluster.kill9(2);
+    fs::remove_dir_all(cluster.nodes[2].data_dir()).expect("removable");
+    cluster.launch_with(2, &["--auto-join", "--new-cluster", "drill"]);
+    refuses(&mut cluster, 2, "no peer has begun the cluster drill").await;
+    cluster.launch_with(2, &["--auto-join", "--new-cluster", "real"]);
+    cluster.wait_ready().await;
+    assert_all_keys(&cluster, 2, "quorum").await;
 }
 
 /// Follows "Get lost keys back" in docs/repair.md.

@@ -22,7 +22,7 @@ use rocksdb::{DB, Options};
 use rustix::process::geteuid;
 
 use crate::data_folder::{DataFolder, FolderLock};
-use crate::file_names::{CURRENT, Numbered, is_data};
+use crate::file_names::{CURRENT, Numbered, follows_current};
 use crate::manifest::ManifestContents;
 use crate::open::open_error;
 use crate::set_aside::SetAside;
@@ -118,7 +118,7 @@ impl Inventory {
         let names = operator_files::names(folder.held()).map_err(|error| folder.error(&error))?;
         if names.iter().any(|name| name == CURRENT) {
             inventory.check_store(&names)?;
-        } else if let Some(name) = names.iter().find(|name| is_data(name)) {
+        } else if let Some(name) = names.iter().find(|name| follows_current(name)) {
             // RocksDB would create a new store, and delete the data.
             return Err(inventory.corrupt(&format!("{CURRENT} is missing beside {name}")));
         }

@@ -11,6 +11,7 @@ use tempfile::{TempDir, tempdir};
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::file_names::is_data;
 use crate::tests::copy_of;
 use crate::values::tests::{key, large, records, set};
 use crate::{Recovery, RocksOptions, RocksStore};
@@ -331,6 +332,15 @@ async fn a_short_manifest_and_files_of_others_are_named() {
     fs::write(dir.path().join(&name), &manifest[..manifest.len() - 1]).unwrap();
     fs::remove_file(last_with(dir.path(), ".log")).unwrap();
     assert!(take(dir.path()).err().unwrap().to_string().contains(&format!("{name} is too short")));
+}
+
+#[tokio::test]
+async fn a_copy_that_has_only_its_manifest_is_no_empty_folder() {
+    let mut arrived = contents(killed().await.path());
+    arrived.retain(|name, _| Numbered::Manifest.number(name).is_some());
+    let dir = tempdir().unwrap();
+    copy_into(dir.path(), &arrived);
+    assert!(matches!(take(dir.path()), Err(OpenError::Corrupt { .. })));
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ fn starting(facts: &Facts) -> Option<Finding> {
             .advise("Otherwise", "Wait, and stop no other node meanwhile.", wait),
         StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data: check the disk."))
             .because(format!("{id} says: {why}."))
-            .advise("The disk", "Free space on it, or connect it again. The node needs no restart.", None),
+            .advise("The disk", "Unless the node names another remedy, free space on the disk, or connect it again. That needs no restart.", None),
     })
 }
 
