@@ -58,5 +58,9 @@ impl NodeClock {
 
 /// Unlike `Instant`, the uptime advances while the machine is suspended. Unlike the wall clock, it never jumps.
 pub(crate) fn uptime() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+    #[cfg(target_os = "linux")]
+    const STEADY: ClockId = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    const STEADY: ClockId = ClockId::Monotonic;
+    clock_gettime(STEADY).try_into().unwrap_or_default()
 }

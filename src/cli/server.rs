@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use rustix::process::set_parent_process_death_signal;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getppid, getrlimit, setrlimit};
 use tracing::{error, info, warn};
 
@@ -212,10 +211,24 @@ fn read_invitation(path: &Path) -> anyhow::Result<Invitation> {
 }
 
 /// Asks the system to kill this process when its parent ends, however that ends.
+#[cfg(target_os = "linux")]
 fn end_with(parent: i32) -> anyhow::Result<()> {
-    set_parent_process_death_signal(Some(Signal::KILL)).context("can't be bound to the parent")?;
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
+        .context("can't be bound to the parent")?;
     // The parent may have ended before this call.
     anyhow::ensure!(getppid().map(Pid::as_raw_pid) == Some(parent), "the parent has ended");
+    Ok(())
+}
+
+/// Other systems have no such call, so a task watches the parent.
+#[cfg(not(target_os = "linux"))]
+fn end_with(parent: i32) -> anyhow::Result<()> {
+    tokio::spawn(async move {
+        while getppid().map(Pid::as_raw_pid) == Some(parent) {
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+        rustix::process::kill_process(rustix::process::getpid(), Signal::KILL)
+    });
     Ok(())
 }
 

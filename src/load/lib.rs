@@ -18,6 +18,7 @@
 
 pub mod access;
 pub mod answer;
+#[cfg_attr(not(target_os = "linux"), path = "coarse_clock.rs")]
 mod clock;
 pub mod connection;
 pub mod keys;

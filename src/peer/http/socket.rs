@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use rustix::net::sockopt::{
     set_socket_keepalive, set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl, set_tcp_nodelay,
-    set_tcp_user_timeout,
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -17,6 +16,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
 /// How long a connection may have unacknowledged bytes; by default the kernel would keep it for 15 min.
+#[cfg(target_os = "linux")]
 const USER_TIMEOUT_MS: u32 = 20_000;
 
 /// Disables Nagle's algorithm, which can delay an exchange by 40 ms, and enables the detection of dead peers.
@@ -29,7 +29,8 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
     set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
     set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
-    set_tcp_user_timeout(stream, USER_TIMEOUT_MS)?;
+    #[cfg(target_os = "linux")]
+    rustix::net::sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT_MS)?;
     Ok(())
 }
 
