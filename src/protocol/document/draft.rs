@@ -71,6 +71,8 @@ pub struct DocumentDraft {
     expires_ms: Option<u64>,
     /// The size before the first write.
     size_before: DocumentSize,
+    /// The last write yields. A replay leaves that as it is.
+    yields: bool,
     /// The metadata of the last write.
     meta: Vec<(Text, Text)>,
 }
@@ -182,9 +184,10 @@ impl DocumentDraft {
         let current = record.at(writer.now_ms);
         let expires_ms =
             current.has_live_value().then(|| current.expires_ms(Resolve::Siblings).unwrap_or(0));
+        let yields = state.replaced.is_some() && record.heads().all(|head| head.yields());
         let fields = state.fields();
         let size_before = DocumentSize::of(&fields);
-        Ok(Self { state, writer, fields, expires_ms, size_before, meta: Vec::new() })
+        Ok(Self { state, writer, fields, expires_ms, size_before, yields, meta: Vec::new() })
     }
 
     /// Looks for the receipt of a write.
@@ -220,7 +223,10 @@ impl DocumentDraft {
             DocumentChange::Put(fields) => DocumentSize::of(fields).check(self.size_before)?,
             DocumentChange::Touch | DocumentChange::Delete => {}
         }
-        self.state.replaced = write.yields.then(|| self.state.root.clone());
+        self.yields = write.yields;
+        if write.yields {
+            self.state.replaced = Some(self.state.root.clone());
+        }
         // Other states have seen the earliest time of each existing slot, so a yielding write needs a new one.
         let at = if write.yields {
             self.advance(self.writer.new_slot, NO_ACTOR)
@@ -242,7 +248,7 @@ impl DocumentDraft {
                     fields,
                     WriteTime { time, ..at },
                 );
-                if let Some(replaced) = &mut self.state.replaced {
+                if let Some(replaced) = self.state.replaced.as_mut().filter(|_| write.yields) {
                     replaced.keep_differences(&self.state.root);
                 }
                 // Free the old fields first: `clone_from` would hold both.
@@ -287,11 +293,15 @@ impl DocumentDraft {
         self.state.root.tidy(self.own_slot());
         let size = DocumentSize::of(&self.fields);
         size.check(self.size_before)?;
+        let yields = self.yields;
+        if !yields {
+            self.state.drop_needless_replaced(self.writer.now_ms);
+        }
         let body = self.state.encode();
-        let yields = self.state.replaced.is_some();
         // A yielding write takes more bytes, and has to put back every document that a PUT has stored.
         if !yields && size.bytes > self.size_before.bytes && body.len() > most_bytes {
-            // Check the size again without receipts, because a client has no way to remove them.
+            // Check the size again without receipts and replaced fields, because a client has no way to remove them.
+            self.state.replaced = None;
             self.state.receipts.clear();
             if self.state.encode().len() > most_bytes {
                 return Err(DocumentLimit::StoredBytes.into());

@@ -59,6 +59,12 @@ impl DocumentState {
     }
 
     fn join(&mut self, other: Self) {
+        if other.replaced.is_some()
+            && (self.replaced.is_none()
+                || other.yielding_writes().max() > self.yielding_writes().max())
+        {
+            self.replaced = other.replaced;
+        }
         self.root.join(other.root, SeenSlots { ours: &self.slots, theirs: &other.slots });
         for (id, theirs) in other.slots {
             self.slots.entry(id).and_modify(|ours| *ours = theirs.max(*ours)).or_insert(theirs);

@@ -13,7 +13,7 @@ pub struct DocumentState {
     pub(super) root: Field,
     /// Oldest first.
     pub(super) receipts: Vec<DocumentReceipt>,
-    /// Only in the version of a yielding write: the fields that it has changed, as they were before.
+    /// The fields that the last yielding write has changed, as they were before. See `yielding.rs`.
     pub(super) replaced: Option<Field>,
 }
 

@@ -2,41 +2,66 @@
 //!
 //! Its entries have the earliest time, so every concurrent value wins. A removal leaves no entry that could win. So the
 //! version also keeps the fields that it has replaced, and a join finds out which of those its rivals have removed.
+//! Later versions inherit those fields for a while, because a further client may write before the removal arrives.
 
 use std::collections::BTreeSet;
 
+use super::draft::NO_ACTOR;
 use super::join::SeenSlots;
 use super::json::Json;
-use super::state::{DocumentState, Field, FieldEntry, Item, Slots};
+use super::state::{DocumentState, Field, FieldEntry, Item, Slots, WriteTime};
 use crate::causality::VersionHead;
 
 /// The time of the entries that a yielding write makes.
 pub(super) const YIELDING_TIME: u64 = 1;
 
-/// Takes back the parts of yielding siblings that conflict with other siblings. Their join then no longer yields.
+/// How long later versions inherit the replaced fields, in microseconds.
+const INHERITED_FOR_US: u64 = 24 * 3_600 * 1_000_000;
+
+/// Takes back the parts of yielding writes that conflict with other siblings.
 pub(super) fn settle(siblings: &mut [(VersionHead, DocumentState)]) {
-    if siblings.iter().all(|(head, _)| head.yields()) {
-        return;
-    }
-    let (yielding, rivals): (Vec<_>, Vec<_>) =
-        siblings.iter_mut().partition(|(head, _)| head.yields());
-    for (head, state) in yielding {
+    for index in 0..siblings.len() {
+        let (earlier, rest) = siblings.split_at_mut(index);
+        let ((head, state), later) = rest.split_first_mut().expect("the index is in range");
         let Some(replaced) = state.replaced.take() else { continue };
-        // A value that had expired before the write is no rival. This must not depend on the reader's clock.
-        let had_expired =
-            |it: &VersionHead| !it.is_deletion() && it.has_expired(head.stamp.wall_ms());
-        for (_, rival) in rivals.iter().map(|it| &**it).filter(|(it, _)| !had_expired(it)) {
-            if head.is_deletion() {
+        for (rival_head, rival) in earlier.iter().chain(&*later) {
+            // A value that had expired before the write is no rival. This must not depend on the reader's clock.
+            let had_expired =
+                !rival_head.is_deletion() && rival_head.has_expired(head.stamp.wall_ms());
+            // The successors of two attempts of an undo would yield to each other, and leave no value.
+            let is_mutual =
+                !head.yields() && rival.yielding_writes().any(|it| !it.is_seen_by(&state.slots));
+            if rival_head.yields() || had_expired || is_mutual {
+                continue;
+            }
+            if head.yields() && head.is_deletion() {
                 // A rival's PUT writes only the fields that it changes, and needs the others.
                 state.root.clone_from(&replaced);
             } else {
                 state.yield_to(rival, &replaced);
             }
         }
+        state.replaced = Some(replaced);
     }
 }
 
 impl DocumentState {
+    /// Drops the inherited fields once their write is old, or has no entry left that could yield.
+    pub(super) fn drop_needless_replaced(&mut self, now_ms: u64) {
+        let oldest = now_ms.saturating_mul(1_000).saturating_sub(INHERITED_FOR_US);
+        if self.replaced.is_some()
+            && (self.yielding_writes().all(|it| it.time < oldest)
+                || !self.root.has_yielding_entry())
+        {
+            self.replaced = None;
+        }
+    }
+
+    pub(super) fn yielding_writes(&self) -> impl Iterator<Item = WriteTime> {
+        let slots = self.slots.iter().filter(|(_, slot)| slot.actor == NO_ACTOR);
+        slots.map(|(id, slot)| WriteTime { time: slot.time, slot: *id })
+    }
+
     fn yield_to(&mut self, rival: &Self, replaced: &Field) {
         let mut changed = replaced.clone();
         changed.join(rival.root.clone(), SeenSlots { ours: &self.slots, theirs: &rival.slots });
@@ -55,6 +80,11 @@ impl Field {
             child.keep_differences(after);
             !child.is_empty()
         });
+    }
+
+    fn has_yielding_entry(&self) -> bool {
+        self.entries.iter().any(|entry| entry.at.time == YIELDING_TIME)
+            || self.children.values().any(Self::has_yielding_entry)
     }
 
     /// `before` is this field without the yielding write, and `after` is what the rival has made of that.

@@ -79,10 +79,50 @@ fn a_deleted_document_or_object_comes_back_beside_an_edit() {
 
 #[test]
 fn a_client_wins_although_others_have_edited_the_undone_document() {
-    let [mut a, mut b] = both_with(DAMAGED);
-    a.write(undo(EARLIER)).write(plus(1));
-    a.take(b.write(edit(r#"{"set": {"/title": "new"}}"#)));
-    assert_eq!(a.shows(), r#"{"n":3,"same":1,"tags":["a","b"],"title":"new"}"#);
+    for (client, expected) in [
+        (
+            edit(r#"{"set": {"/title": "new"}}"#),
+            r#"{"n":4,"same":1,"tags":["a","b"],"title":"new"}"#,
+        ),
+        (edit(r#"{"delete": ["/title"]}"#), r#"{"n":4,"same":1,"tags":["a","b"]}"#),
+        (edit(r#"{"remove": {"/tags": ["a"]}}"#), r#"{"n":4,"same":1,"tags":["b"],"title":"old"}"#),
+        (delete(), r#"{"n":2}"#),
+    ] {
+        let [mut a, mut b, mut c] = replicas();
+        b.take(a.write(put(DAMAGED)));
+        // One edit is concurrent to the undo, and one follows it.
+        c.take(&a).write(plus(1));
+        c.take(a.write(undo(EARLIER))).write(plus(1));
+        assert_eq!(c.take(b.write(client)).shows(), expected);
+        assert_eq!(c.write(plus(0)).shows(), expected);
+    }
+}
+
+#[test]
+fn edits_after_one_or_two_attempts_of_an_undo_keep_its_fields() {
+    for is_retried in [false, true] {
+        let [mut a, mut b] = both_with(DAMAGED);
+        a.write(undo(EARLIER));
+        if is_retried {
+            b.write(undo(EARLIER));
+        } else {
+            b.take(&a);
+        }
+        a.write(plus(1)).take(b.write(plus(1)));
+        assert_eq!(a.shows(), r#"{"n":4,"same":1,"tags":["a","b"],"title":"old"}"#);
+    }
+}
+
+#[test]
+fn the_replaced_fields_go_with_a_deletion_or_with_an_edit_on_a_later_day() {
+    for (now_ms, write, is_kept) in
+        [(9_000, plus(1), true), (9_000, delete(), false), (90_000_000, plus(1), false)]
+    {
+        let [mut a, _] = both_with(DAMAGED);
+        a.write(undo(EARLIER)).at(now_ms).write(write);
+        let state = DocumentState::decode(&a.record.versions()[0].value().unwrap().body).unwrap();
+        assert_eq!(state.replaced.is_some(), is_kept);
+    }
 }
 
 #[test]
