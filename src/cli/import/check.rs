@@ -27,7 +27,7 @@ pub(crate) struct Limits {
     /// The bucket is exact, so a key can have no siblings.
     pub is_exact: bool,
     /// Each value has to be a document.
-    pub(super) has_documents: bool,
+    pub has_documents: bool,
     /// The cluster's feature level allows yielding writes.
     pub(super) can_yield: bool,
     /// The bucket uses `lww`, so a key shows only one of its versions.

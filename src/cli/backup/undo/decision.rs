@@ -25,7 +25,7 @@ const NO_FIELDS: &str =
     "it was changed after --to, and was not always one JSON object of up to 50,000 fields";
 const EXPIRED_LATER: &str = "it expired or was deleted after --to; --with-deleted puts it back";
 const GONE_LATER: &str = "it was written or deleted after --to, and has no value now; `starling backup history` shows its states";
-const MAYBE_DELETED: &str =
+pub const MAYBE_DELETED: &str =
     "a client may have deleted it again after --to; --with-deleted puts it back";
 
 /// A node computes an expiry date from the remaining time, so a value that was put back has a slightly different one.
@@ -93,11 +93,14 @@ impl KeyPlan {
 
     /// Corrects a written plan by the one that a read after the write has led to. That plan is never carried out, because
     /// it could overwrite a client's write that came after the undo.
-    pub fn correct_by(&mut self, after: Self) {
+    pub fn correct_by(&mut self, after: Self, is_document: bool) {
         let skipped: BTreeSet<Option<&str>> =
             self.skipped.iter().map(|(_, it)| it.field()).collect();
         let mut open = after.changes;
-        open.extend(after.skipped.into_iter().map(|(_, difference)| difference));
+        // An edit of a document, such as an increment, applies on top of the undo. So only a mistake that is still there counts.
+        if !is_document {
+            open.extend(after.skipped.into_iter().map(|(_, difference)| difference));
+        }
         open.retain(|difference| !skipped.contains(&difference.field()));
         let fields: BTreeSet<Option<&str>> = open.iter().map(Difference::field).collect();
         if fields.is_empty() {

@@ -134,7 +134,18 @@ fn a_field_in_which_a_client_has_won_counts_as_skipped() {
         (None, KeyAction::Nothing, 1),
     ] {
         let mut written = plan([Some(&good), Some(&bad), Some(&bad)], &[], |_| ());
-        written.correct_by(plan([Some(&good), Some(&bad), after.map(value).as_ref()], &[], |_| ()));
+        written.correct_by(
+            plan([Some(&good), Some(&bad), after.map(value).as_ref()], &[], |_| ()),
+            false,
+        );
         assert_eq!((written.action, written.skipped.len()), (action, skipped), "{after:?}");
     }
+}
+
+#[test]
+fn a_counter_of_a_document_that_counts_on_after_the_undo_is_put_back() {
+    let [good, bad, after] = [100, 0, 101].map(|n| value(&format!(r#"{{"n":{n}}}"#)));
+    let mut written = plan([Some(&good), Some(&bad), Some(&bad)], &[], |_| ());
+    written.correct_by(plan([Some(&good), Some(&bad), Some(&after)], &[], |_| ()), true);
+    assert_eq!((written.action, written.skipped.len()), (KeyAction::PutBack, 0));
 }

@@ -198,6 +198,11 @@ impl Window {
         Ok(self.map.contains(&tagged(LATER, key.as_bytes()))?)
     }
 
+    /// Whether they have a [`DOUBTFUL`] deletion of it.
+    pub fn has_vanished(&self, key: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.map.contains(&tagged(DOUBTFUL, key))?)
+    }
+
     fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
         Ok(self
             .map
@@ -218,7 +223,7 @@ impl Window {
                     bytes += from.len() + to.len();
                     let [from, to] = [from, to].map(|state| KeyState::decode(&state));
                     let (later, has_later_reset) = (self.later(&key)?, self.has_later_reset.get());
-                    let has_vanished = self.map.contains(&tagged(DOUBTFUL, &key))?;
+                    let has_vanished = self.has_vanished(&key)?;
                     keys.push(WindowKey {
                         key: Key::new(key)?,
                         from: from?,

@@ -7,7 +7,7 @@ use anyhow::{anyhow, bail};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::decision::{KeyPlan, UndoRules, WRITTEN_MEANWHILE};
+use super::decision::{KeyPlan, MAYBE_DELETED, UndoRules, WRITTEN_MEANWHILE};
 use super::window::{Window, WindowKey};
 use crate::backup::history::file::KeyState;
 use crate::client::{Client, KeyName, problem, quoted_key};
@@ -158,9 +158,11 @@ impl UndoWriter<'_> {
         if plans.iter().any(|(_, plan)| revives(plan)) {
             window.catch_up(self.client, self.rules.bucket).await?;
         }
-        for (_, plan) in plans {
-            if revives(plan) && window.has_later_write(&plan.key)? {
+        for (_, plan) in plans.iter_mut().filter(|(_, plan)| revives(plan)) {
+            if window.has_later_write(&plan.key)? {
                 plan.give_up(WRITTEN_MEANWHILE);
+            } else if !self.rules.with_deleted && window.has_vanished(plan.key.as_bytes())? {
+                plan.give_up(MAYBE_DELETED);
             }
         }
         Ok(())
@@ -177,7 +179,7 @@ impl UndoWriter<'_> {
             written.into_iter().map(|(key, plan)| (key.key.as_bytes(), plan)).collect();
         let correct = |key: &WindowKey, after: KeyPlan| {
             let mut plan = plans.remove(key.key.as_bytes()).expect("each key is read once");
-            plan.correct_by(after);
+            plan.correct_by(after, self.rules.limits.has_documents);
             ended(plan)
         };
         self.plan(&keys, correct).await

@@ -1,9 +1,11 @@
 //! An undo or a restore harms neither the writes of clients nor the history.
 
 use serde_json::json;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
 use super::Site;
-use crate::http::Request;
+use crate::http::{Request, ask};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
@@ -72,6 +74,28 @@ async fn an_undo_yields_to_a_repeated_deletion_and_names_the_key() {
     assert!(shown.contains("skipped \"again\": a client wrote it during the undo"), "{shown}");
     assert!(shown.contains("put back 1 key,"), "{shown}");
     assert_eq!(site.values("b").await, json!({"once": "old"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_document_that_is_deleted_again_just_before_the_undo_reads_it_stays_deleted() {
+    let site = Site::start(1, &["b --documents true"]).await;
+    site.put("b/k", json!({"a": 1})).await;
+    let from = site.moment("b").await;
+    site.delete("b/k").await;
+    let line = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    let node = site.cluster.http(0);
+    let delete_first = move |body: &str| {
+        if body.contains("\"GET\"") {
+            let delete = Request::delete("/v1/kv/b/k");
+            block_in_place(|| Handle::current().block_on(ask(node, &delete)))
+                .expect("it runs")
+                .expect(204);
+        }
+        None
+    };
+    let shell = site.shell.clone().with("STARLING_NODE", site.proxy(delete_first).await);
+    shell.ends(4, &site.with_target(&line)).await;
+    assert_eq!(site.values("b").await, json!({}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
