@@ -224,8 +224,10 @@ impl DocumentDraft {
             DocumentChange::Touch | DocumentChange::Delete => {}
         }
         self.yields = write.yields;
+        let mut inherited = None;
         if write.yields {
-            self.state.replaced = Some(self.state.root.clone());
+            self.state.drop_needless_replaced(self.writer.now_ms);
+            inherited = self.state.replaced.replace(self.state.root.clone());
         }
         // Other states have seen the earliest time of each existing slot, so a yielding write needs a new one.
         let at = if write.yields {
@@ -249,7 +251,7 @@ impl DocumentDraft {
                     WriteTime { time, ..at },
                 );
                 if let Some(replaced) = self.state.replaced.as_mut().filter(|_| write.yields) {
-                    replaced.keep_differences(&self.state.root);
+                    replaced.keep_differences(&self.state.root, inherited.unwrap_or_default());
                 }
                 // Free the old fields first: `clone_from` would hold both.
                 self.fields.clear();

@@ -70,14 +70,16 @@ impl DocumentState {
 }
 
 impl Field {
-    /// Removes the descendants that are the same in `after`.
-    pub(super) fn keep_differences(&mut self, after: &Self) {
+    /// Removes the descendants that are the same in `after`, except what an `earlier` yielding write has replaced there.
+    pub(super) fn keep_differences(&mut self, after: &Self, mut earlier: Self) {
         self.children.retain(|name, child| {
             let Some(after) = after.children.get(name) else { return true };
+            let earlier = earlier.children.remove(name).unwrap_or_default();
             if child == after {
-                return false;
+                *child = earlier;
+            } else {
+                child.keep_differences(after, earlier);
             }
-            child.keep_differences(after);
             !child.is_empty()
         });
     }
@@ -91,11 +93,9 @@ impl Field {
     fn yield_to(&mut self, before: &Self, after: &Self, seen: &Slots) {
         let is_kept = |entry: &FieldEntry| after.entries.iter().any(|it| it.id() == entry.id());
         let is_replaced = !before.entries.is_empty() && !before.entries.iter().any(is_kept);
-        let is_object = |field: &Self| matches!(field.shown(), Some((Json::Object(_), _)));
         match (before.shown(), after.shown()) {
             (None, None) => {}
-            // An edit creates the objects along its path, and must not discard their other fields.
-            (None, Some(_)) if !is_object(self) || !is_object(after) => self.withdraw(seen),
+            (None, Some(_)) if !after.only_adds_to(self) => self.withdraw(seen),
             (Some(_), None) => self.withdraw(seen),
             _ if is_replaced => self.withdraw(seen),
             (Some((Json::Array(before), _)), Some((Json::Array(after), _))) => {
@@ -114,6 +114,14 @@ impl Field {
                 });
             }
         }
+    }
+
+    /// An edit creates the object, array or counter that it adds to. That must not discard the one that an undo puts back.
+    fn only_adds_to(&self, other: &Self) -> bool {
+        let is_set =
+            |entry: &FieldEntry| matches!(entry.item, Item::Scalar(_) | Item::WholeArray(_));
+        let kind = |field: &Self| field.shown().map(|(json, _)| std::mem::discriminant(&json));
+        !self.entries.iter().any(is_set) && kind(self) == kind(other)
     }
 
     fn withdraw(&mut self, seen: &Slots) {

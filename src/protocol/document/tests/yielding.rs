@@ -78,6 +78,26 @@ fn a_deleted_document_or_object_comes_back_beside_an_edit() {
 }
 
 #[test]
+fn an_increment_and_an_added_element_apply_to_fields_that_the_undo_brings_back() {
+    for before in ["", "{}"] {
+        for (client, expected) in [
+            (r#"{"increment": {"/n": 1}, "add": {"/t": ["c"]}}"#, r#"{"n":101,"t":["g","c"]}"#),
+            (r#"{"set": {"/n": 1, "/t": ["c"]}}"#, r#"{"n":1,"t":["c"]}"#),
+            (r#"{"increment": {"/t": 1}, "add": {"/n": ["c"]}}"#, r#"{"n":["c"],"t":1}"#),
+        ] {
+            assert_eq!(outcome(before, r#"{"n":100,"t":["g"]}"#, edit(client)), expected);
+        }
+    }
+}
+
+#[test]
+fn a_removal_wins_although_a_second_undo_has_put_another_field_back() {
+    let [mut a, mut b] = both_with(r#"{"f":0,"w":0}"#);
+    a.write(undo(r#"{"f":1,"w":0}"#)).write(named(undo(r#"{"f":1,"w":1}"#), 8, None));
+    assert_eq!(a.take(b.write(edit(r#"{"delete": ["/f"]}"#))).shows(), r#"{"w":1}"#);
+}
+
+#[test]
 fn a_client_wins_although_others_have_edited_the_undone_document() {
     for (client, expected) in [
         (
