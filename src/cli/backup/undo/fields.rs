@@ -144,7 +144,7 @@ impl ChangedFields {
     }
 
     /// Whether the field has changed, or a part of it, or an object around it as a whole.
-    fn touch(&self, path: &str) -> bool {
+    pub fn touch(&self, path: &str) -> bool {
         let mut outer = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
         outer.any(|it| self.0.contains(it))
             || self.0.range(format!("{path}/")..).next().is_some_and(|it| contains(path, it))

@@ -265,14 +265,9 @@ impl UndoArgs {
             last_id: Cell::new(StdRng::try_from_rng(&mut SysRng)?.random()),
         };
         let undoing = Undoing { args: self, workspace, window, writer, bar };
-        match (limits.is_exact, self.yes) {
-            (true, _) => undoing.in_exact_bucket().await,
-            (false, true) => undoing.write_each().await,
-            (false, false) => Ok(UndoEnd {
-                report: undoing.plan_all(|_| ()).await?,
-                is_written: false,
-                obstacle: None,
-            }),
+        tokio::select! {
+            end = undoing.run() => end,
+            Err(error) = undoing.window.follow(client, &self.bucket) => Err(unfinished(error)),
         }
     }
 
@@ -313,6 +308,16 @@ impl UndoArgs {
 }
 
 impl Undoing<'_> {
+    async fn run(&self) -> anyhow::Result<UndoEnd> {
+        if self.writer.rules.limits.is_exact {
+            return self.in_exact_bucket().await;
+        }
+        if self.args.yes {
+            return self.write_each().await;
+        }
+        Ok(UndoEnd { report: self.plan_all(|_| ()).await?, is_written: false, obstacle: None })
+    }
+
     fn new_report(&self) -> anyhow::Result<UndoReport> {
         Ok(UndoReport::new(self.args.json, self.workspace.temporary_file()?))
     }

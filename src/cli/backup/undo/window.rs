@@ -1,11 +1,16 @@
 //! Collects the keys that have changed between two moments, in a map on the disk.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::TryStreamExt;
+use http::StatusCode;
 use time::OffsetDateTime;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
 
 use super::decision::object_in;
 use super::expiry::SiblingExpiry;
@@ -31,6 +36,9 @@ const DOUBTFUL: u8 = b'd';
 const KEYS_AT_ONCE: usize = 500;
 const BYTES_AT_ONCE: usize = 4 << 20;
 
+/// The changes have only the last state of a key, so they are read as often as the history reads them.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+
 /// A key that has changed in the window.
 #[derive(Debug)]
 pub struct WindowKey {
@@ -55,7 +63,7 @@ pub struct Window {
     has_documents: bool,
     expiry: SiblingExpiry,
     /// The position up to which later changes were read.
-    position: Cell<Option<String>>,
+    position: Mutex<Option<String>>,
 }
 
 fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
@@ -117,7 +125,7 @@ impl Window {
                 to_ms: moments.end.mark.begun_ms,
                 is_lww: moments.end.properties["resolve"] == "lww" && !is_exact && !has_documents,
             },
-            position: Cell::new(None),
+            position: Mutex::default(),
         };
         let mut files = timeline.read(points.end.file..timeline.files.len());
         while let Some((index, HistoryFile { head, changes })) = files.try_next().await? {
@@ -130,17 +138,31 @@ impl Window {
                 let mark = head.marks.iter().find(|(count, _)| at < *count);
                 window.note_later(change, mark.map(|(_, mark)| mark.ended_ms).or(next_ms))?;
             }
-            window.position.set(head.position);
+            *window.position.lock().await = head.position;
         }
         Ok(window)
     }
 
-    /// Adds the changes after the end of the history. A read can't show that a deleted key was deleted once more.
+    /// Keeps catching up, so that a long undo sees as much as the history would.
+    pub async fn follow(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<Infallible> {
+        loop {
+            sleep(FOLLOW_EVERY).await;
+            self.catch_up(client, bucket).await?;
+        }
+    }
+
+    /// Adds the changes after the end of the history. A read can't show that a key was deleted once more, or was deleted
+    /// and created again.
     pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let mut bounds = PageBounds::new(PageSize::Large);
-        while let Some(position) = self.position.take().filter(|_| self.may_revive) {
+        let mut reached = self.position.lock().await;
+        while let Some(position) = reached.take() {
             let response =
                 send_again(|| Ok(page_request(client, bucket, &position, bounds, 30))).await?;
+            // A token that is limited to a prefix can still undo changed values.
+            if response.status == StatusCode::FORBIDDEN && !self.may_revive {
+                break;
+            }
             ensure!(response.status.is_success(), problem(&response));
             let page = page_in(response.body)?;
             bounds = bounds.after(Some(&page));
@@ -154,7 +176,7 @@ impl Window {
                 page.caught_up || page.next != position,
                 "too few replicas respond; see `starling cluster status`"
             );
-            self.position.set(Some(page.next));
+            *reached = Some(page.next);
             if page.caught_up {
                 break;
             }
@@ -193,17 +215,13 @@ impl Window {
         Ok(())
     }
 
-    /// Whether the changes so far have a write or a deletion of this key after `--to`.
-    pub fn has_later_write(&self, key: &Key) -> anyhow::Result<bool> {
-        Ok(self.map.contains(&tagged(LATER, key.as_bytes()))?)
-    }
-
-    /// Whether they have a [`DOUBTFUL`] deletion of it.
+    /// Whether the changes so far have a [`DOUBTFUL`] deletion of this key.
     pub fn has_vanished(&self, key: &[u8]) -> anyhow::Result<bool> {
         Ok(self.map.contains(&tagged(DOUBTFUL, key))?)
     }
 
-    fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
+    /// The present value of [`WindowKey::later`].
+    pub fn later(&self, key: &[u8]) -> anyhow::Result<Option<ChangedFields>> {
         Ok(self
             .map
             .get(&tagged(LATER, key))?

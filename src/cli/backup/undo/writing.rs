@@ -138,7 +138,7 @@ impl UndoWriter<'_> {
             planning.await?;
             groups
                 .extend(postponed.chunks(plans.len().max(1)).map(|keys| (attempt, keys.to_vec())));
-            self.spare_deleted(window, &mut plans).await?;
+            self.spare_rewritten(window, &mut plans).await?;
             for (_, plan) in plans.extract_if(.., |(_, plan)| plan.operations.is_empty()) {
                 ended(plan)?;
             }
@@ -148,20 +148,28 @@ impl UndoWriter<'_> {
         Ok(())
     }
 
-    /// Gives up the plans for absent keys that a client has deleted again just before they were read.
-    async fn spare_deleted(
+    /// Gives up the plans that would overwrite a change which their read could not show.
+    async fn spare_rewritten(
         &self,
         window: &Window,
         plans: &mut [(&WindowKey, KeyPlan)],
     ) -> anyhow::Result<()> {
-        let revives = |plan: &KeyPlan| !plan.operations[0]["if_none_match"].is_null();
-        if plans.iter().any(|(_, plan)| revives(plan)) {
+        // A key with the ETag of `--to` has had no write since.
+        let is_doubtful = |key: &WindowKey, plan: &KeyPlan| {
+            key.to.as_ref().is_none_or(|to| plan.operations[0]["if_match"] != to.etag.as_str())
+        };
+        if plans.iter().any(|(key, plan)| is_doubtful(key, plan)) {
             window.catch_up(self.client, self.rules.bucket).await?;
         }
-        for (_, plan) in plans.iter_mut().filter(|(_, plan)| revives(plan)) {
-            if window.has_later_write(&plan.key)? {
+        for (_, plan) in plans.iter_mut().filter(|(key, plan)| is_doubtful(key, plan)) {
+            let revives = plan.operations[0]["if_match"].is_null();
+            let later = window.later(plan.key.as_bytes())?;
+            if later.is_some_and(|later| revives || plan.puts_back_any_of(&later)) {
                 plan.give_up(WRITTEN_MEANWHILE);
-            } else if !self.rules.with_deleted && window.has_vanished(plan.key.as_bytes())? {
+            } else if revives
+                && !self.rules.with_deleted
+                && window.has_vanished(plan.key.as_bytes())?
+            {
                 plan.give_up(MAYBE_DELETED);
             }
         }

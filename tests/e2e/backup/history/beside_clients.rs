@@ -99,6 +99,29 @@ async fn a_document_that_is_deleted_again_just_before_the_undo_reads_it_stays_de
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_document_that_is_created_again_during_an_undo_gets_no_old_field() {
+    let site = Site::start(1, &["b --documents true"]).await;
+    site.put("b/k", json!({"name": "Ada", "email": "ada@example.org"})).await;
+    let from = site.moment("b").await;
+    site.put("b/k", json!({"name": "Ada"})).await;
+    let line = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    // The history ends before this deletion.
+    site.delete("b/k").await;
+    let node = site.cluster.http(0);
+    let create_first = move |body: &str| {
+        if body.contains("\"GET\"") {
+            let put = Request::json("PUT", "/v1/kv/b/k", &json!({"name": "Bob"}));
+            let put = put.header("If-None-Match", "*");
+            block_in_place(|| Handle::current().block_on(ask(node, &put))).expect("it runs");
+        }
+        None
+    };
+    let shell = site.shell.clone().with("STARLING_NODE", site.proxy(create_first).await);
+    shell.ends(4, &site.with_target(&line)).await;
+    assert_eq!(site.values("b").await, json!({"k": {"name": "Bob"}}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_changes_nothing_and_a_restore_leaves_changes_on() {
     let site = Site::start(1, &[]).await;
     site.shell.ends(0, "bucket set own --resolve lww").await;
