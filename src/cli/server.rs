@@ -68,7 +68,7 @@ pub(super) struct ServerArgs {
     accept_loss: bool,
     /// Open a copied data directory as part of a new cluster, which sends nothing to the old one. Give all copies the
     /// same NAME. Later starts with that NAME change nothing
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["rebuild", "invitation"])]
+    #[arg(long, value_name = "NAME", conflicts_with = "invitation")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     new_cluster: Option<String>,
     /// With --new-cluster: go on without the folders of these nodes
@@ -103,7 +103,7 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
     if let Some(parent) = args.parent_pid {
         end_with(parent)?;
     }
-    let start = StartOptions { start: args.start(), accepts_loss: args.accept_loss };
+    let start = args.start();
     let invitation = args.invitation.as_deref().map(read_invitation).transpose()?;
     let flags = args.flags();
     let mut loaded = match &invitation {
@@ -156,16 +156,18 @@ fn log_start(settings: &Settings) {
 }
 
 impl ServerArgs {
-    fn start(&self) -> Start {
-        match &self.new_cluster {
-            Some(name) => Start::NewCluster(NewCluster {
-                name: name.clone(),
-                missing: self.missing.iter().cloned().collect(),
-                accepts_differences: self.accept_differences,
-            }),
-            None if self.rebuild => Start::Rebuild,
-            None => Start::GoOn,
+    fn start(&self) -> StartOptions {
+        let new_cluster = self.new_cluster.clone().map(|name| NewCluster {
+            name,
+            missing: self.missing.iter().cloned().collect(),
+            accepts_differences: self.accept_differences,
+        });
+        let accepts_loss = self.accept_loss;
+        if self.rebuild {
+            return StartOptions { start: Start::Rebuild, accepts_loss, rebuilds_in: new_cluster };
         }
+        let start = new_cluster.map_or(Start::GoOn, Start::NewCluster);
+        StartOptions { start, accepts_loss, rebuilds_in: None }
     }
 
     fn flags(&self) -> Overrides {

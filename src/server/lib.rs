@@ -94,11 +94,13 @@ pub struct StartOptions {
     pub start: Start,
     /// Give up the files that the data directory lacks, or all files in a rebuild, even if no other replica has their keys.
     pub accepts_loss: bool,
+    /// For a rebuild: the new cluster that the peers have begun. Later starts with its name then change nothing.
+    pub rebuilds_in: Option<NewCluster>,
 }
 
 impl From<Start> for StartOptions {
     fn from(start: Start) -> Self {
-        Self { start, accepts_loss: false }
+        Self { start, accepts_loss: false, rebuilds_in: None }
     }
 }
 
@@ -170,7 +172,7 @@ async fn run_listening(
     let opening = async {
         if options.start == Start::Rebuild {
             let peers = NamedPeers::new(settings, credentials);
-            rebuild::empty(folder, &peers, options.accepts_loss, &listeners.answers).await?;
+            rebuild::empty(folder, &peers, &options, &listeners.answers).await?;
         }
         open_store(settings, folder, options.missing_files(), None).await
     };

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::security::peer_options;
 use starling_config::Settings;
 use starling_peer::http::{HttpTransport, takes_connections};
-use starling_peer::messages::{Answer, Envelope, Reply, Request, decode_with, encode};
+use starling_peer::messages::{Answer, Envelope, Refusal, Reply, Request, decode_with, encode};
 use starling_peer::{Lane, PeerAddress, Transport as _, Written};
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_tls::Credentials;
@@ -50,8 +50,8 @@ impl<'a> NamedPeers<'a> {
 
     /// The states of the peers that are in a cluster.
     pub(super) async fn states(&self) -> Vec<ClusterState> {
-        let state_in = |answer: Answer| match answer {
-            Answer::State(state) => Some(*state),
+        let state_in = |reply: Reply| match reply {
+            Ok(Answer::State(state)) => Some(*state),
             _ => None,
         };
         self.call_all(None, &Request::State).await.into_iter().filter_map(state_in).collect()
@@ -60,37 +60,38 @@ impl<'a> NamedPeers<'a> {
     /// Whether a peer is in a cluster that `--new-cluster` has begun under this name.
     pub(super) async fn have_begun(&self, name: &str) -> bool {
         let survey = Request::Survey(self.settings.advertise_peer.clone());
-        self.call_all(None, &survey).await.into_iter().any(|answer| {
-            let Answer::Newcomer(peer) = answer else { return false };
+        self.call_all(None, &survey).await.into_iter().any(|reply| {
+            let Ok(Answer::Newcomer(peer)) = reply else { return false };
             peer.cluster.is_some() && peer.renewal.is_some_and(|it| it.asked.name == name)
         })
     }
 
-    /// Whether a node runs on the data directory that its cluster knows. It may have moved to a named address.
-    pub(super) async fn has_its_data(&self, node: &ClusterNode) -> bool {
+    /// Whether a node serves from the data directory that its cluster knows. It may have moved to a named address.
+    pub(super) async fn serves(&self, node: &ClusterNode) -> bool {
+        // Only such a node gets as far as objecting that the call has no cluster state.
+        let is_serving = |reply: &Reply| matches!(reply, Err(Refusal::StaleEpoch));
         let to = Some(node.incarnation);
         if let Ok(address) = PeerAddress::new(&node.peer)
-            && self.call(&address, to, &Request::State).await.is_some()
+            && self.call(&address, to, &Request::Status).await.as_ref().is_some_and(is_serving)
         {
             return true;
         }
-        !self.call_all(to, &Request::State).await.is_empty()
+        self.call_all(to, &Request::Status).await.iter().any(is_serving)
     }
 
-    async fn call_all(&self, to: Option<DataIncarnation>, request: &Request) -> Vec<Answer> {
+    async fn call_all(&self, to: Option<DataIncarnation>, request: &Request) -> Vec<Reply> {
         let peers = self.settings.named_peers();
         let places = join_all(peers.iter().map(|it| self.transport.places_of(it))).await.concat();
         let answers = join_all(places.iter().map(|place| self.call(place, to, request))).await;
         answers.into_iter().flatten().collect()
     }
 
-    /// The first call to an older release fails, and tells the transport which version to speak.
     async fn call(
         &self,
         peer: &PeerAddress,
         to: Option<DataIncarnation>,
         request: &Request,
-    ) -> Option<Answer> {
+    ) -> Option<Reply> {
         let envelope = Envelope {
             from: self.settings.id.clone(),
             incarnation: DataIncarnation::new(0),
@@ -100,11 +101,16 @@ impl<'a> NamedPeers<'a> {
             request_id: None,
             request: request.clone(),
         };
-        let version = self.transport.version(peer);
-        let request = Written { version, bytes: encode(&envelope, version).ok()? };
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let response = self.transport.call(peer, Lane::Control, request, deadline).await.ok()?;
-        let (reply, _) = decode_with::<Reply>(&response, Release::claimed().messages).ok()?;
-        reply.ok()
+        loop {
+            let version = self.transport.version(peer);
+            let request = Written { version, bytes: encode(&envelope, version).ok()? };
+            match self.transport.call(peer, Lane::Control, request, deadline).await {
+                Ok(bytes) => return Some(decode_with(&bytes, Release::claimed().messages).ok()?.0),
+                // The first call to an older release only finds out which version to speak.
+                Err(_) if self.transport.version(peer) != version => {}
+                Err(_) => return None,
+            }
+        }
     }
 }

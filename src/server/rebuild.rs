@@ -7,8 +7,10 @@ use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::data_directory::{contents, has_data};
+use crate::data_directory::{contents, has_data, renew};
+use crate::missing_files::MissingFiles;
 use crate::named_peers::{ASK_EVERY, NamedPeers};
+use crate::{NewCluster, StartOptions};
 use starling_http::Opening;
 use starling_node::StartError;
 use starling_protocol::cluster::{ClusterNode, ClusterState};
@@ -17,7 +19,7 @@ use starling_types::{ClusterId, NodeId};
 
 const NOTHING_DELETED: &str = "nothing was deleted";
 
-/// The reason why a directory may have keys that no peer can give back.
+/// The reason why the peers can't give a directory's keys back now.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum MissingSource {
     #[error(
@@ -31,20 +33,44 @@ enum MissingSource {
          replacement finish. If it has another address now, name that in `join`"
     )]
     Silent(String),
+    #[error(
+        "the other nodes that serve are no majority, so they can't take this node back. Start more of them, or see \"A \
+         majority is lost for good\" in docs/topology.md"
+    )]
+    NoMajority,
+    #[error("a transition is running. If it waits for this node, run `starling cluster abort`")]
+    Transition,
+    #[error("this node was given up meanwhile, and may have writes that no other node has")]
+    GivenUp,
 }
 
 pub(super) async fn empty(
     folder: &DataFolder,
     peers: &NamedPeers<'_>,
-    accepts_loss: bool,
+    StartOptions { accepts_loss, rebuilds_in, .. }: &StartOptions,
     clients: &Opening,
 ) -> anyhow::Result<()> {
     ensure_peers(peers).await?;
+    if let Some(NewCluster { name, .. }) = rebuilds_in {
+        ensure!(
+            peers.have_begun(name).await,
+            "no peer has begun the cluster {name}; {NOTHING_DELETED}. To open a copied directory, leave --rebuild out"
+        );
+    }
     let dir = folder.named().display();
     let id = &peers.settings.id;
     let contents = contents(folder).await.context(NOTHING_DELETED)?;
     if let Some(owner) = contents.owner.filter(|owner| owner != id) {
         bail!("{dir} belongs to node {owner}, and this node is {id}; {NOTHING_DELETED}");
+    }
+    // The transition of an interrupted rebuild waits for this very directory.
+    let is_filling_it = |state: &ClusterState| {
+        Some(state.cluster) == contents.cluster && state.joining().any(|node| node.id == *id)
+    };
+    if !accepts_loss && contents.cluster.is_some() && peers.states().await.iter().any(is_filling_it)
+    {
+        tracing::warn!(%dir, "the cluster is filling this node already, so --rebuild goes on with that");
+        return Ok(());
     }
     if !accepts_loss && !contents.is_without_keys && has_data(folder).await? {
         await_sources(peers, contents.cluster, clients).await?;
@@ -57,6 +83,9 @@ pub(super) async fn empty(
         %dir,
         "the data directory was emptied; start without --rebuild from now on, or it will be emptied again"
     );
+    if let Some(asked) = rebuilds_in {
+        renew(peers.settings, folder, asked, MissingFiles::Refuse).await?;
+    }
     Ok(())
 }
 
@@ -81,7 +110,13 @@ async fn await_sources(
     clients: &Opening,
 ) -> anyhow::Result<()> {
     let mut logged = None;
+    let mut was_member = false;
     while let Some(missing) = missing_source(peers, cluster).await? {
+        // The operator has asked for this rebuild after giving the node's data up.
+        if missing == MissingSource::GivenUp && !was_member {
+            break;
+        }
+        was_member |= missing != MissingSource::NoMember;
         let why = format!(
             "--rebuild waits, and has deleted nothing: {missing}. To keep this node's data, start it without --rebuild. To \
              empty it all the same, keep a copy of its directory, and add --accept-loss"
@@ -115,15 +150,23 @@ async fn missing_source(
         );
     };
     let id = &peers.settings.id;
-    // The operator has given up the data of a node that was removed, or declared dead or lost.
     if state.node(id).is_none_or(|node| !state.may_live(node)) {
-        return Ok(None);
+        return Ok(Some(MissingSource::GivenUp));
     }
     let others: Vec<&ClusterNode> =
         state.nodes.iter().filter(|node| node.id != *id && state.may_live(node)).collect();
-    let have_data = join_all(others.iter().map(|node| peers.has_its_data(node))).await;
-    let sources = others.iter().zip(have_data).filter(|(_, has_data)| *has_data);
-    Ok(uncovered(state, id, &sources.map(|(node, _)| &node.id).collect()))
+    let serving = join_all(others.iter().map(|node| peers.serves(node))).await;
+    let sources = others.iter().zip(serving).filter(|(_, serves)| *serves);
+    let sources: BTreeSet<&NodeId> = sources.map(|(node, _)| &node.id).collect();
+    if let Some(missing) = uncovered(state, id, &sources) {
+        return Ok(Some(missing));
+    }
+    if 2 * state.voters().filter(|node| sources.contains(&node.id)).count()
+        <= state.voters().count()
+    {
+        return Ok(Some(MissingSource::NoMajority));
+    }
+    Ok(state.transition.is_some().then_some(MissingSource::Transition))
 }
 
 /// Looks for a vnode in which a quorum can do without all of the `sources`.

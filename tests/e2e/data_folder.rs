@@ -9,7 +9,7 @@ use serde_json::Value;
 use starling::storage::Space;
 
 use crate::cluster::Cluster;
-use crate::copies::{copy, start_all};
+use crate::copies::{copy, put_back, save, start_all};
 use crate::disk_faults::stop_and_find_file;
 use crate::http::{Request, ask};
 use crate::large_values::{value, value_files, write};
@@ -340,9 +340,55 @@ async fn an_empty_node_with_the_name_of_a_new_cluster_joins_only_that_cluster() 
     fs::remove_dir_all(cluster.nodes[2].data_dir()).expect("removable");
     cluster.launch_with(2, &["--auto-join", "--new-cluster", "drill"]);
     refuses(&mut cluster, 2, "no peer has begun the cluster drill").await;
-    cluster.launch_with(2, &["--auto-join", "--new-cluster", "real"]);
+    for flag in ["--auto-join", "--rebuild", "--auto-join"] {
+        cluster.launch_with(2, &[flag, "--new-cluster", "real"]);
+        cluster.wait_ready().await;
+        ends(&cluster, 0, "cluster wait").await;
+        assert_all_keys(&cluster, 2, "all").await;
+        assert!(cluster.sigterm(2).await.success());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_rebuild_goes_on_when_it_is_repeated() {
+    let mut cluster = filled(3).await;
+    for _ in 0..2 {
+        cluster.kill9(2);
+        cluster.launch_with(2, &["--rebuild"]);
+        cluster.wait_ready().await;
+    }
+    ends(&cluster, 0, "cluster wait").await;
+    assert_all_keys(&cluster, 2, "all").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_deletes_nothing_without_a_majority_nor_after_a_recovery_meanwhile() {
+    let mut cluster = filled(2).await;
+    cluster.kill9(1);
+    let before = contents(&cluster.nodes[1].data_dir());
+    cluster.launch_with(1, &["--rebuild"]);
+    says(&cluster, 1, "/readyz", "are no majority").await;
+    cluster.wait_state(0, 1, "down").await;
+    ends(&cluster, 0, "cluster recover --survivors node-1 --lost node-2 --yes").await;
+    says(&cluster, 1, "/readyz", "was given up meanwhile").await;
+    assert!(contents(&cluster.nodes[1].data_dir()) == before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_copy_that_waits_is_no_source_for_a_rebuild() {
+    let mut cluster = filled(3).await;
+    cluster.sigterm(1).await;
+    save(&cluster, 1);
+    cluster.launch(1);
     cluster.wait_ready().await;
-    assert_all_keys(&cluster, 2, "quorum").await;
+    ends(&cluster, 0, "cluster wait").await;
+    cluster.sigterm(1).await;
+    cluster.kill9(2);
+    put_back(&cluster, 1);
+    cluster.launch(1);
+    says(&cluster, 1, "/readyz", "older copy").await;
+    cluster.launch_with(2, &["--rebuild"]);
+    says(&cluster, 2, "/readyz", "may be only here and on node-2").await;
 }
 
 /// Follows "Get lost keys back" in docs/repair.md.

@@ -31,7 +31,7 @@ pub enum Unfit {
     HasItsDisk(NodeId),
     #[error(
         "{0} does not respond as a node that has lost its disk. Start it with its usual settings: if it still has its \
-         data, it needs no replacement unless it was declared dead"
+         data, it needs no replacement unless it was declared dead. If it waits with --rebuild, its /readyz says why"
     )]
     NotBack(NodeId),
     #[error("another node, or another data directory, answers at the peer address of {0}")]

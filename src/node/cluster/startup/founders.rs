@@ -177,6 +177,7 @@ impl FirstState {
         let old_cluster = own.folder.as_ref().map(|folder| folder.state.cluster);
         loop {
             let mut found = BTreeMap::new();
+            let mut strangers = String::new();
             for (id, node) in self.survey().await {
                 let Some(renewal) =
                     node.renewal.filter(|it| it.is_copy && it.asked.name == own.asked.name)
@@ -187,9 +188,13 @@ impl FirstState {
                     // Nodes of the old cluster may still run at the same addresses, and have later epochs.
                     return self.wait_until_listed(node.cluster, false).await;
                 }
-                let folder =
-                    renewal.folder.filter(|folder| Some(folder.state.cluster) == old_cluster);
-                found.extend(folder.map(|folder| (id, (node.founder, folder))));
+                let Some(folder) = renewal.folder else { continue };
+                if Some(folder.state.cluster) == old_cluster {
+                    found.insert(id, (node.founder, folder));
+                } else {
+                    strangers +=
+                        &format!(". The folder of {id} is from another cluster than this one");
+                }
             }
             match own.asked.plan(&settings.id, &found, settings.gc_grace) {
                 Ok((terms, folders)) => {
@@ -198,7 +203,7 @@ impl FirstState {
                     }
                 }
                 // Keep running, so that the other nodes can discover this folder and report the same error.
-                Err(refused) => self.runtime.set_start_reason(&refused.to_string()),
+                Err(refused) => self.runtime.set_start_reason(&format!("{refused}{strangers}")),
             }
             sleep(ASK_EVERY).await;
         }

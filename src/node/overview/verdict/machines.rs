@@ -27,9 +27,9 @@ fn starting(facts: &Facts) -> Option<Finding> {
             .because(format!("{id} says: {why}."))
             .advise("First", format!("If {id} names a step that applies, take it."), None)
             .advise("Otherwise", "Wait, and stop no other node meanwhile.", wait),
-        StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data: check the disk."))
+        StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data yet: remove the cause."))
             .because(format!("{id} says: {why}."))
-            .advise("The disk", "Unless the node names another remedy, free space on the disk, or connect it again. That needs no restart.", None),
+            .advise("Do", "Unless the node names another remedy, free space on the disk, or connect it again. That needs no restart.", None),
     })
 }
 

@@ -404,7 +404,7 @@ fn no_restart_is_advised_for_a_starting_node() {
     let sentence = "All data is safe. node-3 is opening its data, nothing to do.";
     assert!(check(&facts, Severity::Warn, "node-opening", sentence).also.is_empty());
     let facts = Facts { starting: starting(StartStage::Stuck("no space".into())), ..facts };
-    let sentence = "All data is safe. node-3 can't open its data: check the disk.";
+    let sentence = "All data is safe. node-3 can't open its data yet: remove the cause.";
     assert_eq!(check(&facts, Severity::Warn, "node-stuck", sentence).why, "node-3 says: no space.");
     let facts =
         Facts { starting: starting(StartStage::Opening), ..without_quorum(3, [2, 3], &[2, 3]) };
