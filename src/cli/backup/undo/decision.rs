@@ -91,10 +91,6 @@ impl KeyPlan {
         }
     }
 
-    pub fn puts_back_any_of(&self, fields: &ChangedFields) -> bool {
-        self.changes.iter().filter_map(Difference::field).any(|path| fields.touch(path))
-    }
-
     /// Corrects a written plan by the one that a read after the write has led to. That plan is never carried out, because
     /// it could overwrite a client's write that came after the undo.
     pub fn correct_by(&mut self, after: Self, is_document: bool) {

@@ -120,7 +120,7 @@ fn contains(outer: &str, inner: &str) -> bool {
 }
 
 /// The JSON Pointers of fields that have changed. The empty one stands for the whole value.
-#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct ChangedFields(BTreeSet<String>);
 
 impl ChangedFields {
@@ -144,7 +144,7 @@ impl ChangedFields {
     }
 
     /// Whether the field has changed, or a part of it, or an object around it as a whole.
-    pub fn touch(&self, path: &str) -> bool {
+    fn touch(&self, path: &str) -> bool {
         let mut outer = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]);
         outer.any(|it| self.0.contains(it))
             || self.0.range(format!("{path}/")..).next().is_some_and(|it| contains(path, it))

@@ -264,6 +264,7 @@ impl UndoArgs {
             yielding: Yielding::where_needed(&self.bucket, limits),
             last_id: Cell::new(StdRng::try_from_rng(&mut SysRng)?.random()),
         };
+        window.add_page(client, &self.bucket).await.map_err(unfinished)?;
         let undoing = Undoing { args: self, workspace, window, writer, bar };
         tokio::select! {
             end = undoing.run() => end,
@@ -343,7 +344,7 @@ impl Undoing<'_> {
                 planned(&mut plan.operations);
                 report.add(plan)
             };
-            self.writer.plan(&keys.iter().collect::<Vec<_>>(), add).await?;
+            self.writer.plan(Some(&self.window), &keys.iter().collect::<Vec<_>>(), add).await?;
             self.bar
                 .set_message(format!("{} to undo", counted(report.counts.writes(), "key", "keys")));
         }

@@ -1,5 +1,6 @@
 //! Collects the keys that have changed between two moments, in a map on the disk.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -40,7 +41,7 @@ const BYTES_AT_ONCE: usize = 4 << 20;
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 
 /// A key that has changed in the window.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WindowKey {
     pub key: Key,
     pub from: Option<KeyState>,
@@ -62,8 +63,8 @@ pub struct Window {
     is_exact: bool,
     has_documents: bool,
     expiry: SiblingExpiry,
-    /// The position up to which later changes were read.
-    position: Mutex<Option<String>>,
+    /// The position up to which later changes were read, and the bounds of the next page.
+    next_page: Mutex<Option<(String, PageBounds)>>,
 }
 
 fn tagged(tag: u8, key: &[u8]) -> Vec<u8> {
@@ -125,7 +126,7 @@ impl Window {
                 to_ms: moments.end.mark.begun_ms,
                 is_lww: moments.end.properties["resolve"] == "lww" && !is_exact && !has_documents,
             },
-            position: Mutex::default(),
+            next_page: Mutex::default(),
         };
         let mut files = timeline.read(points.end.file..timeline.files.len());
         while let Some((index, HistoryFile { head, changes })) = files.try_next().await? {
@@ -138,50 +139,66 @@ impl Window {
                 let mark = head.marks.iter().find(|(count, _)| at < *count);
                 window.note_later(change, mark.map(|(_, mark)| mark.ended_ms).or(next_ms))?;
             }
-            *window.position.lock().await = head.position;
+            *window.next_page.lock().await =
+                head.position.map(|it| (it, PageBounds::new(PageSize::Large)));
         }
         Ok(window)
     }
 
-    /// Keeps catching up, so that a long undo sees as much as the history would.
+    /// Keeps adding changes, so that a long undo sees as much as the history would. A read can't show that a key was
+    /// deleted and created again.
     pub async fn follow(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<Infallible> {
         loop {
-            sleep(FOLLOW_EVERY).await;
-            self.catch_up(client, bucket).await?;
+            if !self.add_page(client, bucket).await? {
+                sleep(FOLLOW_EVERY).await;
+            }
         }
     }
 
-    /// Adds the changes after the end of the history. A read can't show that a key was deleted once more, or was deleted
-    /// and created again.
+    /// Adds all changes so far, if the undo may revive a key. A read can't show that a deleted key was deleted once more.
+    /// Other undos don't wait for that, because busy clients could hold them up.
     pub async fn catch_up(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
-        let mut bounds = PageBounds::new(PageSize::Large);
-        let mut reached = self.position.lock().await;
-        while let Some(position) = reached.take() {
-            let response =
-                send_again(|| Ok(page_request(client, bucket, &position, bounds, 30))).await?;
-            // A token that is limited to a prefix can still undo changed values.
-            if response.status == StatusCode::FORBIDDEN && !self.may_revive {
-                break;
-            }
-            ensure!(response.status.is_success(), problem(&response));
-            let page = page_in(response.body)?;
-            bounds = bounds.after(Some(&page));
-            bounds.size = PageSize::Large;
-            if page.reset {
-                self.has_later_reset.set(true);
-                break;
-            }
-            page.changes.iter().try_for_each(|change| self.note_later(change, None))?;
-            ensure!(
-                page.caught_up || page.next != position,
-                "too few replicas respond; see `starling cluster status`"
-            );
-            *reached = Some(page.next);
-            if page.caught_up {
-                break;
-            }
-        }
+        while self.may_revive && self.add_page(client, bucket).await? {}
         Ok(())
+    }
+
+    /// Adds the next page of the changes after the end of the history. Returns whether there are more.
+    pub async fn add_page(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
+        let mut next = self.next_page.lock().await;
+        let Some((position, bounds)) = next.take() else { return Ok(false) };
+        let response =
+            send_again(|| Ok(page_request(client, bucket, &position, bounds, 30))).await?;
+        // A token that is limited to a prefix can still undo changed values.
+        if response.status == StatusCode::FORBIDDEN && !self.may_revive {
+            return Ok(false);
+        }
+        ensure!(response.status.is_success(), problem(&response));
+        let page = page_in(response.body)?;
+        if page.reset {
+            self.has_later_reset.set(true);
+            return Ok(false);
+        }
+        page.changes.iter().try_for_each(|change| self.note_later(change, None))?;
+        ensure!(
+            page.caught_up || page.next != position,
+            "too few replicas respond; see `starling cluster status`"
+        );
+        let mut bounds = bounds.after(Some(&page));
+        bounds.size = PageSize::Large;
+        *next = Some((page.next, bounds));
+        Ok(!page.caught_up)
+    }
+
+    /// The key with the later writes that were added since its chunk was made. `now` is its present state.
+    pub fn refreshed<'k>(
+        &self,
+        key: &'k WindowKey,
+        now: &KeyState,
+    ) -> anyhow::Result<Cow<'k, WindowKey>> {
+        if key.to.as_ref().is_none_or(|to| to.etag == now.etag) {
+            return Ok(Cow::Borrowed(key));
+        }
+        Ok(Cow::Owned(WindowKey { later: self.later(key.key.as_bytes())?, ..key.clone() }))
     }
 
     /// Notes a change after `--to`. It has happened by `seen_ms`.

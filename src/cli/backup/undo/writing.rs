@@ -48,9 +48,10 @@ pub struct UndoWriter<'a> {
 }
 
 impl UndoWriter<'_> {
-    /// Reads the keys, and gives the plan for each to `planned`.
+    /// Reads the keys, and gives the plan for each to `planned`. The plans heed the latest changes in `window`.
     pub async fn plan<'k>(
         &self,
+        window: Option<&Window>,
         keys: &[&'k WindowKey],
         mut planned: impl FnMut(&'k WindowKey, KeyPlan) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -69,7 +70,10 @@ impl UndoWriter<'_> {
                     },
                     found => {
                         let view: KeyView = serde_json::from_value(serde_json::to_value(found)?)?;
-                        self.rules.decide(keys[at], Some(&KeyState::try_from(view)?))
+                        let now = KeyState::try_from(view)?;
+                        let refreshed =
+                            window.map(|it| it.refreshed(keys[at], &now)).transpose()?;
+                        self.rules.decide(refreshed.as_deref().unwrap_or(keys[at]), Some(&now))
                     }
                 };
                 planned(keys[at], plan)
@@ -115,7 +119,7 @@ impl UndoWriter<'_> {
         let mut groups: Vec<(usize, Vec<&WindowKey>)> = vec![(1, keys.iter().collect())];
         while let Some((attempt, keys)) = groups.pop() {
             let (mut plans, mut postponed, mut bytes) = (Vec::new(), Vec::new(), 0);
-            let planning = self.plan(&keys, |key, mut plan| {
+            let planning = self.plan(Some(window), &keys, |key, mut plan| {
                 if attempt == ATTEMPTS && !plan.operations.is_empty() {
                     plan.give_up("it keeps changing; run the command again, or pause its clients");
                 }
@@ -138,7 +142,7 @@ impl UndoWriter<'_> {
             planning.await?;
             groups
                 .extend(postponed.chunks(plans.len().max(1)).map(|keys| (attempt, keys.to_vec())));
-            self.spare_rewritten(window, &mut plans).await?;
+            self.spare_deleted(window, &mut plans).await?;
             for (_, plan) in plans.extract_if(.., |(_, plan)| plan.operations.is_empty()) {
                 ended(plan)?;
             }
@@ -148,28 +152,20 @@ impl UndoWriter<'_> {
         Ok(())
     }
 
-    /// Gives up the plans that would overwrite a change which their read could not show.
-    async fn spare_rewritten(
+    /// Gives up the plans for absent keys that a client has deleted again just before they were read.
+    async fn spare_deleted(
         &self,
         window: &Window,
         plans: &mut [(&WindowKey, KeyPlan)],
     ) -> anyhow::Result<()> {
-        // A key with the ETag of `--to` has had no write since.
-        let is_doubtful = |key: &WindowKey, plan: &KeyPlan| {
-            key.to.as_ref().is_none_or(|to| plan.operations[0]["if_match"] != to.etag.as_str())
-        };
-        if plans.iter().any(|(key, plan)| is_doubtful(key, plan)) {
+        let revives = |plan: &KeyPlan| !plan.operations[0]["if_none_match"].is_null();
+        if plans.iter().any(|(_, plan)| revives(plan)) {
             window.catch_up(self.client, self.rules.bucket).await?;
         }
-        for (_, plan) in plans.iter_mut().filter(|(key, plan)| is_doubtful(key, plan)) {
-            let revives = plan.operations[0]["if_match"].is_null();
-            let later = window.later(plan.key.as_bytes())?;
-            if later.is_some_and(|later| revives || plan.puts_back_any_of(&later)) {
+        for (_, plan) in plans.iter_mut().filter(|(_, plan)| revives(plan)) {
+            if window.later(plan.key.as_bytes())?.is_some() {
                 plan.give_up(WRITTEN_MEANWHILE);
-            } else if revives
-                && !self.rules.with_deleted
-                && window.has_vanished(plan.key.as_bytes())?
-            {
+            } else if !self.rules.with_deleted && window.has_vanished(plan.key.as_bytes())? {
                 plan.give_up(MAYBE_DELETED);
             }
         }
@@ -190,7 +186,8 @@ impl UndoWriter<'_> {
             plan.correct_by(after, self.rules.limits.has_documents);
             ended(plan)
         };
-        self.plan(&keys, correct).await
+        // The latest changes would include the undo's own writes.
+        self.plan(None, &keys, correct).await
     }
 
     /// Carries the plans out. Returns the keys that have changed since they were read.
