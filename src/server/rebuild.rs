@@ -13,6 +13,7 @@ use crate::named_peers::{ASK_EVERY, NamedPeers};
 use crate::{NewCluster, StartOptions};
 use starling_http::Opening;
 use starling_node::StartError;
+use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_rocks::{DataFolder, RocksStore};
 use starling_types::{ClusterId, NodeId};
@@ -67,8 +68,7 @@ pub(super) async fn empty(
     let is_filling_it = |state: &ClusterState| {
         Some(state.cluster) == contents.cluster && state.joining().any(|node| node.id == *id)
     };
-    if !accepts_loss && contents.cluster.is_some() && peers.states().await.iter().any(is_filling_it)
-    {
+    if contents.cluster.is_some() && peers.states().await.iter().any(is_filling_it) {
         tracing::warn!(%dir, "the cluster is filling this node already, so --rebuild goes on with that");
         return Ok(());
     }
@@ -87,6 +87,16 @@ pub(super) async fn empty(
         renew(peers.settings, folder, asked, MissingFiles::Refuse).await?;
     }
     Ok(())
+}
+
+/// A member that has joined without `--new-cluster` can't tell its directory from a copy when it gets the flag later.
+pub(super) fn advise_if_left_out(error: anyhow::Error) -> anyhow::Error {
+    if !matches!(error.downcast_ref(), Some(StartError::Renewal(RenewalError::LeftOut))) {
+        return error;
+    }
+    error.context(
+        "if this node was a member of the new cluster already, start it once with both --rebuild and --new-cluster. Otherwise"
+    )
 }
 
 async fn ensure_peers(peers: &NamedPeers<'_>) -> anyhow::Result<()> {

@@ -352,9 +352,9 @@ async fn an_empty_node_with_the_name_of_a_new_cluster_joins_only_that_cluster() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_rebuild_goes_on_when_it_is_repeated() {
     let mut cluster = filled(3).await;
-    for _ in 0..2 {
+    for flags in [&["--rebuild"][..], &["--rebuild", "--accept-loss"], &["--rebuild"]] {
         cluster.kill9(2);
-        cluster.launch_with(2, &["--rebuild"]);
+        cluster.launch_with(2, flags);
         cluster.wait_ready().await;
     }
     ends(&cluster, 0, "cluster wait").await;
