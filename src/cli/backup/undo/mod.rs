@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 
 use self::decision::UndoRules;
 use self::report::UndoReport;
-use self::window::{Window, WindowKey};
+use self::window::Window;
 use self::writing::UndoWriter;
 use super::history::ClusterChoice;
 use super::history::moment::Moment;
@@ -323,13 +323,8 @@ impl Undoing<'_> {
         Ok(UndoReport::new(self.args.json, self.workspace.temporary_file()?))
     }
 
-    /// The next keys, with all later writes up to now.
-    async fn next_chunk(
-        &self,
-        chunks: &mut impl Iterator<Item = anyhow::Result<Vec<WindowKey>>>,
-    ) -> anyhow::Result<Option<Vec<WindowKey>>> {
-        self.window.catch_up(self.writer.client, &self.args.bucket).await.map_err(unfinished)?;
-        chunks.next().transpose()
+    async fn catch_up(&self) -> anyhow::Result<()> {
+        self.window.catch_up(self.writer.client, &self.args.bucket).await.map_err(unfinished)
     }
 
     /// Plans all keys, and writes none. `planned` gets the writes of each key.
@@ -339,7 +334,9 @@ impl Undoing<'_> {
     ) -> anyhow::Result<UndoReport> {
         let mut report = self.new_report()?;
         let mut chunks = self.window.chunks();
-        while let Some(keys) = self.next_chunk(&mut chunks).await? {
+        loop {
+            self.catch_up().await?;
+            let Some(keys) = chunks.next().transpose()? else { break };
             let add = |_, mut plan: decision::KeyPlan| {
                 planned(&mut plan.operations);
                 report.add(plan)
@@ -353,8 +350,10 @@ impl Undoing<'_> {
 
     async fn write_each(&self) -> anyhow::Result<UndoEnd> {
         let (mut report, mut done) = (self.new_report()?, Vec::new());
-        let mut chunks = self.window.chunks();
-        while let Some(keys) = self.next_chunk(&mut chunks).await? {
+        // The writer catches up again before it revives a key.
+        self.catch_up().await?;
+        for keys in self.window.chunks() {
+            let keys = keys?;
             let begun = keys.last().map(|last| last.key.as_bytes().to_vec()).unwrap_or_default();
             let reached =
                 BucketProgress::UpTo { done: std::mem::replace(&mut done, begun.clone()), begun };

@@ -198,7 +198,9 @@ impl Window {
         if key.to.as_ref().is_none_or(|to| to.etag == now.etag) {
             return Ok(Cow::Borrowed(key));
         }
-        Ok(Cow::Owned(WindowKey { later: self.later(key.key.as_bytes())?, ..key.clone() }))
+        let later = self.later(key.key.as_bytes())?;
+        let has_vanished = self.has_vanished(key.key.as_bytes())?;
+        Ok(Cow::Owned(WindowKey { later, has_vanished, ..key.clone() }))
     }
 
     /// Notes a change after `--to`. It has happened by `seen_ms`.
@@ -232,8 +234,13 @@ impl Window {
         Ok(())
     }
 
+    /// Whether the changes so far leave it open that a client has deleted this key after `--to`.
+    pub fn may_be_deleted(&self, key: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.has_later_reset.get() || self.has_vanished(key)?)
+    }
+
     /// Whether the changes so far have a [`DOUBTFUL`] deletion of this key.
-    pub fn has_vanished(&self, key: &[u8]) -> anyhow::Result<bool> {
+    fn has_vanished(&self, key: &[u8]) -> anyhow::Result<bool> {
         Ok(self.map.contains(&tagged(DOUBTFUL, key))?)
     }
 

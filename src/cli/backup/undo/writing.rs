@@ -165,7 +165,7 @@ impl UndoWriter<'_> {
         for (_, plan) in plans.iter_mut().filter(|(_, plan)| revives(plan)) {
             if window.later(plan.key.as_bytes())?.is_some() {
                 plan.give_up(WRITTEN_MEANWHILE);
-            } else if !self.rules.with_deleted && window.has_vanished(plan.key.as_bytes())? {
+            } else if !self.rules.with_deleted && window.may_be_deleted(plan.key.as_bytes())? {
                 plan.give_up(MAYBE_DELETED);
             }
         }

@@ -1,11 +1,24 @@
 //! An undo or a restore harms neither the writes of clients nor the history.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
 use super::Site;
-use crate::http::{Request, ask};
+use crate::http::{Answer, Request, ask};
+
+/// Sends a client's request from within a proxy.
+fn send(node: SocketAddr, request: &Request) -> Answer {
+    block_in_place(|| Handle::current().block_on(ask(node, request))).expect("it runs")
+}
+
+fn replaced(body: &[u8], old: &str, new: &str) -> Vec<u8> {
+    String::from_utf8_lossy(body).replace(old, new).into()
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_an_undo_or_a_restore_has_not_seen_win() {
@@ -86,10 +99,7 @@ async fn a_document_that_is_deleted_again_just_before_the_undo_reads_it_stays_de
     let node = site.cluster.http(0);
     let delete_first = move |body: &str| {
         if body.contains("\"GET\"") {
-            let delete = Request::delete("/v1/kv/b/k");
-            block_in_place(|| Handle::current().block_on(ask(node, &delete)))
-                .expect("it runs")
-                .expect(204);
+            send(node, &Request::delete("/v1/kv/b/k")).expect(204);
         }
         None
     };
@@ -99,8 +109,55 @@ async fn a_document_that_is_deleted_again_just_before_the_undo_reads_it_stays_de
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_revives_no_key_after_a_reset_of_the_changes() {
+    let site = Site::start(1, &["b"]).await;
+    site.put("b/k", json!("old")).await;
+    let from = site.moment("b").await;
+    site.delete("b/k").await;
+    let line = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    let has_read = Arc::new(AtomicBool::new(false));
+    let reset_after_read = move |body: Vec<u8>| {
+        let is_batch = String::from_utf8_lossy(&body).contains("\"results\"");
+        let resets = has_read.fetch_or(is_batch, Ordering::Relaxed);
+        replaced(&body, "\"reset\":false", &format!("\"reset\":{resets}"))
+    };
+    let proxy = site.editing_proxy(|_| None, reset_after_read).await;
+    let shell = site.shell.clone().with("STARLING_NODE", proxy);
+    let (shown, _) = shell.ends(4, &site.with_target(&line)).await;
+    assert!(shown.contains("--with-deleted puts it back"), "{shown}");
+    assert_eq!(site.values("b").await, json!({}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_of_values_ends_although_the_changes_never_catch_up() {
+    let site = Site::start(1, &["b --resolve lww"]).await;
+    site.put("b/k", json!("old")).await;
+    let from = site.moment("b").await;
+    site.put("b/k", json!("damaged")).await;
+    let line = format!("undo b --from {from} --to {} --yes", site.moment("b").await);
+    let node = site.cluster.http(0);
+    let write_first = move |_: &str| {
+        send(node, &Request::json("PUT", "/v1/kv/b/busy", &json!(1))).expect(204);
+        None
+    };
+    let stay_behind = |body: Vec<u8>| replaced(&body, "\"caught_up\":true", "\"caught_up\":false");
+    let proxy = site.editing_proxy(write_first, stay_behind).await;
+    site.shell.clone().with("STARLING_NODE", proxy).ends(0, &site.with_target(&line)).await;
+    assert_eq!(site.values("b").await, json!({"k": "old", "busy": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_that_is_created_again_during_an_undo_gets_no_old_field() {
-    let site = Site::start(1, &["b --documents true"]).await;
+    create_again_during_undo("b --documents true", 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exact_key_that_is_created_again_during_an_undo_gets_no_old_field() {
+    create_again_during_undo("b --exact true", 1).await;
+}
+
+async fn create_again_during_undo(bucket: &str, exit_code: i32) {
+    let site = Site::start(1, &[bucket]).await;
     site.put("b/k", json!({"name": "Ada", "email": "ada@example.org"})).await;
     let from = site.moment("b").await;
     site.put("b/k", json!({"name": "Ada"})).await;
@@ -111,13 +168,13 @@ async fn a_document_that_is_created_again_during_an_undo_gets_no_old_field() {
     let create_first = move |body: &str| {
         if body.contains("\"GET\"") {
             let put = Request::json("PUT", "/v1/kv/b/k", &json!({"name": "Bob"}));
-            let put = put.header("If-None-Match", "*");
-            block_in_place(|| Handle::current().block_on(ask(node, &put))).expect("it runs");
+            send(node, &put.header("If-None-Match", "*"));
         }
         None
     };
     let shell = site.shell.clone().with("STARLING_NODE", site.proxy(create_first).await);
-    shell.ends(4, &site.with_target(&line)).await;
+    let (shown, _) = shell.ends(exit_code, &site.with_target(&line)).await;
+    assert!(shown.contains("after --to"), "{shown}");
     assert_eq!(site.values("b").await, json!({"k": {"name": "Bob"}}));
 }
 

@@ -162,6 +162,15 @@ impl Site {
         &self,
         own: impl Fn(&str) -> Option<(StatusCode, Vec<u8>)> + Clone + Send + Sync + 'static,
     ) -> SocketAddr {
+        self.editing_proxy(own, std::convert::identity).await
+    }
+
+    /// Starts a [`Self::proxy`] that also edits the bodies of the node's responses.
+    async fn editing_proxy(
+        &self,
+        own: impl Fn(&str) -> Option<(StatusCode, Vec<u8>)> + Clone + Send + Sync + 'static,
+        edit: impl Fn(Vec<u8>) -> Vec<u8> + Clone + Send + Sync + 'static,
+    ) -> SocketAddr {
         let node = self.cluster.http(0);
         let relay = async move |method: Method, uri: Uri, headers: HeaderMap, body: String| {
             if let Some(response) = own(&body) {
@@ -172,7 +181,7 @@ impl Site {
                 request = request.header("Content-Type", kind.to_str().expect("ASCII")).body(body);
             }
             let response = ask(node, &request).await.expect("the node responds");
-            (StatusCode::from_u16(response.status).expect("valid"), response.body)
+            (StatusCode::from_u16(response.status).expect("valid"), edit(response.body))
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
