@@ -81,7 +81,7 @@ use starling_protocol::cluster::{ClusterState, StampedState};
 use starling_protocol::merkle::Shape;
 use starling_storage::{Doubtful, Store};
 use starling_telemetry::{Metrics, Tracer};
-use starling_types::{ClusterId, NodeId, Release};
+use starling_types::{ClusterId, DataIncarnation, NodeId, Release};
 
 /// How long a stop waits for work that was begun.
 const DRAIN: Duration = Duration::from_secs(4);
@@ -135,12 +135,22 @@ impl Node {
     /// # Errors
     /// [`DirectoryError`].
     pub async fn owner_of(store: &dyn Store) -> Result<Option<NodeId>, DirectoryError> {
-        Directory::new(store).owner().await
+        Ok(Directory::new(store).identity().await?.map(|identity| identity.node))
     }
 
     /// The cluster that a store belongs to. `None` if it has none, or if that can't be read.
     pub async fn cluster_of(store: &dyn Store) -> Option<ClusterId> {
         Some(Directory::new(store).state().await.ok()??.cluster)
+    }
+
+    /// The number that tells a store from the node's other directories. `None` if it is new, or if that can't be read.
+    pub async fn incarnation_of(store: &dyn Store) -> Option<DataIncarnation> {
+        Some(Directory::new(store).identity().await.ok()??.incarnation)
+    }
+
+    /// Whether [`Self::renew`] has taken a store out of an earlier cluster.
+    pub async fn is_renewed_copy(store: &dyn Store) -> bool {
+        Directory::new(store).renewal().await.ok().flatten().is_some_and(|it| it.is_copy)
     }
 
     /// Whether all data of a store has another replica, by the cluster state in that store.

@@ -134,8 +134,11 @@ impl DataFolder {
         self.0.abandoned.get_or_init(|| reason);
     }
 
-    /// Keeps all other stores out, also before RocksDB takes its own lock.
-    pub(crate) fn lock(&self) -> Result<FolderLock, OpenError> {
+    /// Keeps all other stores out, also before RocksDB takes its own lock. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`OpenError::Locked`], or the folder can't be read.
+    pub fn lock(&self) -> Result<FolderLock, OpenError> {
         let locked = OpenError::Locked { dir: self.named().into() };
         let file = File::open(self.held()).map_err(|error| self.error(&error))?;
         // RocksDB reports a file system without locks.
@@ -167,7 +170,8 @@ impl DataFolder {
     }
 }
 
-pub(crate) struct FolderLock(File);
+/// Unlocks a [`DataFolder`] when it is dropped.
+pub struct FolderLock(File);
 
 impl Drop for FolderLock {
     fn drop(&mut self) {

@@ -65,7 +65,7 @@ use starling_storage::{
 };
 
 pub use checkpoint::CheckpointReader;
-pub use data_folder::DataFolder;
+pub use data_folder::{DataFolder, FolderLock};
 pub use inventory::Inventory;
 pub use open::Recovery;
 pub use options::RocksOptions;

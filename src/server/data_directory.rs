@@ -18,7 +18,7 @@ use starling_node::{Node, Randomness};
 use starling_protocol::cluster::renewal::NewCluster;
 use starling_rocks::{DataFolder, Inventory, Recovery, RocksOptions, RocksStore};
 use starling_storage::{OpenError, Store};
-use starling_types::{ClusterId, NodeId};
+use starling_types::{ClusterId, DataIncarnation, NodeId};
 
 /// Opens the folder that `data_dir` names now. The process uses no other one afterwards.
 pub(super) async fn hold(settings: &Settings) -> anyhow::Result<DataFolder> {
@@ -63,7 +63,10 @@ pub(super) async fn has_data(folder: &DataFolder) -> anyhow::Result<bool> {
 pub(super) struct FolderContents {
     pub owner: Option<NodeId>,
     pub cluster: Option<ClusterId>,
+    pub incarnation: Option<DataIncarnation>,
     pub is_without_keys: bool,
+    /// A node has started on it, but has never been in a cluster.
+    pub is_unused: bool,
 }
 
 pub(super) async fn contents(folder: &DataFolder) -> anyhow::Result<FolderContents> {
@@ -81,12 +84,17 @@ pub(super) fn read_contents(folder: &DataFolder) -> anyhow::Result<FolderContent
         inventory => inventory?,
     };
     let Some(metadata) = inventory.metadata() else { return Ok(FolderContents::default()) };
-    let owner = match Handle::current().block_on(Node::owner_of(&metadata)) {
+    let runtime = Handle::current();
+    let owner = match runtime.block_on(Node::owner_of(&metadata)) {
         Err(error) if error.is_damage() => None,
         owner => owner?,
     };
-    let cluster = Handle::current().block_on(Node::cluster_of(&metadata));
-    Ok(FolderContents { owner, cluster, is_without_keys: inventory.is_without_keys() })
+    let cluster = runtime.block_on(Node::cluster_of(&metadata));
+    let incarnation = runtime.block_on(Node::incarnation_of(&metadata));
+    let is_without_keys = inventory.is_without_keys();
+    let is_unused =
+        is_without_keys && cluster.is_none() && !runtime.block_on(Node::is_renewed_copy(&metadata));
+    Ok(FolderContents { owner, cluster, incarnation, is_without_keys, is_unused })
 }
 
 /// Opens the store; `damaged` is a data file that is to be replaced first.

@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::Start;
-use crate::data_directory::{has_data, read_contents};
+use crate::data_directory::{contents, has_data, read_contents};
 use crate::named_peers::{ASK_EVERY, NamedPeers};
 use starling_rocks::DataFolder;
 use starling_types::NodeId;
@@ -38,10 +38,12 @@ pub(super) async fn check(
         anyhow::Ok(())
     };
     spawn_blocking(look_elsewhere).await??;
-    match start {
-        Start::NewCluster(asked) if is_empty => await_cluster(folder, &asked.name, &peers).await,
-        _ => Ok(()),
+    if let Start::NewCluster(asked) = start
+        && (is_empty || contents(folder).await?.is_unused)
+    {
+        await_cluster(folder, &asked.name, &peers).await?;
     }
+    Ok(())
 }
 
 /// The flag may stay in the settings of a node that is added or replaced later. Such a node must not join the old cluster.
@@ -57,7 +59,7 @@ async fn await_cluster(
         ensure!(
             Instant::now() < give_up && !peers.settings.named_peers().is_empty(),
             "--new-cluster opens a copied data directory, but {dir} has no data, and no peer has begun the cluster {name}. \
-             Copy the node's files into it, or correct data_dir. Only a node that should start empty leaves the flag out"
+             Put the node's copy in its place, or correct data_dir. Only a node that should start empty leaves the flag out"
         );
         sleep(ASK_EVERY).await;
     }

@@ -204,7 +204,7 @@ async fn run_listening(
             (Err(error), None) if error.downcast_ref().is_some_and(StartError::starts_again) => {
                 None
             }
-            (Err(error), None) => return Err(rebuild::advise_if_left_out(error)),
+            (Err(error), None) => return Err(error),
         };
         if let Some(broken) = &broken {
             tracing::warn!(cause = %broken.cause, "the store has failed; reopening it");

@@ -13,7 +13,6 @@ use crate::named_peers::{ASK_EVERY, NamedPeers};
 use crate::{NewCluster, StartOptions};
 use starling_http::Opening;
 use starling_node::StartError;
-use starling_protocol::cluster::renewal::RenewalError;
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_rocks::{DataFolder, RocksStore};
 use starling_types::{ClusterId, NodeId};
@@ -41,6 +40,11 @@ enum MissingSource {
     NoMajority,
     #[error("a transition is running. If it waits for this node, run `starling cluster abort`")]
     Transition,
+    #[error(
+        "the cluster is filling another directory of this node. Start the node on that directory, or run `starling \
+         cluster abort`"
+    )]
+    FillsAnother,
     #[error("this node was given up meanwhile, and may have writes that no other node has")]
     GivenUp,
 }
@@ -61,14 +65,17 @@ pub(super) async fn empty(
     let dir = folder.named().display();
     let id = &peers.settings.id;
     let contents = contents(folder).await.context(NOTHING_DELETED)?;
+    // Another process must not open the store while this one waits to delete it.
+    let locked = folder.clone();
+    let lock = spawn_blocking(move || locked.lock()).await?.context(NOTHING_DELETED)?;
     if let Some(owner) = contents.owner.filter(|owner| owner != id) {
         bail!("{dir} belongs to node {owner}, and this node is {id}; {NOTHING_DELETED}");
     }
     // The transition of an interrupted rebuild waits for this very directory.
     let is_filling_it = |state: &ClusterState| {
-        Some(state.cluster) == contents.cluster && state.joining().any(|node| node.id == *id)
+        state.joining().any(|node| Some(node.incarnation) == contents.incarnation)
     };
-    if contents.cluster.is_some() && peers.states().await.iter().any(is_filling_it) {
+    if contents.incarnation.is_some() && peers.states().await.iter().any(is_filling_it) {
         tracing::warn!(%dir, "the cluster is filling this node already, so --rebuild goes on with that");
         return Ok(());
     }
@@ -79,6 +86,7 @@ pub(super) async fn empty(
     spawn_blocking(move || RocksStore::destroy(emptied.held()))
         .await?
         .with_context(|| format!("can't empty {dir}"))?;
+    drop(lock);
     tracing::warn!(
         %dir,
         "the data directory was emptied; start without --rebuild from now on, or it will be emptied again"
@@ -87,16 +95,6 @@ pub(super) async fn empty(
         renew(peers.settings, folder, asked, MissingFiles::Refuse).await?;
     }
     Ok(())
-}
-
-/// A member that has joined without `--new-cluster` can't tell its directory from a copy when it gets the flag later.
-pub(super) fn advise_if_left_out(error: anyhow::Error) -> anyhow::Error {
-    if !matches!(error.downcast_ref(), Some(StartError::Renewal(RenewalError::LeftOut))) {
-        return error;
-    }
-    error.context(
-        "if this node was a member of the new cluster already, start it once with both --rebuild and --new-cluster. Otherwise"
-    )
 }
 
 async fn ensure_peers(peers: &NamedPeers<'_>) -> anyhow::Result<()> {
@@ -160,6 +158,9 @@ async fn missing_source(
         );
     };
     let id = &peers.settings.id;
+    if state.joining().any(|node| node.id == *id) {
+        return Ok(Some(MissingSource::FillsAnother));
+    }
     if state.node(id).is_none_or(|node| !state.may_live(node)) {
         return Ok(Some(MissingSource::GivenUp));
     }

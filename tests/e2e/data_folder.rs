@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use starling::storage::Space;
+use starling::storage::{OpenError, RocksOptions, RocksStore, Space};
 
 use crate::cluster::Cluster;
 use crate::copies::{copy, put_back, save, start_all};
@@ -307,6 +307,8 @@ async fn a_rebuild_waits_until_its_sources_have_every_quorum_write() {
     cluster.launch_with(2, &["--rebuild"]);
     says(&cluster, 2, "/readyz", "may be only here and on node-2").await;
     assert!(contents(&cluster.nodes[2].data_dir()) == before);
+    let second = RocksStore::open(&cluster.nodes[2].data_dir(), &RocksOptions::default());
+    assert!(matches!(second, Err(OpenError::Locked { .. })));
     cluster.launch(1);
     cluster.wait_ready().await;
     assert!(cluster.nodes[2].log().contains("was emptied"));
@@ -359,6 +361,54 @@ async fn an_interrupted_rebuild_goes_on_when_it_is_repeated() {
     }
     ends(&cluster, 0, "cluster wait").await;
     assert_all_keys(&cluster, 2, "all").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_disk_that_returns_during_a_rebuild_is_kept_until_that_is_aborted() {
+    // At this rate, no rebuild ends during the test.
+    let mut cluster = Cluster::with(3, "streaming.max_bytes_per_second = \"1KiB\"\n").await;
+    write(&cluster, "b", 0..KEYS, 0).await;
+    cluster.kill9(2);
+    save(&cluster, 2);
+    cluster.launch_with(2, &["--rebuild"]);
+    cluster.wait_node_ready(2).await;
+    cluster.kill9(2);
+    put_back(&cluster, 2);
+    let before = contents(&cluster.nodes[2].data_dir());
+    cluster.launch_with(2, &["--rebuild"]);
+    says(&cluster, 2, "/readyz", "is filling another directory").await;
+    assert!(contents(&cluster.nodes[2].data_dir()) == before);
+    ends(&cluster, 0, "cluster abort").await;
+    cluster.wait_ready().await;
+    assert_all_keys(&cluster, 2, "quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_that_was_never_in_a_cluster_is_no_copy() {
+    let mut cluster = Cluster::planned(2, "");
+    cluster.launch(0);
+    says(&cluster, 0, "/readyz", "node-2").await;
+    assert!(cluster.sigterm(0).await.success());
+    cluster.launch_with(0, &["--new-cluster", "copy"]);
+    refuses(&mut cluster, 0, "--new-cluster opens a copied data directory").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_gets_the_name_of_its_new_cluster_late_is_told_the_way_back() {
+    let mut cluster = filled(3).await;
+    cluster.sigterm_all().await;
+    start_all(&mut cluster, &["--new-cluster", "real"]).await;
+    cluster.kill9(2);
+    fs::remove_dir_all(cluster.nodes[2].data_dir()).expect("removable");
+    cluster.launch_with(2, &["--rebuild"]);
+    cluster.wait_ready().await;
+    ends(&cluster, 0, "cluster wait").await;
+    cluster.kill9(2);
+    cluster.launch_with(2, &["--new-cluster", "real"]);
+    refuses(&mut cluster, 2, "both --rebuild and --new-cluster: that empties the folder").await;
+    cluster.launch_with(2, &["--rebuild", "--new-cluster", "real"]);
+    cluster.wait_ready().await;
+    assert_all_keys(&cluster, 2, "quorum").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -158,7 +158,7 @@ impl<'a> Directory<'a> {
             upgraded: (release.level > FeatureLevel::default()).then_some(upgraded),
             lineage,
             peers: self.peer_notes().await?,
-            renewal: self.read(&MetaKey::Renewal).await?,
+            renewal: self.renewal().await?,
         })
     }
 
@@ -185,8 +185,7 @@ impl<'a> Directory<'a> {
         self,
         node: &NodeId,
     ) -> Result<Option<Identity>, DirectoryError> {
-        let identity: Option<Identity> = self.read(&MetaKey::Identity).await?;
-        match identity {
+        match self.identity().await? {
             Some(identity) if identity.node != *node => {
                 Err(DirectoryError::OtherNode { found: identity.node, expected: node.clone() })
             }
@@ -264,9 +263,9 @@ impl<'a> Directory<'a> {
         self.write(MetaKey::Drop, &number).await
     }
 
-    /// The node that owns the directory; `None` if it was never written.
-    pub(crate) async fn owner(self) -> Result<Option<NodeId>, DirectoryError> {
-        Ok(self.read::<Identity>(&MetaKey::Identity).await?.map(|identity| identity.node))
+    /// `None` if the directory was never written.
+    pub(crate) async fn identity(self) -> Result<Option<Identity>, DirectoryError> {
+        self.read(&MetaKey::Identity).await
     }
 
     /// Stores this node's promise to found only this cluster; fsynced.
@@ -355,7 +354,7 @@ mod tests {
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Identity, frame::encode(u8::MAX, &0_u8));
         store.commit(batch, Syncing::Always).await.expect("it is stored");
-        let error = Directory::new(&store).owner().await.expect_err("it is not known");
+        let error = Directory::new(&store).identity().await.expect_err("it is not known");
         assert!(matches!(error, DirectoryError::NewerPart(u8::MAX)), "{error}");
         assert!(!error.is_damage() && !error.to_string().contains("--rebuild"), "{error}");
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Disk;
 use super::directory::Directory;
+use crate::runtime::opened::Identity;
 use starling_storage::{FileCondition, FileNotice};
 use starling_types::NodeId;
 
@@ -50,7 +51,7 @@ impl Directory<'_> {
     /// Whether the stored cluster state gives each vnode of this directory a second replica. False if there is no such
     /// state, or if it can't be read.
     pub(crate) async fn knows_other_replicas(self) -> bool {
-        let Ok(Some(owner)) = self.owner().await else { return false };
+        let Ok(Some(Identity { node: owner, .. })) = self.identity().await else { return false };
         let Ok(Some(state)) = self.state().await else { return false };
         let is_other =
             |id: &NodeId| *id != owner && state.node(id).is_some_and(|node| state.may_live(node));

@@ -20,7 +20,7 @@ impl Directory<'_> {
     ) -> Result<(), DirectoryError> {
         self.check_format(Release::claimed()).await?;
         let identity = self.check_owner(node).await?;
-        let kept: Option<Renewal> = self.read(&MetaKey::Renewal).await?;
+        let kept = self.renewal().await?;
         if let Some(kept) = kept.as_ref().filter(|kept| kept.asked.name == asked.name) {
             if kept.folder.is_some() && kept.asked != *asked {
                 self.write(MetaKey::Renewal, &Renewal { asked: asked.clone(), ..kept.clone() })
@@ -52,6 +52,10 @@ impl Directory<'_> {
             );
         }
         Ok(())
+    }
+
+    pub(crate) async fn renewal(self) -> Result<Option<Renewal>, DirectoryError> {
+        self.read(&MetaKey::Renewal).await
     }
 
     /// Records that the folders of the new cluster are merged; fsynced.

@@ -69,7 +69,9 @@ pub enum RenewalError {
     /// The other folders form a cluster without this one.
     #[error(
         "this node is not in the newest layout among the folders. To look at its data alone, start it with another \
-         --new-cluster NAME, and name all other nodes in --missing"
+         --new-cluster NAME, and name all other nodes in --missing. If it was a member of the new cluster already, keep a \
+         copy of its folder, and start it once with both --rebuild and --new-cluster: that empties the folder, and refills \
+         it from the peers"
     )]
     LeftOut,
     /// The ring changed between the copies, or may have: see [`CopiedFolder::OUTDATED`].
