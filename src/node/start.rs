@@ -34,6 +34,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::Node;
@@ -183,6 +184,30 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn open(settings: Arc<Settings>, seams: Seams) -> Result<Arc<Self>, StartError> {
+        Self::boxed_open(settings, seams).await
+    }
+
+    // An `async fn` is compiled in each crate that awaits it, with all that it awaits. A box ends that chain, unless the
+    // function that makes it is inlined.
+    #[inline(never)]
+    fn boxed_open(
+        settings: Arc<Settings>,
+        seams: Seams,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(Self::open_parts(settings, seams))
+    }
+
+    #[inline(never)]
+    fn boxed_start(self: &Arc<Self>) -> BoxFuture<'_, Result<(), StartError>> {
+        Box::pin(self.start_up())
+    }
+
+    #[inline(never)]
+    fn boxed_stop(self: &Arc<Self>) -> BoxFuture<'_, ()> {
+        Box::pin(self.shut_down())
+    }
+
+    async fn open_parts(settings: Arc<Settings>, seams: Seams) -> Result<Arc<Self>, StartError> {
         let Seams {
             store, transport, clock, random, metrics, release, process, instruments, ..
         } = seams;
@@ -259,6 +284,10 @@ impl Node {
     /// # Errors
     /// [`StartError`]: the process has to end.
     pub async fn start(self: &Arc<Self>) -> Result<(), StartError> {
+        self.boxed_start().await
+    }
+
+    async fn start_up(self: &Arc<Self>) -> Result<(), StartError> {
         self.greetings.claim_directory().await?;
         let is_new = self.runtime.opened.state.is_none();
         let state = match self.runtime.opened.state.clone() {
@@ -496,6 +525,10 @@ impl Node {
     /// Stops the node: rejects new work, drains running work, and syncs the store. Writes the clean-stop marker if no
     /// batch has failed.
     pub async fn stop(self: &Arc<Self>) {
+        self.boxed_stop().await;
+    }
+
+    async fn shut_down(self: &Arc<Self>) {
         let was_serving = *self.runtime.phase.borrow() == Phase::Serving;
         self.runtime.advance(Phase::Stopping);
         self.runtime.tasks.close();

@@ -51,7 +51,10 @@ pub use asker::{Asker, only_joins};
 pub use bundle::{Bundle, KeyAnswer, KeyAsk, KeyReply, KeyRequest};
 pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
-pub use encoding::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
+pub use encoding::{
+    Aside, Unsayable, Versioned, decode, decode_reply, decode_request, decode_with, encode,
+    encode_reply, encode_request, encode_with,
+};
 pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
     MemberReport, QueriedKeys, Relayed,

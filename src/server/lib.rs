@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -126,14 +127,32 @@ pub async fn run(
     controls: Arc<Controls>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
+    boxed_run(settings, start.into(), controls, Box::pin(stop)).await
+}
+
+/// Keeps the server from being compiled again in each crate that awaits [`run`].
+#[inline(never)]
+fn boxed_run(
+    settings: Settings,
+    start: StartOptions,
+    controls: Arc<Controls>,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(run_in_folder(settings, start, controls, stop))
+}
+
+async fn run_in_folder(
+    settings: Settings,
+    start: StartOptions,
+    controls: Arc<Controls>,
+    mut stop: BoxFuture<'static, ()>,
+) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
     warn_of_open_ports(&settings);
-    let start = start.into();
     let folder = hold(&settings).await?;
     let credentials = open_credentials(&settings).await?;
     let credentials = credentials.as_ref();
     let peers = NamedPeers::new(&settings, credentials);
-    let mut stop = Box::pin(stop);
     tokio::select! {
         checked = first_start::check(&folder, &start.start, peers) => checked?,
         () = &mut stop => return Ok(()),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::security::peer_options;
 use starling_config::Settings;
 use starling_peer::http::{HttpTransport, takes_connections};
-use starling_peer::messages::{Answer, Envelope, Refusal, Reply, Request, decode_with, encode};
+use starling_peer::messages::{Answer, Envelope, Refusal, Reply, Request, decode_reply, encode};
 use starling_peer::{Lane, PeerAddress, Transport as _, Written};
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_tls::Credentials;
@@ -106,7 +106,9 @@ impl<'a> NamedPeers<'a> {
             let version = self.transport.version(peer);
             let request = Written { version, bytes: encode(&envelope, version).ok()? };
             match self.transport.call(peer, Lane::Control, request, deadline).await {
-                Ok(bytes) => return Some(decode_with(&bytes, Release::claimed().messages).ok()?.0),
+                Ok(bytes) => {
+                    return Some(decode_reply(&bytes, Release::claimed().messages).ok()?.0);
+                }
                 // The first call to an older release only finds out which version to speak.
                 Err(_) if self.transport.version(peer) != version => {}
                 Err(_) => return None,

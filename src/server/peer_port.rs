@@ -12,7 +12,8 @@ use starling_http::Opening;
 use starling_node::Node;
 use starling_peer::http::{PeerListener, PeerServer};
 use starling_peer::messages::{
-    Answer, Asker, Envelope, Refusal, Reply, Request, StartStage, Status, decode_with, encode,
+    Answer, Aside, Asker, Envelope, Refusal, Reply, Request, StartStage, Status, decode_request,
+    encode_reply,
 };
 use starling_peer::{Caller, Handler};
 use starling_storage::BoxFuture;
@@ -65,7 +66,7 @@ impl Handler for Relay {
 impl Relay {
     async fn call_while_opening(self: Arc<Self>, caller: Caller, request: Bytes) -> Bytes {
         let spoken = Release::claimed().messages;
-        let reply: Reply = match decode_with::<Envelope>(&request, spoken) {
+        let reply: Reply = match decode_request(&request, spoken) {
             Err(refusal) => Err(refusal),
             Ok((Envelope { request: Request::Status, .. }, _)) => {
                 let stage = self.opening.trouble().map_or(StartStage::Opening, StartStage::Stuck);
@@ -89,8 +90,8 @@ impl Relay {
         let version = request.first().copied().filter(|version| spoken.include(*version));
         let version = version.unwrap_or(spoken.newest());
         let refusal: Reply = Err(Refusal::NotServing);
-        encode(&reply, version)
-            .or_else(|_| encode(&refusal, version))
+        encode_reply(&reply, version, Aside::default())
+            .or_else(|_| encode_reply(&refusal, version, Aside::default()))
             .expect("every version has refusals")
     }
 }

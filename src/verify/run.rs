@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{LocalBoxFuture, join, join_all};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -88,7 +88,15 @@ pub(crate) struct Run {
 ///
 /// # Errors
 /// If the buckets can't be prepared. Later failures are part of the history.
-pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
+pub fn run(
+    plan: Plan,
+    progress: Arc<Progress>,
+) -> LocalBoxFuture<'static, anyhow::Result<History>> {
+    // Without the box, the caller's crate would compile all workloads.
+    Box::pin(run_plan(plan, progress))
+}
+
+async fn run_plan(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
     let mut runs = Run::at_each_site(plan, &progress);
     match &mut runs[..] {
         [run] => prepare_alone(run).await?,

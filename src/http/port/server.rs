@@ -7,15 +7,17 @@
 //! served. Clients of a key-value store send small requests over a few connections, so HTTP/2's framing, compression
 //! and multiplexing would cost more than the requests. Its streams would also need their own limits.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{self, Guest};
@@ -66,14 +68,38 @@ pub async fn serve(
     origins: Origins,
     stop: impl Future<Output = ()>,
 ) {
-    let Port { listener, credentials } = port.into();
+    let port = port.into();
+    let app = App {
+        credentials: port.credentials.clone(),
+        ..App::new(service, observer, limits, origins)
+    };
+    let (stopper, stopped) = oneshot::channel();
+    let stopping = async move {
+        stop.await;
+        drop(stopper);
+    };
+    tokio::join!(stopping, boxed_serve(port, app, stopped));
+}
+
+/// Keeps the server from being compiled again in each crate that awaits [`serve`].
+#[inline(never)]
+fn boxed_serve(
+    port: Port,
+    app: App,
+    stop: oneshot::Receiver<Infallible>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_until(port, app, stop))
+}
+
+async fn serve_until(
+    Port { listener, credentials }: Port,
+    app: App,
+    stop: oneshot::Receiver<Infallible>,
+) {
     let (stopped, stopping) = watch::channel(false);
     let (alive, mut all_gone) = mpsc::channel::<()>(1);
     let server = Server {
-        api: Api::new(App {
-            credentials: credentials.clone(),
-            ..App::new(service, observer, limits, origins)
-        }),
+        api: Api::new(app),
         protocol: connection::protocol(),
         open: Arc::default(),
         goodbyes: Arc::default(),
@@ -85,12 +111,12 @@ pub async fn serve(
     let app = &server.api.app;
     tokio::select! {
         biased;
-        () = stop => {}
+        _ = stop => {}
         () = server.accept_all(&listener) => {}
         () = app.admission.watch(|load| app.observer.load(load)) => {}
     }
     app.watchers.stop();
-    if limits.last_requests.is_zero() {
+    if app.limits.last_requests.is_zero() {
         drop(listener);
     } else {
         server.take_last_requests(listener).await;

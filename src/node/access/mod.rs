@@ -43,7 +43,7 @@ impl Access {
     pub async fn decide(
         self: &Arc<Self>,
         what: &str,
-        edit: impl Fn(&mut Features) -> Result<(), ChangeError>,
+        edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<Unconfirmed, TopologyError> {
         self.layout.serving()?;
         match self.register.propose(|state| edited(state, &edit)).await {

@@ -40,7 +40,7 @@ impl Register {
     /// Changes features of the cluster state, and tells all nodes that are up.
     pub async fn edit(
         self: &Arc<Self>,
-        edit: impl Fn(&mut Features) -> Result<(), ChangeError>,
+        edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<(), TopologyError> {
         match self.propose(|state| edited(state, &edit)).await {
             Ok(state) => drop(self.confirm(&state).await),

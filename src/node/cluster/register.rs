@@ -131,7 +131,15 @@ impl Register {
     /// node adopts it and calls `derive` again.
     pub async fn propose(
         self: &Arc<Self>,
-        derive: impl Fn(&ClusterState) -> Result<ClusterState, ChangeError>,
+        derive: impl Fn(&ClusterState) -> Result<ClusterState, ChangeError> + Sync,
+    ) -> Result<Arc<ClusterState>, ProposeError> {
+        self.propose_until_decided(&derive).await
+    }
+
+    /// Takes a trait object, so that it is compiled once for all proposals.
+    async fn propose_until_decided(
+        self: &Arc<Self>,
+        derive: &(dyn Fn(&ClusterState) -> Result<ClusterState, ChangeError> + Sync),
     ) -> Result<Arc<ClusterState>, ProposeError> {
         let _turn = timeout(TURN_TIMEOUT, self.proposing.lock()).await;
         let (mut round, mut in_vain) = (1, 0);

@@ -72,7 +72,10 @@ impl Topology {
             .await
     }
 
-    async fn edit_history(&self, change: impl Fn(&mut SiteHistory)) -> Result<(), TopologyError> {
+    async fn edit_history(
+        &self,
+        change: impl Fn(&mut SiteHistory) + Sync,
+    ) -> Result<(), TopologyError> {
         self.register
             .edit(|features| {
                 features.change_site_history(&change);
@@ -81,7 +84,7 @@ impl Topology {
             .await
     }
 
-    async fn edit_sites(&self, change: impl Fn(&mut Sites)) -> Result<(), TopologyError> {
+    async fn edit_sites(&self, change: impl Fn(&mut Sites) + Sync) -> Result<(), TopologyError> {
         self.register
             .edit(|features| {
                 features.change_sites(&change);

@@ -69,13 +69,15 @@ impl Gathered for ReadBundle {
     fn start(self) {
         let Self { coordinator, terms, mut reads } = self;
         let scope = Scope::shared(reads.iter().map(|read| &read.scope));
-        Arc::clone(&coordinator.runtime).tasks.spawn_in(scope, async move {
+        let runtime = Arc::clone(&coordinator.runtime);
+        let reading = async move {
             let mut readings = Vec::with_capacity(reads.len());
             for GatheredRead { path, work, .. } in &mut reads {
                 let (plan, client) = work.take().expect("a bundle starts once");
                 readings.push(plan.of(&*path, Some(client)));
             }
             coordinator.read(&terms, &mut readings).await;
-        });
+        };
+        runtime.tasks.spawn_in(scope, Box::pin(reading));
     }
 }

@@ -97,12 +97,13 @@ impl<B: Gathered> Inbox<B> {
         if all.len() == 1 {
             drop(all);
             let (waiting, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
-            runtime.tasks.spawn_in(Scope::default(), async move {
+            let starting = async move {
                 others.await;
                 let all = std::mem::take(&mut *waiting.bundles.lock());
                 waiting.was_shared.store(all[0].is_shared, Ordering::Relaxed);
                 all.into_iter().for_each(|open| open.bundle.start());
-            });
+            };
+            runtime.tasks.spawn_in(Scope::default(), Box::pin(starting));
         }
     }
 }

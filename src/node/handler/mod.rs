@@ -22,7 +22,7 @@ use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
     Answer, Aside, Asker, BundleForm, Envelope, Gossip, KeyAnswer, Mark, Refusal, Reply, Request,
-    decode_with, encode, encode_with,
+    decode_request, decode_with, encode_reply,
 };
 use starling_peer::{Caller, Handler, Lane};
 use starling_protocol::cluster::{StampedState, Standing, StateStamp};
@@ -124,8 +124,8 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
     );
     let strain = moves_data.then(|| runtime.clients.report()).flatten();
     let strain = strain.map(|strain| (100.0 * strain).round() as u8);
-    encode_with(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
-        .or_else(|_| encode(&not_serving, version))
+    encode_reply(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
+        .or_else(|_| encode_reply(&not_serving, version, Aside::default()))
         .expect("every version has refusals")
 }
 
@@ -143,8 +143,7 @@ fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>
 impl Node {
     /// Handles a request, in the scope of the client's request that caused it, if any.
     async fn reply(self: &Arc<Self>, caller: &Caller, request: &[u8]) -> Reply {
-        let (mut envelope, aside): (Envelope, Aside) =
-            decode_with(request, self.runtime.release.messages)?;
+        let (mut envelope, aside) = decode_request(request, self.runtime.release.messages)?;
         if self.is_outdated(request) {
             return Err(Refusal::NotServing);
         }

@@ -512,6 +512,7 @@ impl ReplicaSet {
     }
 
     /// Whether requests are sent to a replica; this node itself always counts as up.
+    #[inline]
     pub fn is_up(&self, replica: ReplicaIndex) -> bool {
         self.is_here(replica) || self.peer(replica).is_up()
     }

@@ -10,8 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::layout::{Layout, Peer};
 use crate::peers::Peers;
 use starling_peer::messages::{
-    Answer, Aside, Envelope, EnvelopeRef, Refusal, Reply, Request, Unsayable, decode_with,
-    encode_with,
+    Answer, Aside, Envelope, EnvelopeRef, Refusal, Request, Unsayable, decode_reply, encode_request,
 };
 use starling_peer::{CallError, LONGEST_LOOK_UP, Lane, NotSentReason, PeerAddress, Written};
 use starling_protocol::cluster::{ClusterState, StampedState, StateStamp};
@@ -399,7 +398,11 @@ impl Peers {
         };
         let time_ms = tells_time.then(|| self.runtime.shared_ms());
         let mark = Some(self.starts.own_mark());
-        encode_with(&envelope, version, Aside { time_ms, trace: *trace, mark, ..Aside::default() })
+        encode_request(
+            &envelope,
+            version,
+            Aside { time_ms, trace: *trace, mark, ..Aside::default() },
+        )
     }
 
     async fn send_in(
@@ -419,7 +422,7 @@ impl Peers {
                 self.runtime.metrics.alarm("no-common-version");
             }
         })?;
-        match decode_with::<Reply>(&bytes, self.runtime.release.messages) {
+        match decode_reply(&bytes, self.runtime.release.messages) {
             Ok((reply, aside)) if !self.admit_reply(outgoing, &reply, aside.mark) => {
                 Err(PeerFailure::WrongAnswer)
             }

@@ -146,7 +146,7 @@ impl Replica {
         };
         let mut changing = Changing::new(Arc::new(guard), 0, count);
         if changing.guard.has_shared_locks(count) {
-            changing.repeated = repeated(&edits);
+            changing.repeated = repeated(edits.iter().map(|(place, _)| place.key()).collect());
         }
         let (mut edits, mut all) = (edits.into_iter(), Vec::with_capacity(count));
         while let Some((key, halfway)) =
@@ -526,8 +526,7 @@ fn refuse_all<T, R: From<Refusal>>(
 }
 
 /// The keys that occur more than once.
-fn repeated<E>(edits: &[(Place, E)]) -> BTreeMap<Bytes, Repeated> {
-    let mut keys: Vec<&Bytes> = edits.iter().map(|(place, _)| place.key()).collect();
+fn repeated(mut keys: Vec<&Bytes>) -> BTreeMap<Bytes, Repeated> {
     keys.sort_unstable();
     let twice = keys.windows(2).filter(|two| two[0] == two[1]);
     twice.map(|two| (two[0].clone(), None)).collect()

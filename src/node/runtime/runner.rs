@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -37,6 +38,27 @@ pub trait Recurring: Send + 'static {
 
     /// Called when the node stops.
     fn end(&mut self) {}
+}
+
+/// [`Recurring`] as a trait object, so that the runner is compiled once for all kinds of work.
+trait AnyRecurring: Send {
+    fn boxed_due(&mut self) -> BoxFuture<'_, ()>;
+    fn boxed_round<'a>(&'a mut self, report: &'a Report) -> BoxFuture<'a, RoundOutcome>;
+    fn finish(&mut self);
+}
+
+impl<W: Recurring> AnyRecurring for W {
+    fn boxed_due(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.due())
+    }
+
+    fn boxed_round<'a>(&'a mut self, report: &'a Report) -> BoxFuture<'a, RoundOutcome> {
+        Box::pin(self.round(report))
+    }
+
+    fn finish(&mut self) {
+        self.end();
+    }
 }
 
 /// The outcome of a round.
@@ -197,7 +219,7 @@ impl Drop for RunningReport {
 impl Runtime {
     /// Repeats this work until the node stops or refuses to serve.
     pub fn run<W: Recurring>(self: &Arc<Self>, work: W) {
-        let running = Arc::clone(self).run_rounds(work, self.reports.add(W::NAME));
+        let running = Arc::clone(self).run_rounds(Box::new(work), self.reports.add(W::NAME));
         match W::LOW_PRIORITY {
             true => self.tasks.spawn_background(running),
             false => self.tasks.spawn_untracked(running),
@@ -206,27 +228,28 @@ impl Runtime {
 
     /// Like [`Runtime::run`], but always in the foreground, and a shutdown also waits for `end`.
     pub fn run_to_its_end<W: Recurring>(self: &Arc<Self>, work: W) {
-        let running = Arc::clone(self).run_rounds(work, self.reports.add(W::NAME));
+        let running = Arc::clone(self).run_rounds(Box::new(work), self.reports.add(W::NAME));
         drop(self.tasks.spawn(running));
     }
 
-    async fn run_rounds<W: Recurring>(self: Arc<Self>, mut work: W, report: Report) {
+    async fn run_rounds(self: Arc<Self>, mut work: Box<dyn AnyRecurring>, report: Report) {
+        let task = report.0.lock().name;
         let phase = self.phase();
         loop {
             let due = tokio::select! {
                 biased;
-                _ = phase.wait_for(|phase| phase.is_over()) => return work.end(),
-                due = AssertUnwindSafe(work.due()).catch_unwind() => due,
+                _ = phase.wait_for(|phase| phase.is_over()) => return work.finish(),
+                due = AssertUnwindSafe(work.boxed_due()).catch_unwind() => due,
             };
             report.begin();
             let round = async {
                 due?;
-                AssertUnwindSafe(work.round(&report)).catch_unwind().await
+                AssertUnwindSafe(work.boxed_round(&report)).catch_unwind().await
             };
             match self.tasks.track(round).await {
                 Ok(outcome) => report.end(outcome),
                 Err(_) => {
-                    tracing::error!(task = W::NAME, "a task has panicked, and will be restarted");
+                    tracing::error!(task, "a task has panicked, and will be restarted");
                     self.metrics.alarm("task-panicked");
                     report.end(RoundOutcome::Failed("it panicked; see the log".into()));
                     // A shutdown cuts this pause short.

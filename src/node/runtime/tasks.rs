@@ -5,10 +5,14 @@
 //! spawned on the foreground threads.
 //!
 //! Tasks spawned for a client's request inherit the request's [`Scope`]. Recurring work has no scope.
+//!
+//! All tasks are boxed. Tokio's code for a task is large, and would be compiled several times for each type of future.
 
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -16,9 +20,6 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::runtime::process::{Process, Threads};
 use starling_telemetry::Scope;
-
-/// Larger futures are boxed before they are spawned. Otherwise each layer of the spawn would copy them.
-const MAX_BYTES_MOVED: usize = 512;
 
 /// Spawns a node's tasks, and tracks those that a shutdown has to wait for.
 #[derive(Debug)]
@@ -38,37 +39,30 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        self.spawn_in(Scope::present(), work)
+        self.spawn_in(Scope::present(), Box::pin(work))
     }
 
     /// Like [`Tasks::spawn`], for other requests than those of the present task.
-    pub fn spawn_in<F>(&self, scope: Scope, work: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        match size_of::<F>() > MAX_BYTES_MOVED {
-            true => self.begin(scope, Box::pin(work)),
-            false => self.begin(scope, work),
+    pub fn spawn_in<T: Send + 'static>(
+        &self,
+        scope: Scope,
+        work: BoxFuture<'static, T>,
+    ) -> JoinHandle<T> {
+        let work = scope.run(self.gated(work));
+        match self.process.threads() {
+            Some(threads) => self.tracker.spawn_on(work, &threads.foreground),
+            None => self.tracker.spawn_on(work, &Handle::current()),
         }
     }
 
-    fn begin<F>(&self, scope: Scope, work: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        let work = scope.run(work);
-        match self.process.threads() {
-            Some(threads) => self.tracker.spawn_on(work, &threads.foreground),
-            None if self.process.is_simulated() => self.tracker.spawn(self.process.run(work)),
-            None => self.tracker.spawn(work),
-        }
+    /// Makes the work stop and end with a simulated process.
+    fn gated<T: 'static>(&self, work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+        if self.process.is_simulated() { Box::pin(self.process.run(work)) } else { work }
     }
 
     /// Like [`Tasks::spawn`], for work whose owner is being dropped. Does nothing if the runtime is gone.
     pub fn adopt(&self, work: impl Future<Output = ()> + Send + 'static) {
-        if tokio::runtime::Handle::try_current().is_ok() {
+        if Handle::try_current().is_ok() {
             self.spawn(work);
         }
     }
@@ -78,11 +72,7 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        match self.process.threads() {
-            Some(threads) => drop(threads.foreground.spawn(work)),
-            None if self.process.is_simulated() => drop(tokio::spawn(self.process.run(work))),
-            None => drop(tokio::spawn(work)),
-        }
+        self.detach(self.process.threads().map(|it| &it.foreground), Box::pin(work));
     }
 
     /// Like [`Tasks::spawn_untracked`], but in the background.
@@ -90,10 +80,11 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        match self.process.threads() {
-            Some(threads) => drop(threads.background.spawn(work)),
-            None => self.spawn_untracked(work),
-        }
+        self.detach(self.process.threads().map(|it| &it.background), Box::pin(work));
+    }
+
+    fn detach(&self, runtime: Option<&Handle>, work: BoxFuture<'static, ()>) {
+        runtime.cloned().unwrap_or_else(Handle::current).spawn(self.gated(work));
     }
 
     /// Runs a future in the background. Once started, it runs to completion.
@@ -102,6 +93,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        let work: BoxFuture<'static, F::Output> = Box::pin(work);
         match self.process.threads() {
             Some(threads) => done(threads.background.spawn(Scope::present().run(work))).await,
             None => work.await,
@@ -115,8 +107,9 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        let work: BoxFuture<'static, F::Output> = Box::pin(work);
         match self.process.threads() {
-            Some(_) => done(self.spawn(work)).await,
+            Some(_) => done(self.spawn_in(Scope::present(), work)).await,
             None => work.await,
         }
     }

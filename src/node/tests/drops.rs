@@ -286,7 +286,7 @@ async fn a_restored_disk_removes_the_bucket_before_it_serves() {
 }
 
 /// Marks drops as finished without carrying them out, as if the nodes had been down during the drops.
-async fn finish_drops(world: &World, names: impl Iterator<Item = String> + Clone) {
+async fn finish_drops(world: &World, names: impl Iterator<Item = String> + Clone + Sync) {
     let finished = world.member(1).node.cluster.register.propose(|state| {
         let dropped = names.clone().try_fold(state.clone(), |state, name| {
             confirmed(&begun(&state, &Bucket::new(&name).expect("valid"))?, 0)

@@ -349,3 +349,33 @@ pub fn decode_with<T: DeserializeOwned + Versioned>(
     let aside = aside.filter(|_| message.since() <= version).ok_or(Refusal::Malformed)?;
     Ok((message, aside))
 }
+
+// These functions compile the codecs of calls in this crate. It is one unit of code, so all their parts can be inlined.
+
+/// [`encode_with`] for a request.
+#[inline(never)]
+pub fn encode_request(
+    envelope: &EnvelopeRef<'_>,
+    version: u8,
+    aside: Aside,
+) -> Result<Bytes, Unsayable> {
+    encode_with(envelope, version, aside)
+}
+
+/// [`decode_with`] for a request.
+#[inline(never)]
+pub fn decode_request(bytes: &[u8], spoken: MessageVersions) -> Result<(Envelope, Aside), Refusal> {
+    decode_with(bytes, spoken)
+}
+
+/// [`encode_with`] for a reply.
+#[inline(never)]
+pub fn encode_reply(reply: &Reply, version: u8, aside: Aside) -> Result<Bytes, Unsayable> {
+    encode_with(reply, version, aside)
+}
+
+/// [`decode_with`] for a reply.
+#[inline(never)]
+pub fn decode_reply(bytes: &[u8], spoken: MessageVersions) -> Result<(Reply, Aside), Refusal> {
+    decode_with(bytes, spoken)
+}

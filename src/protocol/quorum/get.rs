@@ -208,6 +208,7 @@ impl<D: Mergeable> Get<D> {
     }
 
     /// Handles a replica's response.
+    #[inline]
     pub fn answered(&mut self, from: ReplicaIndex, answer: ReplicaAnswer<D>) -> Vec<GetCommand> {
         if self.settled.is_some() || !matches!(self.heard[from.index()], Heard::Asked(_)) {
             return Vec::new();
@@ -282,6 +283,7 @@ impl<D: Mergeable> Get<D> {
     }
 
     /// The read's result. Call after [`GetCommand::Finish`].
+    #[inline]
     pub fn finish(&mut self) -> Finished<D> {
         let got = self.settled.expect("a read finishes once its answers are fixed");
         let mut stale = SmallVec::new();
