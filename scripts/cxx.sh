@@ -1,6 +1,6 @@
 #!/bin/sh
-# Cargo's C++ compiler (.cargo/config.toml). It compiles RocksDB as three large units: file by file, four fifths of the time
-# go into reading the same headers again. It acts only at opt-level 2, and passes all other calls on unchanged.
+# Cargo's C++ compiler (.cargo/config.toml). It compiles RocksDB as a few large units: file by file, four fifths of the time
+# go into reading the same headers again. It acts only for Linux at opt-level 2, and passes all other calls on unchanged.
 set -eu
 
 # Sets `unit` for a source file of RocksDB.
@@ -13,13 +13,18 @@ classify() {
         utilities/transactions/* | utilities/blob_db/* | utilities/backup/* | utilities/persistent_cache/* | \
             utilities/simulator_cache/* | utilities/fault_injection* | test_util/transaction* | tools/*) unit=none ;;
         utilities/table_properties_collectors/*) unit=base ;;
+        table/sst_file_writer.cc) unit=table ;;
         # These seldom or never run, so they are not optimised.
         utilities/* | options/* | trace_replay/* | table/plain/* | table/cuckoo/* | table/adaptive/* | table/sst_file* | \
             table/external* | env/*encryption* | env/*chroot* | env/mock* | env/*tracer* | env/fs_on_demand* | env/fs_remap* | \
             db/blob/* | db/experimental* | db/repair* | db/external_sst* | db/import* | db/forward_iterator* | \
             db/*_follower.cc | db/*_secondary.cc | db/*_service_job.cc | db/*_universal.cc | db/*_fifo.cc | \
-            memtable/hash* | memtable/wbwi*) unit=cold ;;
+            memtable/hash* | memtable/wbwi* | *multi_scan* | *secondary_cache* | util/io_dispatcher* | util/*_compressor.cc | \
+            monitoring/*stats_history* | monitoring/statistics* | db/db_info_dumper* | db/event_helpers*) unit=cold ;;
+        db/memtable.cc | db/write_batch.cc | db/dbformat.cc | db/db_iter.cc) unit=base ;;
+        db/db_impl/* | db/c.cc) unit=calls ;;
         db/*) unit=db ;;
+        table/*) unit=table ;;
         *) unit=base ;;
     esac
 }
@@ -28,8 +33,8 @@ compiler=c++
 # Cross compilers have names such as aarch64-linux-gnu-g++.
 [ "${TARGET:-${HOST:-}}" = "${HOST:-}" ] || compiler="$(echo "$TARGET" | sed 's/-unknown//')-g++"
 
-case "${OPT_LEVEL:-} $* " in
-    "2 "*" -c rocksdb/"*) ;;
+case "${CARGO_CFG_TARGET_OS:-} ${OPT_LEVEL:-} $* " in
+    "linux 2 "*" -c rocksdb/"*) ;;
     *) exec "$compiler" "$@" ;;
 esac
 
@@ -58,7 +63,13 @@ done <rocksdb_lib_sources.txt
 if [ "$wanted" = none ] || [ "$source" != "${files##* }" ]; then
     exec "$compiler" -x assembler -c /dev/null -Wa,--noexecstack -o "$object"
 fi
-[ "$wanted" != cold ] || set -- "$@" -O0
+case "$wanted" in
+    cold) set -- "$@" -O0 ;;
+    # The inner loops are in the other units.
+    calls | db) set -- "$@" -O1 ;;
+esac
+# With -fPIC, the compiler would expect a shared library, and could inline few calls.
+set -- "$@" -fPIE
 
 # The paths of headers differ between profiles and target folders. The preprocessed text has no paths, so ccache
 # serves all of them from one compilation.

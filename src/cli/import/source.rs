@@ -1,15 +1,13 @@
 //! The input of an import: a file or stdin, decompressed if necessary.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, sink, stdin};
+use std::io::{self, BufRead, BufReader, Cursor, Read, stdin};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use flate2::read::MultiGzDecoder;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 /// The first bytes of compressed files.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
@@ -83,70 +81,10 @@ fn unpack(input: impl Read + Send + 'static) -> anyhow::Result<Input> {
     let (first, input) = peek(input, ZSTD.len() as u64)?;
     let unpacked: Box<dyn Read + Send> = match &*first {
         first if first.starts_with(&GZIP) => Box::new(MultiGzDecoder::new(input)),
-        first if first == ZSTD => Box::new(Frames::new(input)),
+        first if first == ZSTD => Box::new(zstd::Decoder::with_buffer(input)?),
         _ => return Ok(input),
     };
     Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, unpacked)))
-}
-
-/// A Zstandard file: one frame after the other.
-struct Frames {
-    input: Input,
-    decoder: FrameDecoder,
-    is_within_frame: bool,
-}
-
-impl Frames {
-    fn new(input: Input) -> Self {
-        Self { input, decoder: FrameDecoder::new(), is_within_frame: false }
-    }
-
-    /// Begins the next frame. Returns false at the end of the file.
-    fn begin(&mut self) -> io::Result<bool> {
-        while !self.input.fill_buf()?.is_empty() {
-            match self.decoder.reset(&mut self.input) {
-                Ok(()) => return Ok(true),
-                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                    length,
-                    ..
-                })) => drop(io::copy(&mut (&mut self.input).take(length.into()), &mut sink())?),
-                Err(error) => return Err(io::Error::other(error)),
-            }
-        }
-        Ok(false)
-    }
-
-    fn check(&self) -> io::Result<()> {
-        let expected = self.decoder.get_checksum_from_data();
-        if expected.is_some() && expected != self.decoder.get_calculated_checksum() {
-            let why = "the compressed file is damaged: a checksum is wrong";
-            return Err(io::Error::new(ErrorKind::InvalidData, why));
-        }
-        Ok(())
-    }
-}
-
-impl Read for Frames {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            if !self.is_within_frame {
-                self.is_within_frame = self.begin()?;
-                if !self.is_within_frame {
-                    return Ok(0);
-                }
-            }
-            while self.decoder.can_collect() == 0 && !self.decoder.is_finished() {
-                let one = BlockDecodingStrategy::UptoBlocks(1);
-                self.decoder.decode_blocks(&mut self.input, one).map_err(io::Error::other)?;
-            }
-            let bytes = self.decoder.read(buffer)?;
-            if bytes > 0 || buffer.is_empty() {
-                return Ok(bytes);
-            }
-            self.check()?;
-            self.is_within_frame = false;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -155,7 +93,6 @@ mod tests {
 
     use flate2::Compression;
     use flate2::write::GzEncoder;
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
     use super::*;
 
@@ -171,7 +108,10 @@ mod tests {
     }
 
     fn zstd(text: &str) -> Vec<u8> {
-        compress_to_vec(text.as_bytes(), CompressionLevel::Fastest)
+        let mut packed = zstd::Encoder::new(Vec::new(), 1).expect("a valid level");
+        packed.include_checksum(true).expect("a valid option");
+        packed.write_all(text.as_bytes()).expect("written");
+        packed.finish().expect("packed")
     }
 
     #[test]
