@@ -14,6 +14,8 @@ export PATH="/usr/lib/ccache:$TOOLS_DIR/bin:$HOME/.cargo/bin:$PATH"
 # RocksDB needs a C++ compiler, and libclang for its bindings. jemalloc needs make. With ccache, all profiles share one
 # build of RocksDB.
 readonly BUILD_PACKAGES=(g++ make clang libclang-dev ccache pkg-config curl git ca-certificates python3)
+# The memory that a compiler needs for a large crate, or for a unit of RocksDB.
+readonly JOB_MIB=2200
 
 say() { printf '%s\n' "$*"; }
 heading() { printf '\n== %s\n' "$*"; }
@@ -172,9 +174,42 @@ ensure_rust() {
         die "Rust $wanted or newer is needed and could not be installed: install it from https://rustup.rs, then run this again"
 }
 
+# memory_bounds SYSTEM: prints the available memory and the limits of the control groups, in MiB. SYSTEM has proc and sys.
+memory_bounds() {
+    local root="$1" controllers group file bytes
+    [[ -r "$root/proc/self/cgroup" ]] || return 0
+    awk '$1 == "MemAvailable:" { print int($2 / 1024) }' "$root/proc/meminfo"
+    while IFS=: read -r _ controllers group; do
+        case "$controllers" in
+            "") file=memory.max ;;
+            memory) file=memory.limit_in_bytes ;;
+            *) continue ;;
+        esac
+        # The limits of parent groups apply too.
+        group+=/
+        while [[ -n "$group" ]]; do
+            group="${group%/*}"
+            bytes="$(cat "$root/sys/fs/cgroup/$controllers$group/$file" 2>/dev/null)" || continue
+            [[ "$bytes" == max ]] || say $((bytes >> 20))
+        done
+    done <"$root/proc/self/cgroup"
+}
+
+# choose_jobs SYSTEM: limits cargo's jobs if the memory is too small for one on each core.
+choose_jobs() {
+    local mib jobs
+    mib="$(memory_bounds "$1" | sort -n | sed -n 1p)"
+    [[ -z "${CARGO_BUILD_JOBS:-}" && -n "$mib" ]] || return 0
+    jobs=$((mib < JOB_MIB ? 1 : mib / JOB_MIB))
+    [[ $jobs -lt $(nproc) ]] || return 0
+    export CARGO_BUILD_JOBS="$jobs"
+    say "$mib MiB of memory are free, so builds use $jobs of $(nproc) cores; CARGO_BUILD_JOBS overrides that"
+}
+
 ensure_build_tools() {
     ensure_packages "${BUILD_PACKAGES[@]}"
     ensure_rust
+    choose_jobs /
 }
 
 # fresh_debian FOLDER: makes a root file system of Debian 12 with systemd and curl, which belongs to root.
@@ -201,7 +236,8 @@ build() {
     if [[ -z "$(find "$CARGO_TARGET_DIR/$folder/build" -name 'librocksdb.a' -print -quit 2>/dev/null)" ]]; then
         say "the first build takes minutes (README.md has the time); later ones are quick"
     fi
-    (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling)
+    flags+=(--message-format json-render-diagnostics --config "term.progress.when='never'")
+    (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling) | "$ROOT/scripts/build-progress.py"
     # shellcheck disable=SC2034 # for the script that sources this
     BINARY="$CARGO_TARGET_DIR/$folder/starling"
 }

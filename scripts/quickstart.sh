@@ -12,6 +12,8 @@ if [[ $# -gt 0 ]]; then
     case "$1" in -h | --help | help) exit 0 ;; *) exit 2 ;; esac
 fi
 
+[[ "$(uname)" == Linux ]] || die "the scripts need Linux. On this system, start three nodes with: cargo run --release -- dev"
+
 BASE_PORT="${CLUSTER_BASE_PORT:-7070}"
 NODE_1="http://127.0.0.1:$BASE_PORT"
 NODE_2="http://127.0.0.1:$((BASE_PORT + 10))"
