@@ -15,9 +15,10 @@ Usage: scripts/test.sh [SIZE | STEP]... [--without STEP,...]
 
 Sizes:
   quick     the crates that need no RocksDB: for use after each edit
-  default   the size without arguments: for use before each commit
-  slow      the steps that take long, or need a browser, Node.js, servers or root
+  default   the size without arguments: the Rust tests, and a few seeds of the simulator
+  slow      linters, and the steps that take long, or need a browser, Node.js, servers or root
   full      default and slow
+  online    the steps that need the internet
 
 A step that can't run fails. Leave it out with --without. The exit code is 0 only if all steps that ran have passed.
 
@@ -42,7 +43,7 @@ steps_of() {
     local name sizes
     [[ "$1" =~ ^[a-z0-9-]+$ ]] || return 0
     while read -r name sizes _; do
-        if [[ "$1" == "$name" || ",$sizes," == *",$1,"* || ("$1" == full && "$sizes" != quick) ]]; then
+        if [[ "$1" == "$name" || ",$sizes," == *",$1,"* || ("$1" == full && "$sizes" =~ default|slow) ]]; then
             say "$name"
         fi
     done <<<"$STEPS"

@@ -36,7 +36,7 @@ trap clean_up EXIT
 
 # With the project's flags, lock file and profile, most dependencies are built already.
 sed -n '/^\[profile.dev\]/,/^\[profile.release\]/p' "$ROOT/Cargo.toml" >"$WORK/profile.toml"
-SHARED=(--config "$ROOT/.cargo/config.toml" --config "$WORK/profile.toml")
+SHARED=(--config "$ROOT/.cargo/config.toml" --config "$WORK/profile.toml" --config "$ROOT/.cargo/checks.toml")
 
 # A repository with one commit: cargo can't fetch from a shallow clone, and the history would take time.
 mkdir "$WORK/repository"

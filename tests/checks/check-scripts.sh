@@ -38,6 +38,33 @@ with_old_rust() {
 expect 0 "installing Rust (at least $(wanted_rust))" with_old_rust
 expect 0 '' with_old_rust
 
+# jobs_with AVAILABLE_MIB GROUP FILE LIMIT: the jobs on a machine with 8 cores, and this file of a control group.
+# shellcheck disable=SC2317 # choose_jobs calls nproc
+jobs_with() {
+    local root
+    root="$(mktemp -d -p "$WORK")"
+    mkdir -p "$root/proc/self" "$root/sys/fs/cgroup/$(dirname "$3")"
+    say "MemAvailable: $(($1 * 1024)) kB" >"$root/proc/meminfo"
+    say "$2" >"$root/proc/self/cgroup"
+    say "$4" >"$root/sys/fs/cgroup/$3"
+    nproc() { say 8; }
+    choose_jobs "$root" >/dev/null
+    say "${CARGO_BUILD_JOBS:-all}"
+}
+unset CARGO_BUILD_JOBS
+expect 0 all jobs_with 32000 0::/a a/memory.max max
+expect 0 3 jobs_with 8000 0::/a a/memory.max max
+expect 0 1 jobs_with 900 0::/ memory.max $((4 << 30))
+expect 0 1 jobs_with 32000 0::/a/b a/memory.max $((4 << 30))
+expect 0 1 jobs_with 32000 4:memory:/docker/id memory/memory.limit_in_bytes $((4 << 30))
+CARGO_BUILD_JOBS=7 expect 0 7 jobs_with 900 0::/ memory.max max
+
+# With Git's setting for Windows, a checkout still has the bytes of the repository.
+git -C "$ROOT" -c core.autocrlf=true checkout-index --all --prefix "$WORK/windows/"
+git -C "$ROOT" -c core.autocrlf=false checkout-index --all --prefix "$WORK/linux/"
+expect 0 '' diff --recursive --brief "$WORK"/{windows,linux}
+rm -r "$WORK"/{windows,linux}
+
 # A copy of test.sh, with steps that take no time.
 mkdir -p "$WORK/scripts" "$WORK/tests/checks"
 cp "$ROOT"/scripts/{test,lib}.sh "$WORK/scripts"
@@ -46,7 +73,8 @@ STEPS="\
 first  quick,default  passes
 second default        passes
 broken slow           fails halfway
-last   slow           passes"
+last   slow           passes
+remote online         is no part of full"
 step_first() { say "        PASS [   2.500s] (1/2) crate long_test" >>"$TEST_LOG"; }
 step_second() { say "test short_test ... ok <0.300s>" >>"$TEST_LOG"; }
 step_broken() { false; say "went on"; }

@@ -6,17 +6,25 @@ set -euo pipefail
 # The name, the sizes that have the step, and what it checks.
 # shellcheck disable=SC2034 # for test.sh
 readonly STEPS="\
-format             quick,default  the format of the Rust code
+format             quick,slow     the format of the Rust code
 quick-lints        quick          clippy on the crates without RocksDB
 quick-tests        quick          the tests of those crates, except a few long ones
 quick-seeds        quick          a few seeds of the simulator
-lints              default        clippy on all crates
-scripts            default        the shell and Python scripts
-tests              default        all Rust tests, except the simulator's
-simulator          default        the simulator's determinism, planted bugs and parsers
-seeds              default        the seeds of this commit in every family, and those that once failed
-python             default        the Python client
-pages              default        the commands and the references of the manual, on a cluster
+short-tests        default        the Rust tests, except the simulator's and a few long ones
+few-seeds          default        a few seeds of every family of the simulator
+tests              by-name        short-tests and long-tests
+lints              slow           clippy on all crates
+scripts            slow           the shell and Python scripts
+workflow           slow           the hosted workflow
+long-tests         slow           the Rust tests that mostly wait, or play many rounds
+full-disks         slow           the Rust tests that mount a small disk
+python             slow           the Python client
+pages              slow           the commands and the references of the manual, on a cluster
+simulator          slow           the simulator's determinism, planted bugs and parsers
+seeds              slow           the seeds of this commit in every family, and those that once failed
+oldest-rust        slow           that the oldest Rust of Cargo.toml accepts all crates and tests
+macos              slow           that it accepts all crates for macOS
+advisories         online         the known vulnerabilities of dependencies
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
 determinism        slow           the simulator's determinism, with more seeds
@@ -47,14 +55,25 @@ readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
 # Cargo builds dependencies again for each set of features. So the steps that run tests select one of these two sets of packages.
 readonly ALL_CRATES=(--locked --workspace --features starling/sim)
 readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
-# All steps of `default` and `slow` share this one build.
+# All steps of `default` and `slow` share this build, except those that need an optimised simulator.
 readonly TEST_BUILD=("${ALL_CRATES[@]}" --config "$ROOT/.cargo/checks.toml")
-# `released_paths` has no tests, but brings the root's dev-dependencies into the build. Without them, cargo gives a shared
-# dependency of macros another identity, and compiles the node again.
-readonly SIMULATOR_BUILD=("${TEST_BUILD[@]}" --test simulator --test released_paths)
+readonly SIMULATOR_BUILD=("${TEST_BUILD[@]}" --config "$ROOT/.cargo/simulator.toml" --test simulator)
 
-# `quick` leaves these to `default`. They play an hour of virtual time or many rounds, and take as long as all others together.
+# `quick` and `default` leave these to the step `long-tests`.
 readonly LONG_TESTS=(
+    # These mostly wait, for about half a minute or more.
+    one_replica_of_three_is_not_enough_for_a_comparison
+    network_faults_affect_the_named_links_until_they_are_healed
+    a_second_follower_takes_over_from_one_that_hangs
+    after_a_cut_with_dying_nodes_sites_are_equal_counters_exact_and_deletions_purged
+    a_wrong_ttl_is_undone_after_it_has_ended
+    writes_that_an_undo_or_a_restore_has_not_seen_win
+    an_empty_node_with_the_name_of_a_new_cluster_joins_only_that_cluster
+    a_recovery_takes_each_bucket_from_its_newest_source
+    the_manual_works_on_dev_sites_and_a_restart_keeps_their_state
+    no_moment_after_a_damaged_or_missing_file_is_used
+    # These play an hour of virtual time, or many rounds.
+    fifty_random_moments_are_right_after_kills_and_the_loss_of_the_cluster
     a_bucket_that_moves_keeps_its_expiry_dates
     only_uncounted_hints_are_dropped_for_age
     a_long_repair_does_not_keep_other_replicas_from_being_compared
@@ -76,6 +95,12 @@ ensure_rust_component() {
 ensure_quick_tools() {
     ensure_packages gcc curl git ca-certificates
     ensure_rust
+    choose_jobs /
+}
+
+ensure_namespaces() {
+    unshare --map-root-user --mount true 2>/dev/null ||
+        die "this step needs a machine that allows containers: leave it out with --without"
 }
 
 # ensure_venv FOLDER PIP_ARGUMENT...
@@ -115,6 +140,13 @@ install_from_conda_forge() {
     hash -r
 }
 
+ensure_cargo_deny() {
+    ensure_quick_tools
+    # Compiling cargo-deny takes minutes. A target folder of its own leaves the project's as it is.
+    command -v cargo-deny >/dev/null || install_from_conda_forge cargo-deny cargo-deny ||
+        CARGO_TARGET_DIR="$CACHE_DIR/tools-target" cargo install cargo-deny --locked --root "$TOOLS_DIR"
+}
+
 # Sets CLUSTER_BINARY to TEST_BINARY. Without that, it builds the binary that the Rust tests use.
 build_binary() {
     export CLUSTER_BINARY="${TEST_BINARY:-$CARGO_TARGET_DIR/debug/starling}"
@@ -150,14 +182,22 @@ run_pages() {
 
 # rust_tests CARGO_ARGUMENT... -- FILTER...: nextest is quicker, but the checks don't compile it where it is missing.
 rust_tests() {
+    # Many tests mostly wait for their nodes.
+    local threads=$((2 * $(nproc)))
     if command -v cargo-nextest >/dev/null; then
-        # Many tests mostly wait for their nodes.
-        NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" cargo nextest run --no-fail-fast --color never "$@"
+        NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$threads}" cargo nextest run --no-fail-fast --color never "$@"
     else
-        # The variable lets the test programs print their times. As a runner, it does not reach the compiler.
-        cargo test --no-fail-fast --config "target.'cfg(all())'.runner = ['env', 'RUSTC_BOOTSTRAP=1']" \
-            "$@" -Z unstable-options --report-time
+        # RUSTC_BOOTSTRAP lets the test programs print their times. As a runner, it does not reach the compiler.
+        RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" cargo test --no-fail-fast \
+            --config "target.'cfg(all())'.runner = ['env', 'RUSTC_BOOTSTRAP=1']" "$@" -Z unstable-options --report-time
     fi 2>&1 | tee -a "$TEST_LOG"
+}
+
+# short_tests CARGO_ARGUMENT...
+short_tests() {
+    local name skipped=()
+    for name in "${LONG_TESTS[@]}"; do skipped+=(--skip "$name"); done
+    rust_tests "$@" --tests -- "${skipped[@]}"
 }
 
 # python_tests VENV ARGUMENT...
@@ -165,11 +205,20 @@ python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
 }
 
-# play_seeds FAMILY COUNT ARGUMENT...: each commit has its own seeds.
+# check_platform TARGET CARGO_ARGUMENT...: takes the bindings of RocksDB from the build of the tests.
+check_platform() {
+    ensure_build_tools
+    local bindings
+    bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
+        sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
+    "$CHECKS/check-platform.sh" "$1" "$bindings" "${@:2}"
+}
+
+# play_seeds PROGRAM FAMILY COUNT ARGUMENT...: each commit has its own seeds.
 play_seeds() {
     local commit
     commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
-    "$CARGO_TARGET_DIR/debug/sim" --family "$1" --seeds "$2" --from "$((16#${commit:-0}))" "${@:3}"
+    "$CARGO_TARGET_DIR/debug/$1" --family "$2" --seeds "$3" --from "$((16#${commit:-0}))" "${@:4}"
 }
 
 # ---- quick
@@ -190,19 +239,31 @@ step_quick_lints() {
 
 step_quick_tests() {
     ensure_quick_tools
-    local name skipped=()
-    for name in "${LONG_TESTS[@]}"; do skipped+=(--skip "$name"); done
-    rust_tests "${QUICK_CRATES[@]}" --tests -- "${skipped[@]}"
+    short_tests "${QUICK_CRATES[@]}"
 }
 
 step_quick_seeds() {
     ensure_quick_tools
     cargo test "${QUICK_CRATES[@]}" --no-run --quiet --test simulator
-    play_seeds ordinary 2
-    play_seeds exact 1
+    play_seeds sim ordinary 2
+    play_seeds sim exact 1
 }
 
 # ---- default
+
+step_short_tests() {
+    ensure_build_tools
+    short_tests "${TEST_BUILD[@]}"
+    cargo test "${TEST_BUILD[@]}" --doc --quiet
+}
+
+step_few_seeds() {
+    # This builds the unoptimised simulator too.
+    TEST_BINARY="" build_binary
+    play_seeds starling-sim all 6
+}
+
+# ---- slow
 
 step_lints() {
     ensure_build_tools
@@ -223,10 +284,25 @@ step_scripts() {
     PYTHONPATH=scripts python3 -B "$CHECKS/test_chaos.py"
 }
 
-step_tests() {
+step_workflow() {
+    ensure_packages shellcheck
+    command -v actionlint >/dev/null || install_from_conda_forge actionlint actionlint ||
+        die "this step needs actionlint: install it or micromamba, or leave the step out with --without"
+    actionlint .github/workflows/*.yml
+}
+
+step_long_tests() {
     ensure_build_tools
-    rust_tests "${TEST_BUILD[@]}" --tests --
-    cargo test "${TEST_BUILD[@]}" --doc --quiet
+    rust_tests "${TEST_BUILD[@]}" --tests -- "${LONG_TESTS[@]}"
+}
+
+step_full_disks() {
+    ensure_namespaces
+    ensure_build_tools
+    export TEST_LOG
+    export -f rust_tests
+    unshare --map-root-user --mount bash -o pipefail -c 'rust_tests "$@"' - \
+        "${TEST_BUILD[@]}" --tests -- --ignored disk_space:: compactions::tests::after_a_full_disk
 }
 
 step_simulator() {
@@ -237,7 +313,7 @@ step_simulator() {
 step_seeds() {
     ensure_build_tools
     cargo test "${SIMULATOR_BUILD[@]}" --no-run --quiet
-    play_seeds all "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
+    play_seeds sim all "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
 }
 
 step_python() {
@@ -258,7 +334,14 @@ step_pages() {
     python3 "$CHECKS/check-links.py"
 }
 
-# ---- slow
+step_oldest_rust() {
+    ensure_build_tools
+    check_platform "$(rustc --print host-tuple)" --all-targets
+}
+
+step_macos() {
+    check_platform aarch64-apple-darwin
+}
 
 step_shipped() {
     ensure_build_tools
@@ -269,10 +352,7 @@ step_shipped() {
 }
 
 step_licenses() {
-    ensure_quick_tools
-    # Compiling cargo-deny takes minutes. A target folder of its own leaves the project's as it is.
-    command -v cargo-deny >/dev/null || install_from_conda_forge cargo-deny cargo-deny ||
-        CARGO_TARGET_DIR="$CACHE_DIR/tools-target" cargo install cargo-deny --locked --root "$TOOLS_DIR"
+    ensure_cargo_deny
     cargo deny --workspace check licenses bans sources
 }
 
@@ -291,8 +371,7 @@ step_instructions() {
 }
 
 step_limits() {
-    unshare --map-root-user --mount true 2>/dev/null ||
-        die "this step needs a machine that allows containers: leave it out with --without"
+    ensure_namespaces
     ensure_build_tools
     BINARY="${TEST_BINARY:-}"
     [[ -n "$BINARY" ]] || build release
@@ -447,4 +526,16 @@ step_packages() {
 step_cargo_install() {
     ensure_build_tools
     "$CHECKS/check-cargo.sh"
+}
+
+# ---- no part of full
+
+step_tests() {
+    step_short_tests
+    step_long_tests
+}
+
+step_advisories() {
+    ensure_cargo_deny
+    cargo deny --workspace check advisories
 }

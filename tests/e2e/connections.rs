@@ -61,7 +61,7 @@ struct Crowd {
 impl Crowd {
     fn gather(address: SocketAddr) -> Self {
         let mut child = Command::new(std::env::current_exe().expect("this binary"))
-            .args(["--exact", "connections::be_a_crowd", "--nocapture"])
+            .args(["--exact", "connections::be_a_crowd", "--ignored", "--nocapture"])
             .env(ADDRESS, address.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -93,8 +93,9 @@ impl Drop for Crowd {
 
 /// Not a real test, but the entry point of the child process.
 #[test]
+#[ignore = "run by `Crowd::gather`"]
 fn be_a_crowd() {
-    let Ok(address) = std::env::var(ADDRESS) else { return };
+    let address = std::env::var(ADDRESS).expect("the parent names the node");
     let address: SocketAddr = address.parse().expect("an address");
     let files = raise_file_limit();
     let size = CROWD.min(files.saturating_sub(50));

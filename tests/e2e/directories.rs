@@ -86,10 +86,8 @@ async fn a_directory_or_a_port_in_use_is_refused() {
 
 /// Simulates a full disk under the log file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn a_node_serves_even_if_its_log_is_unwritable() {
-    if !cfg!(target_os = "linux") {
-        return;
-    }
     let cluster = Cluster::planned(1, "");
     let node = &cluster.nodes[0];
     let mut process = Process::server(&node.settings(), &[], Path::new("/dev/full"));

@@ -138,10 +138,8 @@ async fn a_node_starts_although_an_index_is_damaged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn a_disk_that_hangs_holds_up_no_request() {
-    if !cfg!(target_os = "linux") {
-        return;
-    }
     let mut cluster = Cluster::planned(3, "");
     let hangs = cluster.folder().join("hangs");
     let library = cluster.compile_library("hanging_disk");

@@ -1,5 +1,5 @@
 //! A disk that fills up: writes are rejected early, reads continue, and writes resume once space is free. The disk is a
-//! small tmpfs, which only root can mount.
+//! small tmpfs.
 
 use std::fs;
 use std::io::Write as _;
@@ -25,19 +25,14 @@ const VALUE: usize = 256 << 10;
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Returns `None` if the test lacks the right to mount.
-    fn mount(at: &Path, options: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: a small disk can only be mounted by root");
-            return None;
-        }
+    fn mount(at: &Path, options: &str) -> Self {
         fs::create_dir_all(at).expect("a folder");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(at);
         let output = mount.output().expect("mount can be run");
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "root can't mount a tmpfs here: {said}");
-        Some(Self(at.to_owned()))
+        assert!(output.status.success(), "can't mount a tmpfs here: {said}");
+        Self(at.to_owned())
     }
 
     fn ballast(&self) -> PathBuf {
@@ -72,22 +67,18 @@ impl Drop for SmallDisk {
 }
 
 /// Starts a cluster whose last node has a small disk. The disk has a ballast file, which tests delete to free space.
-async fn cluster_on_small_disk(nodes: usize, settings: &str) -> Option<(Cluster, SmallDisk)> {
+async fn cluster_on_small_disk(nodes: usize, settings: &str) -> (Cluster, SmallDisk) {
     cluster_on_disk(nodes, settings, DISK).await
 }
 
-async fn cluster_on_disk(
-    nodes: usize,
-    settings: &str,
-    options: &str,
-) -> Option<(Cluster, SmallDisk)> {
+async fn cluster_on_disk(nodes: usize, settings: &str, options: &str) -> (Cluster, SmallDisk) {
     let mut cluster = Cluster::planned(nodes, settings);
-    let disk = SmallDisk::mount(&cluster.nodes[nodes - 1].folder.join("data"), options)?;
+    let disk = SmallDisk::mount(&cluster.nodes[nodes - 1].folder.join("data"), options);
     // The data directory is the whole disk. The store ignores the ballast in it.
     fs::write(disk.ballast(), vec![0; BALLAST]).expect("there is room for it");
     (0..nodes).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
-    Some((cluster, disk))
+    (cluster, disk)
 }
 
 fn value(number: usize) -> Vec<u8> {
@@ -109,8 +100,9 @@ async fn fill(cluster: &Cluster, i: usize, query: &str) -> (usize, Answer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
-    let Some((mut cluster, disk)) = cluster_on_small_disk(1, FLOOR).await else { return };
+    let (mut cluster, disk) = cluster_on_small_disk(1, FLOOR).await;
     let (written, refusal) = fill(&cluster, 0, "").await;
     let refusal = refusal.expect_problem(507, "disk-full");
     assert_eq!(refusal.json()["maybe_applied"], false);
@@ -138,8 +130,9 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn one_full_disk_of_three_fails_only_writes_at_all() {
-    let Some((mut cluster, disk)) = cluster_on_small_disk(3, FLOOR).await else { return };
+    let (mut cluster, disk) = cluster_on_small_disk(3, FLOOR).await;
     let (written, refusal) = fill(&cluster, 0, "?consistency=all").await;
     assert!(written > 10, "it took {written} values");
     assert!(matches!(refusal.status, 503 | 504 | 507), "{refusal:?}: {}", refusal.text());
@@ -160,8 +153,9 @@ async fn one_full_disk_of_three_fails_only_writes_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
-    let Some((mut cluster, disk)) = cluster_on_small_disk(1, NO_FLOOR).await else { return };
+    let (mut cluster, disk) = cluster_on_small_disk(1, NO_FLOOR).await;
     let (written, refusal) = fill(&cluster, 0, "").await;
     // The write that filled the disk may be stored; later ones are refused.
     assert!(matches!(refusal.status, 503 | 504 | 507), "{refusal:?}: {}", refusal.text());
@@ -199,8 +193,9 @@ async fn delete_all(cluster: &Cluster, written: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn deleting_values_from_a_full_disk_lets_writes_resume() {
-    let Some((mut cluster, disk)) = cluster_on_small_disk(1, FLOOR).await else { return };
+    let (mut cluster, disk) = cluster_on_small_disk(1, FLOOR).await;
     let (written, refusal) = fill(&cluster, 0, "").await;
     refusal.expect_problem(507, "disk-full");
     eventually("deletes are accepted while writes are not", Duration::from_secs(30), || async {
@@ -224,10 +219,9 @@ async fn takes_writes(cluster: &Cluster) -> bool {
 
 /// The disk runs out of files, not of bytes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn a_disk_without_room_for_files_serves_reads_and_recovers() {
-    let Some((mut cluster, disk)) = cluster_on_disk(1, FLOOR, DISK_FOR_FEW_FILES).await else {
-        return;
-    };
+    let (mut cluster, disk) = cluster_on_disk(1, FLOOR, DISK_FOR_FEW_FILES).await;
     cluster.ask(0, Request::put("/v1/kv/full/before", "value")).await.expect(204);
     let crowd = disk.0.join("crowd");
     fs::create_dir(&crowd).expect("there is room for some");
@@ -248,9 +242,10 @@ async fn a_disk_without_room_for_files_serves_reads_and_recovers() {
 /// With `durability = "interval"`, a separate thread fsyncs the write-ahead log. That thread must not turn a transient
 /// failure into a permanent one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 async fn a_full_disk_that_is_synced_at_intervals_recovers_without_a_restart() {
     let settings = format!("{NO_FLOOR}durability = \"interval\"\n");
-    let Some((mut cluster, disk)) = cluster_on_small_disk(1, &settings).await else { return };
+    let (mut cluster, disk) = cluster_on_small_disk(1, &settings).await;
     let (written, _) = fill(&cluster, 0, "").await;
     cluster.ask(0, Request::get("/v1/kv/full/0")).await.expect(200);
     fs::remove_file(disk.ballast()).expect("the ballast is there");

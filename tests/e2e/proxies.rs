@@ -1,4 +1,4 @@
-//! The configurations of docs/proxies.md, with the real programs. `scripts/test.sh` fetches them, and runs these tests.
+//! The configurations of docs/proxies.md, with the real programs. `scripts/test.sh proxies` fetches them, and runs these tests.
 
 use std::fs;
 use std::net::SocketAddr;

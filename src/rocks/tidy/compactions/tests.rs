@@ -18,13 +18,12 @@ const MIB: usize = 1 << 20;
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// Returns `None` if the test lacks the permission to mount.
-    fn mount() -> Option<Self> {
+    fn mount() -> Self {
         let dir = tempfile::tempdir().expect("room");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=60m", "tmpfs"]).arg(dir.path());
-        let is_mounted = mount.status().is_ok_and(|status| status.success());
-        is_mounted.then(|| Self(dir))
+        assert!(mount.status().expect("it starts").success(), "can't mount a tmpfs here");
+        Self(dir)
     }
 }
 
@@ -68,10 +67,9 @@ fn leave(disk: &Path, bytes: usize) {
 }
 
 #[test]
+#[ignore = "mounts a disk: run scripts/test.sh full-disks"]
 fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
-    let Some(disk) = SmallDisk::mount() else {
-        return eprintln!("SKIPPED: a small disk can only be mounted by root");
-    };
+    let disk = SmallDisk::mount();
     let options = RocksOptions { memtable_bytes: 8 * MIB, ..RocksOptions::default() };
     let (dir, shared) = (disk.0.path().join("data"), SharedOptions::new(&options));
     let database = open_database(&dir, &options, &shared);
