@@ -29,7 +29,7 @@ def finished_percent(built: list[str]) -> float:
 
 
 def estimate(shown: float, built: list[str], report: int) -> float:
-    """Goes on at the pace so far while large parts are being compiled, because cargo reports only their end."""
+    """Goes on at the pace so far while large parts compile, because cargo reports only their end."""
     finished = finished_percent(built)
     # Small crates come first, and are quicker than their share.
     paced = shown + shown / report if "starling_protocol" in built else shown
@@ -55,7 +55,9 @@ def main() -> None:
         percent = estimate(percent, built, report)
         minutes, seconds = divmod(report * REPORT_SECONDS, 60)
         left = ", ".join(name for crate, (name, _) in PARTS.items() if crate not in built) or "linking"
-        print(f"after {minutes}:{seconds:02}, about {percent:.0f} % is built. Still to do: {left}", flush=True)
+        print(
+            f"after {minutes}:{seconds:02}, about {percent:.0f} % is built. Still to do: {left}", flush=True
+        )
         reader.join(REPORT_SECONDS)
 
 
