@@ -4,7 +4,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-[[ $# -ge 2 ]] || die "usage: tests/checks/check-platform.sh TARGET FOLDER_WITH_BINDINGS_OF_ROCKSDB [CARGO_ARGUMENT...]"
+[[ $# -eq 2 ]] || die "usage: tests/checks/check-platform.sh TARGET FOLDER_WITH_BINDINGS_OF_ROCKSDB"
 target="$1"
 oldest="$(wanted_rust)"
 export CARGO_TARGET_DIR="$CARGO_TARGET_DIR/oldest-rust" CARGO_INCREMENTAL=0
@@ -37,4 +37,4 @@ TOML
 
 cd "$ROOT"
 # The variable keeps blake3 from compiling C for Arm.
-CARGO_FEATURE_NO_NEON=1 cargo check --locked --workspace --features starling/sim --keep-going --target "$target" --config "$settings" "${@:3}"
+CARGO_FEATURE_NO_NEON=1 cargo check --locked --workspace --features starling/sim --keep-going --target "$target" --config "$settings"

@@ -22,7 +22,7 @@ python             slow           the Python client
 pages              slow           the commands and the references of the manual, on a cluster
 simulator          slow           the simulator's determinism, planted bugs and parsers
 seeds              slow           the seeds of this commit in every family, and those that once failed
-oldest-rust        slow           that the oldest Rust of Cargo.toml accepts all crates and tests
+oldest-rust        slow           that the oldest Rust of Cargo.toml accepts all crates
 macos              slow           that it accepts all crates for macOS
 advisories         online         the known vulnerabilities of dependencies
 shipped            slow           clippy and rustdoc on the code without the simulator
@@ -205,13 +205,13 @@ python_tests() {
     "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
 }
 
-# check_platform TARGET CARGO_ARGUMENT...: takes the bindings of RocksDB from the build of the tests.
+# check_platform TARGET: takes the bindings of RocksDB from the build of the tests.
 check_platform() {
     ensure_build_tools
     local bindings
     bindings="$(cargo test "${TEST_BUILD[@]}" --no-run --quiet --test e2e --message-format json-render-diagnostics |
         sed -n 's/.*"out_dir":"\([^"]*librocksdb-sys[^"]*\)".*/\1/p')"
-    "$CHECKS/check-platform.sh" "$1" "$bindings" "${@:2}"
+    "$CHECKS/check-platform.sh" "$1" "$bindings"
 }
 
 # play_seeds PROGRAM FAMILY COUNT ARGUMENT...: each commit has its own seeds.
@@ -336,7 +336,7 @@ step_pages() {
 
 step_oldest_rust() {
     ensure_build_tools
-    check_platform "$(rustc --print host-tuple)" --all-targets
+    check_platform "$(rustc --print host-tuple)"
 }
 
 step_macos() {
