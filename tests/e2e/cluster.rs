@@ -56,6 +56,18 @@ impl Cluster {
         cluster
     }
 
+    /// Like `start`, with memtables that a test does not fill. So no compaction replaces the files of the first three
+    /// checkpoints.
+    pub async fn with_large_memtables(n: usize) -> Self {
+        let mut cluster = Self::planned(n, "");
+        for i in 0..n {
+            cluster.set_memtable_bytes(i, "256MiB");
+            cluster.launch(i);
+        }
+        cluster.wait_ready().await;
+        cluster
+    }
+
     /// Writes the settings without starting any node.
     pub fn planned(n: usize, settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
@@ -85,6 +97,15 @@ impl Cluster {
         }
         text += "]\n";
         fs::write(node.settings(), text + further).expect("settings are written");
+    }
+
+    /// Replaces the common `storage.memtable_bytes` in node i's settings.
+    pub fn set_memtable_bytes(&self, i: usize, size: &str) {
+        let settings = self.nodes[i].settings();
+        let text = fs::read_to_string(&settings).expect("there");
+        let changed = text.replace("memtable_bytes = \"8MiB\"", &format!("memtable_bytes = {size:?}"));
+        assert_ne!(text, changed);
+        fs::write(settings, changed).expect("settings are written");
     }
 
     /// Starts one more node, which waits to join; returns its index.

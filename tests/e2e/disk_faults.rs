@@ -52,11 +52,7 @@ async fn write(cluster: &Cluster, keys: impl Iterator<Item = usize>, round: u64,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     let mut cluster = Cluster::planned(3, "");
-    let settings = cluster.nodes[2].settings();
-    let text = fs::read_to_string(&settings).expect("there");
-    let smaller = text.replace("memtable_bytes = \"8MiB\"", "memtable_bytes = \"1MiB\"");
-    assert_ne!(text, smaller);
-    fs::write(&settings, smaller).expect("written");
+    cluster.set_memtable_bytes(2, "1MiB");
     (0..3).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     write(&cluster, 0..KEYS, 0, "all").await;

@@ -40,7 +40,7 @@ async fn a_backup_of_five_busy_nodes_with_one_down_is_restored_into_three() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::with_large_memtables(3).await;
     let (shell, backups) =
         (Shell::new(cluster.folder()).at(&cluster, 0), cluster.folder().join("b"));
     let target = backups.to_str().expect("UTF-8");

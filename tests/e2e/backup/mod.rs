@@ -221,7 +221,7 @@ struct Source {
 
 impl Source {
     async fn start() -> Self {
-        let mut cluster = Cluster::start(5).await;
+        let mut cluster = Cluster::with_large_memtables(5).await;
         let properties = json!({"resolve": "lww", "group_by": "/", "ttl": "7d", "r": "one"});
         cluster.ask(0, with_json("PUT", "/v1/buckets/latest", &properties)).await.expect(200);
         fill(&cluster, "bulk", 600, "all").await;
