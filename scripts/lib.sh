@@ -237,7 +237,7 @@ build() {
         say "the first build takes minutes (README.md has the time); later ones are quick"
     fi
     flags+=(--message-format json-render-diagnostics --config "term.progress.when='never'")
-    (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling) | "$ROOT/scripts/build-progress.py"
+    (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling) | "$ROOT/scripts/build_progress.py"
     # shellcheck disable=SC2034 # for the script that sources this
     BINARY="$CARGO_TARGET_DIR/$folder/starling"
 }

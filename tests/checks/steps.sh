@@ -281,7 +281,7 @@ step_scripts() {
     "$VENV/bin/ruff" format --check examples tests/frameworks "${python_scripts[@]}"
     "$VENV/bin/mypy" --strict "${python_scripts[@]}"
     "$CHECKS/check-scripts.sh"
-    PYTHONPATH=scripts python3 -B "$CHECKS/test_chaos.py"
+    PYTHONPATH=scripts python3 -B -m unittest discover --start-directory "$CHECKS"
 }
 
 step_workflow() {
