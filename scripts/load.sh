@@ -15,7 +15,7 @@ about three minutes. Compare two reports with:
   starling bench --compare OLD/NAME.json NEW/NAME.json
 
 Environment: LOAD_NODES (3), LOAD_SECONDS (8) for each load, LOAD_KEYS (10000),
-CLUSTER_BASE_PORT (7570), CLUSTER_BINARY (a build with the profile "dist").
+CLUSTER_BASE_PORT (7570), CLUSTER_BINARY (the release build, as in the quick start).
 USAGE
 }
 
@@ -32,7 +32,7 @@ export CLUSTER_BASE_PORT="${CLUSTER_BASE_PORT:-7570}"
 BINARY="${CLUSTER_BINARY:-}"
 if [[ -z "$BINARY" ]]; then
     ensure_build_tools
-    build dist
+    build release
 fi
 [[ -x "$BINARY" ]] || die "$BINARY is not an executable"
 export CLUSTER_BINARY="$BINARY"
