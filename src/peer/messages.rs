@@ -53,7 +53,7 @@ pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use encoding::{
     Aside, Unsayable, Versioned, decode, decode_reply, decode_request, decode_with, encode,
-    encode_reply, encode_request, encode_with,
+    encode_reply, encode_request, encode_with, pack_requests, unpack_reply,
 };
 pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,

@@ -11,7 +11,9 @@ use tokio::time::Instant;
 use crate::security::peer_options;
 use starling_config::Settings;
 use starling_peer::http::{HttpTransport, takes_connections};
-use starling_peer::messages::{Answer, Envelope, Refusal, Reply, Request, decode_reply, encode};
+use starling_peer::messages::{
+    Answer, Aside, EnvelopeRef, Refusal, Reply, Request, decode_reply, encode_request,
+};
 use starling_peer::{Lane, PeerAddress, Transport as _, Written};
 use starling_protocol::cluster::{ClusterNode, ClusterState};
 use starling_tls::Credentials;
@@ -92,19 +94,20 @@ impl<'a> NamedPeers<'a> {
         to: Option<DataIncarnation>,
         request: &Request,
     ) -> Option<Reply> {
-        let envelope = Envelope {
-            from: self.settings.id.clone(),
+        let envelope = EnvelopeRef {
+            from: &self.settings.id,
             incarnation: DataIncarnation::new(0),
             to,
             stamp: None,
             timeout_ms: CALL_MS,
-            request_id: None,
-            request: request.clone(),
+            request_id: &None,
+            request,
         };
         let deadline = Instant::now() + CALL_TIMEOUT;
         loop {
             let version = self.transport.version(peer);
-            let request = Written { version, bytes: encode(&envelope, version).ok()? };
+            let bytes = encode_request(&envelope, version, Aside::default()).ok()?;
+            let request = Written { version, bytes };
             match self.transport.call(peer, Lane::Control, request, deadline).await {
                 Ok(bytes) => {
                     return Some(decode_reply(&bytes, Release::claimed().messages).ok()?.0);

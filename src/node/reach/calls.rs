@@ -15,7 +15,7 @@ use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::runtime::Phase;
 use starling_peer::messages::{
     Answer, Bundle, Carried, KeyAsk, KeyReply, KeyRequest, Packed, Part, Refusal, Reply, Request,
-    Versioned,
+    Versioned, pack_requests, unpack_reply,
 };
 use starling_protocol::quorum::ReplicaIndex;
 use starling_storage::BoxFuture;
@@ -369,7 +369,7 @@ async fn call_unbundled(
     if may_wait || level.get() == 0 {
         return join_all(requests.into_iter().map(alone)).await;
     }
-    let failure = match alone(Request::Batch(requests.iter().map(Packed::of).collect())).await {
+    let failure = match alone(pack_requests(&requests)).await {
         Ok(Answer::Batch(replies)) if replies.len() == requests.len() => {
             return replies.iter().map(unpacked).collect();
         }
@@ -384,7 +384,7 @@ async fn call_unbundled(
 }
 
 fn unpacked(reply: &Packed<Reply>) -> Answered {
-    reply.open().map_err(|_| PeerFailure::WrongAnswer)?.map_err(PeerFailure::Refused)
+    unpack_reply(reply).map_err(|_| PeerFailure::WrongAnswer)?.map_err(PeerFailure::Refused)
 }
 
 /// Combines list requests that differ only in their vnode into one request. Once the response reaches its size limits,

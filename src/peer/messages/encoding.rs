@@ -368,6 +368,18 @@ pub fn decode_request(bytes: &[u8], spoken: MessageVersions) -> Result<(Envelope
     decode_with(bytes, spoken)
 }
 
+/// Nests requests in one [`Request::Batch`].
+#[inline(never)]
+pub fn pack_requests(requests: &[Request]) -> Request {
+    Request::Batch(requests.iter().map(Packed::of).collect())
+}
+
+/// [`Packed::open`] for a reply.
+#[inline(never)]
+pub fn unpack_reply(reply: &Packed<Reply>) -> Result<Reply, Refusal> {
+    reply.open()
+}
+
 /// [`encode_with`] for a reply.
 #[inline(never)]
 pub fn encode_reply(reply: &Reply, version: u8, aside: Aside) -> Result<Bytes, Unsayable> {
