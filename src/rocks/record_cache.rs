@@ -39,7 +39,7 @@ struct Set {
 
 struct Entry {
     hash: u64,
-    key: Bytes,
+    key: Box<[u8]>,
     /// `None` if the key is not in the database.
     value: Option<Bytes>,
 }
@@ -161,7 +161,7 @@ impl RecordCache {
 
 impl Set {
     fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.hash == hash && entry.key == key)
+        self.entries.iter().position(|entry| entry.hash == hash && *entry.key == *key)
     }
 
     fn use_entry(&mut self, hash: u64, key: &[u8]) -> Option<&Entry> {
@@ -172,7 +172,7 @@ impl Set {
 
     fn put(&mut self, hash: u64, key: &[u8], value: Option<Bytes>) {
         self.remove(hash, key);
-        let entry = Entry { hash, key: Bytes::copy_from_slice(key), value };
+        let entry = Entry { hash, key: key.into(), value };
         if entry.bytes() > MAX_BYTES {
             return;
         }

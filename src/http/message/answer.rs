@@ -343,7 +343,12 @@ pub fn acks(acks: Acks) -> HeaderValue {
 /// Formats a strong ETag. `form` is its suffix: empty for a single value, `.j` or `.m` for siblings as JSON or
 /// multipart.
 pub fn etag(set: EtagSet, form: &str) -> HeaderValue {
-    joined(&["\"", Hex::new(set.0).last(32), form, "\""])
+    HeaderValue::try_from(etag_text(set, form)).expect("generated header values are ASCII")
+}
+
+/// [`etag`] for JSON.
+pub fn etag_text(set: EtagSet, form: &str) -> String {
+    ["\"", Hex::new(set.0).last(32), form, "\""].concat()
 }
 
 /// The end of the year 9999, in milliseconds since 1970. Later times can't be formatted.

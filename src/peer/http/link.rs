@@ -17,7 +17,7 @@ use crate::http::dial::{DialError, Dialled, Doubt, dial};
 use crate::http::names::FoundAddresses;
 use crate::http::peer::Peer;
 use crate::http::wire::Wire;
-use crate::transport::{BreakReason, Lane, NotSentReason, Written};
+use crate::transport::{BreakReason, Condition, Lane, NotSentReason, Written};
 use starling_tls::Standing;
 
 /// The most one-way messages that are buffered while a connection is being made.
@@ -145,17 +145,17 @@ impl Link {
         matches!(*self.state.borrow(), LinkState::Idle)
     }
 
-    /// Whether calls currently fail at once. They do so until connecting works again.
-    pub(super) fn is_waiting(&self) -> bool {
-        matches!(*self.state.borrow(), LinkState::Waiting)
-    }
-
-    /// Whether the peer is silent on this link. Stays true while a silent connection is being replaced, so that
-    /// requests don't choose this peer and wait for the reconnect.
-    pub(super) fn is_stalled(&self, now: Instant, after: Duration) -> bool {
-        match self.standing() {
-            Some(connection) => connection.quiet_for(now) >= after,
-            None => self.has_fallen_silent.load(Ordering::SeqCst),
+    /// The peer's health on this link. It stays `Stalled` while a silent connection is being replaced, so that requests
+    /// don't choose this peer and wait for the reconnect.
+    pub(super) fn condition(&self, now: Instant, stalled_after: Duration) -> Condition {
+        match &*self.state.borrow() {
+            LinkState::Up(connection) if !connection.has_ended() => {
+                let is_silent = connection.quiet_for(now) >= stalled_after;
+                if is_silent { Condition::Stalled } else { Condition::Good }
+            }
+            _ if self.has_fallen_silent.load(Ordering::SeqCst) => Condition::Stalled,
+            LinkState::Waiting => Condition::Failing,
+            _ => Condition::Good,
         }
     }
 

@@ -174,12 +174,15 @@ impl Peer {
             return Condition::Foreign;
         }
         let now = Instant::now();
-        if self.links.iter().any(|link| link.is_stalled(now, self.options.stalled_after)) {
-            return Condition::Stalled;
-        }
         // One lane may be connected while another is failing.
-        let failing = self.links.iter().any(Link::is_waiting);
-        if failing { Condition::Failing } else { Condition::Good }
+        let mut worst = Condition::Good;
+        for link in &self.links {
+            match link.condition(now, self.options.stalled_after) {
+                Condition::Stalled => return Condition::Stalled,
+                other => worst = worst.max(other),
+            }
+        }
+        worst
     }
 
     pub(super) fn is_refused(&self) -> bool {

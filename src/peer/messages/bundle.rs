@@ -68,7 +68,9 @@ impl Bundle {
 
     /// The clients' requests that it names. Empty if it is for the request in the envelope.
     pub fn request_ids(&self) -> Vec<RequestId> {
-        self.requests.iter().filter_map(|request| request.request_id.clone()).collect()
+        let mut ids = Vec::with_capacity(self.requests.len());
+        ids.extend(self.requests.iter().filter_map(|request| request.request_id.clone()));
+        ids
     }
 
     /// Whether it asks for stored data. The requests of one step either all do, or none does.

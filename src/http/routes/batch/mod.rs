@@ -9,8 +9,9 @@ mod operation;
 pub mod request;
 mod results;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
+use foldhash::{HashMap, HashMapExt};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use http::header::{IF_MATCH, IF_NONE_MATCH};

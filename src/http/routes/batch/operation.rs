@@ -135,7 +135,9 @@ impl<'a> Requested<'a> {
         operations: Vec<&'o Operation<'o>>,
         session: Option<&str>,
     ) -> Vec<EndedOperation<'o>> {
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let read_count = operations.iter().filter(|operation| operation.is_read()).count();
+        let mut reads = Vec::with_capacity(read_count);
+        let mut writes = Vec::with_capacity(operations.len() - read_count);
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
             let _parsing = self.room_to_parse(operation).await;

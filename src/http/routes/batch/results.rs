@@ -100,7 +100,7 @@ impl<'a> Results<'a> {
         self.json.put(&DoneOperation {
             status: if counters.is_some() { 200 } else { 204 },
             version: Some(wrote.version.to_string()),
-            etag: wrote.set.map(|set| format!("\"{set}\"")),
+            etag: wrote.set.map(|set| answer::etag_text(set, "")),
             context: Cow::Borrowed(&wrote.context),
             session: wrote.session.as_deref().map(Cow::from),
             staleness: None,
