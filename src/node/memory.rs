@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -129,7 +130,8 @@ pub struct Room {
     most_units: u32,
     free: Semaphore,
     /// Units that `take_anyway` took beyond the budget. Returned units reduce this debt first.
-    owed: AtomicUsize,
+    /// The lock also covers the matching change of `free`, so that other threads see both or neither.
+    owed: Mutex<usize>,
     waiting: AtomicUsize,
 }
 
@@ -184,18 +186,29 @@ impl Room {
     /// In the queue, such requests would wait for each other's memory, and block all requests behind them. So one of
     /// them at a time may exceed the budget.
     pub async fn take_second(self: &Arc<Self>, bytes: usize, until: Instant) -> Option<Share> {
-        while self.owed.load(Ordering::Relaxed) > 0 {
+        loop {
+            if let Some(share) = self.take_unless_in_debt(bytes) {
+                return Some(share);
+            }
             let _counted = Waiting::new(&self.waiting);
             timeout_at(until, sleep(LOOK_AGAIN)).await.ok()?;
         }
-        Some(self.take_anyway(bytes))
+    }
+
+    fn take_unless_in_debt(self: &Arc<Self>, bytes: usize) -> Option<Share> {
+        let mut owed = self.owed.lock();
+        (*owed == 0).then(|| self.take_on_credit(bytes, &mut owed))
     }
 
     /// Takes a share for bytes that are already in memory, even beyond the budget. Other requests wait longer because of it.
     pub fn take_anyway(self: &Arc<Self>, bytes: usize) -> Share {
+        self.take_on_credit(bytes, &mut self.owed.lock())
+    }
+
+    fn take_on_credit(self: &Arc<Self>, bytes: usize, owed: &mut usize) -> Share {
         let units = self.units_of(bytes);
         let taken = self.free.forget_permits(units as usize);
-        self.owed.fetch_add(units as usize - taken, Ordering::Relaxed);
+        *owed += units as usize - taken;
         self.share(units)
     }
 
@@ -219,15 +232,15 @@ impl Room {
 
     fn give_back(&self, units: u32) {
         let units = units as usize;
-        let pay = |owed: usize| Some(owed - owed.min(units));
-        let owed = self.owed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
-        let paid = owed.unwrap_or_else(|owed| owed).min(units);
+        let mut owed = self.owed.lock();
+        let paid = units.min(*owed);
+        *owed -= paid;
         self.free.add_permits(units - paid);
     }
 
     fn held_bytes(&self) -> usize {
         let taken = (self.units as usize).saturating_sub(self.free.available_permits());
-        (taken + self.owed.load(Ordering::Relaxed)) * UNIT_BYTES
+        (taken + *self.owed.lock()) * UNIT_BYTES
     }
 }
 

@@ -1,3 +1,5 @@
+use futures_util::FutureExt;
+
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -114,6 +116,26 @@ async fn one_second_share_at_a_time_exceeds_the_budget() {
     assert!(room.take_second(2 * MIB, soon()).await.is_some());
     drop(bodies);
     assert_eq!(room.held_bytes(), 0);
+}
+
+#[test]
+fn threads_do_not_exceed_the_budget_together() {
+    let room = room(4 * MIB);
+    let _bodies = room.try_take(4 * MIB).expect("there");
+    let take_often = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let runtime = runtime.expect("a runtime");
+        let _timers = runtime.enter();
+        for _ in 0..50_000 {
+            let _share = room.take_second(MIB, soon()).now_or_never();
+            assert!(room.held_bytes() <= 5 * MIB);
+        }
+    };
+    std::thread::scope(|threads| {
+        for _ in 0..4 {
+            threads.spawn(take_often);
+        }
+    });
 }
 
 #[test]
