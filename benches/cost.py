@@ -13,6 +13,7 @@ import argparse
 import json
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -22,7 +23,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-ROOT = Path(__file__).resolve().parent.parent
+sys.path.append(str(Path(__file__).resolve().parents[1] / "scripts"))
+
+from chaos.nodes import ClusterScript
+
 NODES = 3
 KEYS = 10_000
 # Nodes count as idle below this share of one processor.
@@ -44,15 +48,10 @@ class Cluster:
 
     def script(self, *arguments: str) -> None:
         """Runs scripts/cluster.sh for this cluster."""
-        environment = {
-            "CLUSTER_BINARY": str(self.binary),
-            "CLUSTER_DIR": str(self.folder),
-            "CLUSTER_BASE_PORT": str(self.base_port),
-        }
+        script = ClusterScript(self.folder, self.base_port, CLUSTER_BINARY=str(self.binary))
         if self.is_audited:
-            environment["STARLING_AUDIT_FILE"] = f"{self.folder}.audit.log"
-        command: list[str | Path] = [ROOT / "scripts/cluster.sh", *arguments]
-        subprocess.run(command, env=os.environ | environment, check=True, stdout=subprocess.DEVNULL)
+            script.environment["STARLING_AUDIT_FILE"] = f"{self.folder}.audit.log"
+        script.run(*arguments)
 
     def start(self) -> None:
         """Starts the nodes."""

@@ -12,16 +12,19 @@ import math
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
-from http.client import HTTPConnection
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "scripts"))
+
+from chaos.calls import call
+from chaos.nodes import Process, founders_setting, reserve_ports, server_command, spawn
 
 RECORDED = Path(__file__).resolve().parent / "instructions.json"
 NODES = 3
@@ -35,13 +38,13 @@ IDLE_SECONDS = 2
 READY_SECONDS = 300
 # Nodes under callgrind are many times slower, and must not declare each other dead. A flush or a repair would
 # distort a random round.
-SETTINGS = """
-repair.interval = "1h"
-membership.probe_period = "5s"
-membership.probe_timeout = "2s"
-membership.suspicion = "60s"
-storage.memtable_bytes = "512MiB"
-"""
+SETTINGS = {
+    "repair.interval": "1h",
+    "membership.probe_period": "5s",
+    "membership.probe_timeout": "2s",
+    "membership.suspicion": "60s",
+    "storage.memtable_bytes": "512MiB",
+}
 
 
 @dataclass(frozen=True)
@@ -69,52 +72,31 @@ class Counted:
     seconds: float = 0.0
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports of the loopback address that nobody listens on."""
-    with ExitStack() as stack:
-        held = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [listener.getsockname()[1] for listener in held]
-
-
-def is_ready(port: int) -> bool:
-    """Whether the node at this port serves."""
-    try:
-        connection = HTTPConnection("127.0.0.1", port, timeout=10)
-        connection.request("GET", "/readyz")
-        return connection.getresponse().status == 200
-    except OSError:
-        return False
-
-
 class Cluster:
     """Nodes that run under callgrind."""
 
     def __init__(self, binary: Path, folder: Path) -> None:
         """Starts the nodes. They count nothing yet."""
         self.binary, self.folder, self.dumps, self.idle_per_second = binary, folder, 0, math.inf
-        ports = free_ports(2 * NODES)
-        self.ports, peers = ports[:NODES], ports[NODES:]
-        founders = ", ".join(f'{{ id = "n{i}", peer = "127.0.0.1:{port}" }}' for i, port in enumerate(peers))
-        self.nodes: list[subprocess.Popen[bytes]] = []
-        for i in range(NODES):
-            (folder / f"n{i}.toml").write_text(
-                f'id = "n{i}"\nhttp = "127.0.0.1:{self.ports[i]}"\npeer = "127.0.0.1:{peers[i]}"\n'
-                f'data_dir = "n{i}"\ninitial_nodes = [{founders}]\n{SETTINGS}'
+        base, self.reservation = reserve_ports()
+        self.ports = [base + 1 + i for i in range(NODES)]
+        peers = {f"n{i}": f"127.0.0.1:{port + NODES}" for i, port in enumerate(self.ports)}
+        self.nodes: list[Process] = []
+        for name, port in zip(peers, self.ports, strict=True):
+            own = {"id": name, "http": f"127.0.0.1:{port}", "peer": peers[name], "data_dir": folder / name}
+            command = ["valgrind", "--tool=callgrind", "--instr-atstart=no"]
+            command.append(f"--callgrind-out-file={folder}/{name}.out")
+            command += server_command(
+                binary, folder / f"{name}.toml", own | founders_setting(peers) | SETTINGS
             )
-            command = ["valgrind", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file=n{i}.out"]
-            command += [str(binary), "server", "--config", f"n{i}.toml"]
             # No setting may come from the environment.
-            environment = {"PATH": os.environ["PATH"]}
-            with (folder / f"n{i}.log").open("w") as log:
-                self.nodes.append(
-                    subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
-                )
+            self.nodes.append(spawn(command, folder / f"{name}.log", {"PATH": os.environ["PATH"]}))
 
     def prepare(self) -> None:
         """Stores the keys, and begins to count."""
         give_up = time.monotonic() + READY_SECONDS
         for i, node in enumerate(self.nodes):
-            while not is_ready(self.ports[i]):
+            while call(self.ports[i], "GET", "/readyz", seconds=10).status != 200:
                 if node.poll() is not None or time.monotonic() > give_up:
                     sys.exit(f"a node does not start:\n{(self.folder / f'n{i}.log').read_text()}")
                 time.sleep(0.2)

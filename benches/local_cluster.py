@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -13,6 +12,10 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "scripts"))
+
+from chaos.nodes import ClusterScript
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -30,13 +33,7 @@ class Cluster:
 
     def script(self, *arguments: str) -> None:
         """Runs scripts/cluster.sh."""
-        environment = {
-            "CLUSTER_BINARY": str(self.binary),
-            "CLUSTER_DIR": self.folder,
-            "CLUSTER_BASE_PORT": str(self.port),
-        }
-        command: list[str | Path] = [ROOT / "scripts/cluster.sh", *arguments]
-        subprocess.run(command, env=os.environ | environment, check=True, stdout=subprocess.DEVNULL)
+        ClusterScript(self.folder, self.port, CLUSTER_BINARY=str(self.binary)).run(*arguments)
 
     def ask(self, method: str, target: str, body: object = None) -> Any:
         """The JSON of a successful response."""

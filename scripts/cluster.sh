@@ -5,6 +5,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # shellcheck source=scripts/network.sh
 source "$ROOT/scripts/network.sh"
+# shellcheck source=scripts/sickness.sh
+source "$ROOT/scripts/sickness.sh"
 # shellcheck source=scripts/sites.sh
 source "$ROOT/scripts/sites.sh"
 
@@ -35,13 +37,20 @@ Usage: scripts/cluster.sh [--site NAME] COMMAND
   remove I    remove node I: it hands over its data and stops
   replace I   give node I's place to a new node; if node I does not run, it is declared dead
 
-Network faults add up until heal or down. Clients still reach all nodes. The first fault restarts the nodes behind a relay.
+The faults below add up until heal or down. Clients still reach all nodes. The first fault restarts the nodes behind a relay.
 
   cut A B     drop all traffic between nodes A and B; with --one-way, only that from A to B
   isolate I   cut node I from all other nodes
   split G...  cut groups of nodes from each other, such as: split 1,2 3,4,5
-  slow I MS   delay the messages from and to node I by MS milliseconds
-  heal        end all network faults
+  heal        end these faults, and those of sick nodes
+
+A sick node runs, but slowly. With --flap MS, it is sick and healthy by turns, for MS milliseconds each.
+
+  slow I MS          delay the messages from and to node I by MS milliseconds
+  slow-sync I MS     delay each fsync of node I
+  hang I             let the fsyncs of node I wait for ever
+  slow-read I MS     delay each read of node I that misses its caches
+  starve I PERCENT   stop the process of node I for this share of every 100 ms
 
 Several sites are clusters that share the bucket demo. up, down, status and heal work on all of them.
 
@@ -114,6 +123,8 @@ process_state() {
     local pid
     if ! pid="$(running_pid "$1")"; then
         printf 'not running'
+    elif is_starved "$1"; then
+        printf 'starved, pid %s' "$pid"
     elif [[ "$(sed 's/.*) //' "/proc/$pid/stat" | cut -d' ' -f1)" == T ]]; then
         printf 'paused, pid %s' "$pid"
     else
@@ -398,6 +409,8 @@ show_variables() {
 cmd_down() {
     local i pids=()
     [[ "$(last)" -gt 0 ]] || { say "there is no cluster in $DIR" && return; }
+    # A node can't close its store on a disk that hangs.
+    ! has_relay || relay cure
     # Stop all nodes at once. Otherwise the last would wait for nodes that are gone.
     for ((i = 1; i <= $(last); i++)); do
         stop "$i" &
@@ -435,6 +448,7 @@ cmd_kill() {
 cmd_pause() {
     local pid
     pid="$(running_pid "$1")" || die "node-$1 is not running"
+    ! is_starved "$1" || die "node-$1 is starved, so it would go on; first run: $SELF starve $1 0"
     kill -STOP "$pid"
     say "node-$1 is paused; let it go on with: $SELF resume $1"
 }
@@ -648,9 +662,9 @@ main() {
     fi
     case "$command" in
         down | status | heal) takes 0 "$@" ;;
-        up | slow) takes 2 "$@" ;;
+        up) takes 2 "$@" ;;
         add | kill | pause | resume | restart | wipe | remove | replace | isolate) takes 1 "$@" ;;
-        cut | split) ;;
+        cut | split | slow | slow-sync | slow-read | hang | starve) ;;
         -h | --help | help)
             usage
             exit
@@ -664,13 +678,14 @@ main() {
     let_in
     case "$command" in status | add | restart | wipe | remove | replace) note_left ;; esac
     # These commands may wait for nodes that a fault keeps apart.
-    case "$command" in up | add | restart | wipe | remove | replace) network_faults >&2 ;; esac
+    case "$command" in up | add | restart | wipe | remove | replace) show_faults >&2 ;; esac
     case "$command" in
         up) cmd_up "$@" ;;
         down) cmd_down ;;
         status) cmd_status ;;
         add) cmd_add "$@" ;;
-        cut | split | slow | heal) "cmd_$command" "$@" ;;
+        cut | split | heal) "cmd_$command" "$@" ;;
+        slow | slow-sync | slow-read | hang | starve) cmd_sicken "$command" "$@" ;;
         kill | pause | resume | restart | wipe | remove | replace | isolate)
             check_node "${1:-}"
             "cmd_$command" "$1"

@@ -12,6 +12,7 @@ has_relay() { [[ -S "$DIR/relay" ]] && relay show >/dev/null 2>&1; }
 relay_variables() {
     has_relay || return 0
     relay listen "$1" "$(peer_port "$1")" || return 1
+    disk_variables "$1"
     printf 'export STARLING_PEER=127.0.0.2:%s STARLING_ADVERTISE_PEER=127.0.0.1:%s\n' "$(peer_port "$1")" "$(peer_port "$1")"
 }
 
@@ -23,12 +24,14 @@ ensure_relay() {
     done
     for i in "${lacking[@]}"; do
         [[ "$(process_state "$i")" != paused* ]] ||
-            die "the first network fault restarts all nodes, and node-$i is paused; first run: $SELF resume $i"
+            die "the first such fault restarts all nodes, and node-$i is paused; first run: $SELF resume $i"
     done
     if [[ -z "$is_running" ]]; then
         [[ ${#lacking[@]} -gt 0 ]] || die "no node is running; start them with: $SELF up"
-        command -v python3 >/dev/null || die "network faults need python3"
+        command -v python3 >/dev/null || die "this fault needs python3"
         [[ ! -S "$DIR/relay" ]] || was_lost=1
+        find_binary
+        build_disk_library
         relay start
     fi
     [[ ${#lacking[@]} -gt 0 ]] || return 0
@@ -59,21 +62,21 @@ stop_relay() {
 
 is_any_running() { [[ -n "$(for i in $(present); do running_pid "$i" || true; done)" ]]; }
 
-# Prints the network faults that are in effect, if there are any.
-network_faults() {
+# Prints the faults of the relay that are in effect, if there are any.
+show_faults() {
     local faults
     [[ -S "$DIR/relay" ]] || return 0
     if ! faults="$(relay show 2>/dev/null)"; then
         ! is_any_running || say "the relay has ended, so the nodes can't reach each other; start it again with: $SELF heal"
     elif [[ -n "$faults" ]]; then
-        say "network faults are in effect; end them with: $SELF heal"
+        say "faults are in effect; end them with: $SELF heal"
         say "$faults"
     fi
 }
 
 show_network() {
     ! has_relay || say "the nodes talk through a relay"
-    network_faults
+    show_faults
 }
 
 # cut_between GROUP...: cuts each node from all nodes of the other groups. A group is numbers with spaces between them.
@@ -134,14 +137,6 @@ cmd_split() {
     done
 }
 
-cmd_slow() {
-    check_node "${1:-}"
-    [[ "${2:-}" =~ ^(0|[1-9][0-9]{0,4})(ms)?$ ]] || die "name a delay of 0 to 99999 milliseconds: $SELF slow $1 200"
-    ensure_relay
-    relay slow "$1" "${2%ms}"
-    say "messages from and to node-$1 are ${2%ms} ms late; undo it with: $SELF heal"
-}
-
 cmd_heal() {
     check_cluster
     if has_relay; then
@@ -150,5 +145,5 @@ cmd_heal() {
         # The relay was killed, and has left the nodes without their peer ports.
         ensure_relay
     fi
-    say "the network is whole"
+    say "the network is whole, and no node is slowed"
 }

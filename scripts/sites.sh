@@ -154,7 +154,7 @@ sites_status() {
         say
     done
     check_relay
-    network_faults
+    show_faults
     return "$status"
 }
 
@@ -195,7 +195,7 @@ sites_heal() {
     for site in $(sites); do at_site "$site" cmd_heal >/dev/null; done
     check_relay
     relay heal
-    say "the network is whole"
+    say "the network is whole, and no node is slowed"
 }
 
 sites_main() {

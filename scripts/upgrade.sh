@@ -30,7 +30,7 @@ upgrade() {
     check_place
     ! has_sites || die "$DIR holds several sites; upgrade each one, with its folder in CLUSTER_DIR"
     check_cluster
-    [[ -z "$(network_faults)" ]] || die "an upgrade needs all nodes to reach each other, but $(network_faults)"
+    [[ -z "$(show_faults)" ]] || die "an upgrade needs a healthy cluster, but $(show_faults)"
     ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/upgrades.md says how to upgrade without it"
     BINARY="$(realpath "$1")"
     [[ "$("$BINARY" --version </dev/null 2>/dev/null)" == "starling "* ]] || die "$1 is not a binary of starling"

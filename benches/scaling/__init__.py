@@ -3,5 +3,5 @@
 import sys
 from pathlib import Path
 
-# These modules use the HTTP calls of scripts/chaos.
+# These modules start and call nodes with scripts/chaos.
 sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts"))

@@ -1,7 +1,6 @@
 """A cluster of child processes. Unlike scripts/cluster.sh, it starts a node within milliseconds."""
 
 import argparse
-import json
 import os
 import shutil
 import signal
@@ -15,7 +14,14 @@ from pathlib import Path
 from typing import Any
 
 from chaos.calls import Response, call, until
-from chaos.lab import number, settings_from_environment
+from chaos.lab import number
+from chaos.nodes import (
+    environment_without_settings,
+    founders_setting,
+    server_command,
+    settings_from_environment,
+    spawn,
+)
 
 # New nodes name this many founders in `join`.
 SEEDS = 3
@@ -56,7 +62,8 @@ class Cluster:
         self.timeout: int = arguments.timeout
         self.keep: Path | None = arguments.keep
         self.folder = folder
-        self.environment = {key: text for key, text in os.environ.items() if not key.startswith("STARLING_")}
+        self.environment = environment_without_settings()
+        self.commands: dict[int, list[str]] = {}
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         self.founders = 0
         self.last_node = 0
@@ -83,11 +90,14 @@ class Cluster:
 
     # ---- Processes
 
+    def start_founders(self, size: int) -> None:
+        self.founders = size
+        peers = {name(i): self.peer(i) for i in range(1, size + 1)}
+        self.wait_until_ready(self.create(size, founders_setting(peers)))
+
     def form(self, size: int) -> None:
         """Starts the founders, and waits until all serve with all features."""
-        self.founders = size
-        listed = ", ".join(f'{{ id = "{name(i)}", peer = "{self.peer(i)}" }}' for i in range(1, size + 1))
-        self.wait_until_ready(self.create(size, f"initial_nodes = [{listed}]"))
+        self.start_founders(size)
 
         def is_formed() -> bool:
             view = self.view()
@@ -97,9 +107,9 @@ class Cluster:
 
     def start_candidates(self, count: int, auto_join: bool = False) -> list[int]:
         seeds = [self.peer(node) for node in range(1, min(SEEDS, self.founders) + 1)]
-        return self.create(count, f"join = {json.dumps(seeds)}\nauto_join = {json.dumps(auto_join)}")
+        return self.create(count, {"join": seeds, "auto_join": auto_join})
 
-    def create(self, count: int, more_settings: str) -> list[int]:
+    def create(self, count: int, more_settings: Mapping[str, object]) -> list[int]:
         nodes = list(range(self.last_node + 1, self.last_node + count + 1))
         self.last_node += count
         for node in nodes:
@@ -109,26 +119,17 @@ class Cluster:
                 "peer": self.peer(node),
                 "data_dir": str(self.data(node)),
                 "log.format": "json",
+                **more_settings,
             }
-            lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
-            (self.folder / f"{name(node)}.toml").write_text("\n".join([*lines, more_settings, ""]))
+            self.commands[node] = server_command(self.binary, self.folder / f"{name(node)}.toml", settings)
             self.start(node)
         return nodes
 
     def start(self, node: int, *flags: str) -> None:
         if node in self.stops:
             self.restarts.setdefault(node, []).append(time.time())
-        settings = self.folder / f"{name(node)}.toml"
-        with self.log(node).open("a") as log:
-            # With --parent-pid, the node ends even if this process is killed.
-            self.running[node] = subprocess.Popen(
-                [self.binary, "server", "--config", settings, "--parent-pid", str(os.getpid()), *flags],
-                env=self.environment | settings_from_environment(),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        environment = self.environment | settings_from_environment()
+        self.running[node] = spawn([*self.commands[node], *flags], self.log(node), environment)
 
     def stop(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
         process = self.running[node]

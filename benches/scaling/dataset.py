@@ -106,9 +106,7 @@ class DataSet:
     def start_copy(self, cluster: Cluster) -> None:
         for node in NODES:
             shutil.copytree(self.folder / name(node), cluster.data(node), copy_function=link_or_copy)
-        cluster.founders = len(NODES)
-        listed = ", ".join(f'{{ id = "{name(i)}", peer = "{cluster.peer(i)}" }}' for i in NODES)
-        cluster.wait_until_ready(cluster.create(len(NODES), f"initial_nodes = [{listed}]"))
+        cluster.start_founders(len(NODES))
         # An older release may have loaded the data set.
         cluster.command("cluster", "wait", "--timeout=1h")
         if cluster.view()["upgrade"]:

@@ -1,14 +1,13 @@
 """Runs `starling verify` beside other work."""
 
-import ctypes
-import signal
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
+from chaos.nodes import spawn
+
 from .cluster import Cluster, StepError
 
-PR_SET_PDEATHSIG = 1
 # The limits of `starling verify`.
 MOST_OPERATIONS, MOST_SECONDS = 1_000_000, 6 * 3600
 
@@ -25,17 +24,10 @@ def verifying(
         "settle": f"{settle}s",
         "history": cluster.folder / "history.jsonl",
     }
-    prctl = ctypes.CDLL(None).prctl
-    with (cluster.folder / "verify.log").open("w") as log:
-        process = subprocess.Popen(
-            [str(cluster.binary), "verify", *(f"--{option}={value}" for option, value in options.items())],
-            env=cluster.environment,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-            preexec_fn=lambda: prctl(PR_SET_PDEATHSIG, signal.SIGKILL),
-        )
+    command = [str(cluster.binary), "verify", *(f"--{option}={value}" for option, value in options.items())]
+    log = cluster.folder / "verify.log"
+    log.write_text("")
+    process = spawn(command, log, cluster.environment)
     try:
         yield process
     finally:

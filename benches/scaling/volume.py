@@ -176,6 +176,7 @@ def exact(run: Run) -> None:
 
     first, leaders = leader(), set()
     follower = next(node for node in NODES[1:] if name(node) != first)
+    # The rebuilt node ends with this pool, whose thread starts it.
     with ThreadPoolExecutor() as pool:
         catching_up = pool.submit(run.measure, lambda: run.rebuild(follower))
         while not catching_up.done():

@@ -1,1 +1,1 @@
-"""The program of scripts/chaos.sh, and the relay that scripts/cluster.sh uses too."""
+"""The program of scripts/chaos.sh. scripts/cluster.sh, benchmarks and checks use some of its modules too."""

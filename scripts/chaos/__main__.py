@@ -12,7 +12,9 @@ from typing import Any
 
 from . import disks, packets, schedule, sites
 from .arguments import GRACE_SECONDS, Arguments, parse
+from .faults import PRELOADED
 from .lab import ALL_NODES, FOUNDERS, Lab, NotProvedError
+from .nodes import NoPortsError
 from .operators import Operator
 from .relay import RelayError
 from .scenarios import SCENARIOS
@@ -37,7 +39,7 @@ def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
     missing: dict[str, str] = {}
     if "loss" in chosen and (needed := packets.enter_namespace()):
         missing["loss"] = needed
-    if preloaded := [name for name in chosen if name.startswith(("power-cut", "disk-full"))]:
+    if preloaded := [name for name in chosen if name in PRELOADED]:
         lab.library = disks.build_library(lab.folder, lab.binary)
         missing |= (
             {}
@@ -178,7 +180,7 @@ def main(binary: Path, arguments: Arguments) -> int:
         run, is_interrupted = Run(labs[0], arguments, labs[1:]), False
         try:
             run.make()
-        except (NotProvedError, RelayError) as error:
+        except (NotProvedError, NoPortsError, RelayError) as error:
             run.doubts.append(str(error))
         except KeyboardInterrupt:
             run.doubts.insert(0, "the run was interrupted")

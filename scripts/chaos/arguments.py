@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .faults import FAULTS, SITE_FAULTS
-from .lab import settings_from_environment
+from .nodes import settings_from_environment
 from .scenarios import SCENARIOS
 from .verifier import OWN_OPTIONS
 

@@ -1,33 +1,41 @@
-"""Faults of one node's files. The node must not run meanwhile, except while its disk is full."""
+"""Faults of one node's files. The node must not run meanwhile, except while its disk is full.
+
+As a program, it builds the library for scripts/cluster.sh: python3 -m chaos.disks FOLDER BINARY
+"""
 
 import os
 import random
 import shutil
 import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
 
-def preloading(library: Path, disk: "Disk") -> dict[str, str]:
-    """The variables with which a process notes its fsyncs. LD_PRELOAD can't have a path with spaces."""
+def preloading(library: Path, **files: Path) -> dict[str, str]:
+    """The variables with which a process loads the library. LD_PRELOAD can't have a path with spaces."""
     folders = os.pathsep.join(filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")]))
-    files = {"SYNCED_JOURNAL": str(disk.journal), "FULL_DISK": str(disk.full)}
-    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": folders, **files}
+    paths = {variable: str(file) for variable, file in files.items()}
+    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": folders, **paths}
 
 
 def build_library(folder: Path, binary: Path) -> Path | None:
-    """Compiles the library of power cuts and full disks. None if that fails, or the binary does not load it.
+    """Compiles disk.c. None if that fails, or the binary does not load the library.
 
     Without the library, no data would count as synced, and a power cut would destroy the node.
     """
-    library, source, trial = folder / "synced.so", Path(__file__).with_name("synced.c"), Disk(folder)
+    library, source, trial = folder / "disk.so", Path(__file__).with_name("disk.c"), folder / "disk.trial"
+    library.unlink(missing_ok=True)
     if not shutil.which("cc"):
         return None
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], capture_output=True)
-    subprocess.run(
-        [binary, "--version"], env={**os.environ, **preloading(library, trial)}, capture_output=True
-    )
-    return library if trial.journal.exists() else None
+    variables = preloading(library, SYNCED_JOURNAL=trial)
+    subprocess.run([binary, "--version"], env=os.environ | variables, capture_output=True)
+    if not trial.exists():
+        library.unlink(missing_ok=True)
+        return None
+    trial.unlink()
+    return library
 
 
 @dataclass(frozen=True)
@@ -50,7 +58,11 @@ class FlippedBit:
 class Disk:
     def __init__(self, folder: Path) -> None:
         self.data, self.journal, self.snapshot = folder / "data", folder / "synced", folder / "snapshot"
-        self.full = folder / "full"
+        self.full, self.delays = folder / "full", folder / "delays"
+
+    def variables(self, library: Path) -> dict[str, str]:
+        """The variables with which a process can have all faults of this disk."""
+        return preloading(library, SYNCED_JOURNAL=self.journal, FULL_DISK=self.full, DISK_DELAYS=self.delays)
 
     def files(self) -> list[Path]:
         return sorted(file for file in self.data.rglob("*") if file.is_file())
@@ -104,3 +116,7 @@ class Disk:
             damaged = original ^ 1 << dice.randrange(8)
             os.pwrite(file.fileno(), bytes([damaged]), place)
         return FlippedBit(path, place, damaged, original)
+
+
+if __name__ == "__main__":
+    build_library(Path(sys.argv[1]), Path(sys.argv[2]).resolve())

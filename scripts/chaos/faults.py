@@ -2,12 +2,13 @@
 
 import random
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from .calls import until
 from .lab import ALL_NODES, Lab, names
 from .operators import ORDINARY, Operator
+from .sickness import FOR_EVER_MS
 from .verifier import BUCKETS
 
 
@@ -28,6 +29,8 @@ class Aim:
     # The running nodes. A fault takes its targets from the beginning.
     nodes: list[int]
     dice: random.Random
+    # If set, a sick node is sick and healthy by turns, for this long each.
+    flap_ms: int = 0
 
     @property
     def lab(self) -> Lab:
@@ -36,6 +39,9 @@ class Aim:
     @property
     def buckets(self) -> Sequence[str]:
         return self.lab.shared_buckets or BUCKETS
+
+    def sicken(self, kind: str, amounts: Sequence[int]) -> str:
+        return self.lab.tell_relay("sicken", kind, self.nodes[0], self.dice.choice(amounts), self.flap_ms)
 
     def link(self) -> list[str]:
         """This site and another one, in a random order."""
@@ -54,6 +60,8 @@ class Fault:
 FAULTS: dict[str, Fault] = {}
 # The faults of the link between two sites. Only a run with several sites has them.
 SITE_FAULTS: dict[str, Fault] = {}
+# These faults need the library of disk.c in the nodes.
+PRELOADED = frozenset({"power-cut", "power-cut-all", "disk-full", "slow-sync", "hang", "slow-read", "flap"})
 
 
 def fault(
@@ -148,9 +156,7 @@ def one_way(aim: Aim) -> str:
 @fault("network")
 def slow(aim: Aim) -> str:
     """the messages of one node are up to 400 ms late"""
-    ms = aim.dice.choice([20, 100, 400])
-    aim.lab.tell_relay("slow", aim.nodes[0], ms)
-    return f"node-{aim.nodes[0]}, by {ms} ms"
+    return aim.sicken("slow", [20, 100, 400])
 
 
 @fault("network")
@@ -159,6 +165,41 @@ def loss(aim: Aim) -> str:
     percent = aim.dice.choice([5, 15, 30])
     aim.lab.lose_packets(percent)
     return f"{percent} %"
+
+
+@fault("sick")
+def slow_sync(aim: Aim) -> str:
+    """each fsync of one node takes up to 500 ms; needs a C compiler"""
+    return aim.sicken("slow-sync", [30, 150, 500])
+
+
+@fault("sick")
+def hang(aim: Aim) -> str:
+    """the fsyncs of one node hang; needs a C compiler"""
+    return aim.sicken("slow-sync", [FOR_EVER_MS])
+
+
+@fault("sick")
+def slow_read(aim: Aim) -> str:
+    """one node restarts with empty caches, and its disk reads take up to 500 ms; needs a C compiler"""
+    lab, node = aim.lab, aim.nodes[0]
+    lab.kill([node])
+    lab.start(node)
+    until(lambda: lab.is_ready(node), 5)
+    return aim.sicken("slow-read", [20, 100, 500])
+
+
+@fault("sick")
+def starve(aim: Aim) -> str:
+    """one node is stopped for up to 98 % of every 100 ms"""
+    return aim.sicken("starve", [70, 90, 98])
+
+
+@fault("sick")
+def flap(aim: Aim) -> str:
+    """one of these, or `slow`, comes and goes every 0.2 to 1.5 s; needs a C compiler"""
+    begin = aim.dice.choice([slow, slow_sync, hang, slow_read, starve])
+    return begin(replace(aim, flap_ms=aim.dice.choice([200, 700, 1500])))
 
 
 def cut_power(aim: Aim, count: int) -> str:

@@ -1,10 +1,6 @@
 """The cluster of a run: its processes, files and network. Five nodes found it, and a sixth one may join."""
 
-import contextlib
-import ctypes
-import json
 import os
-import random
 import shutil
 import signal
 import socket
@@ -18,56 +14,26 @@ from typing import Any
 
 from . import packets, relay
 from .calls import Response, call, until
-from .disks import Disk, FlippedBit, preloading
-
-FOUNDERS, ALL_NODES = (1, 2, 3, 4, 5), (1, 2, 3, 4, 5, 6)
-PR_SET_PDEATHSIG = 1
-
-# These variables are for commands, or would give all nodes one name, address or folder.
-NOT_FOR_NODES = frozenset(
-    f"STARLING_{name}"
-    for names in (
-        (
-            "NODE",
-            "TOKEN",
-            "TOKEN_FILE",
-            "CA",
-            "CLIENT_CERTIFICATE",
-            "CLIENT_KEY",
-            "ID",
-            "DATA_DIR",
-            "PID_FILE",
-        ),
-        ("HTTP", "PEER", "ADVERTISE_HTTP", "ADVERTISE_PEER", "INITIAL_NODES", "JOIN", "CLOCK_SHIFT_FILE"),
-    )
-    for name in names
+from .disks import Disk, FlippedBit
+from .nodes import (
+    Process,
+    environment_without_settings,
+    founders_setting,
+    reserve_ports,
+    server_command,
+    settings_from_environment,
+    spawn,
 )
 
-Process = subprocess.Popen[bytes]
+FOUNDERS, ALL_NODES = (1, 2, 3, 4, 5), (1, 2, 3, 4, 5, 6)
 
 
 class NotProvedError(Exception):
     """The run could not do what it set out to do."""
 
 
-def settings_from_environment() -> dict[str, str]:
-    names = sorted(name for name in os.environ if name.startswith("STARLING_") and name not in NOT_FOR_NODES)
-    return {name: os.environ[name] for name in names}
-
-
 def names(nodes: Iterable[int]) -> str:
     return ", ".join(f"node-{node}" for node in sorted(nodes))
-
-
-def reserve_ports() -> tuple[int, socket.socket]:
-    """Finds a free range below the ephemeral ports. The returned socket reserves it against other runs."""
-    # The tests of the clients take ports below these, and may run at the same time.
-    for base in random.sample(range(26_000, 32_000, 20), 100):
-        with contextlib.suppress(OSError):
-            for port in range(base + 1, base + 20):
-                socket.create_server((relay.FRONT, port)).close()
-            return base, socket.create_server((relay.FRONT, base))
-    raise NotProvedError("no row of 20 ports between 26000 and 32000 is free")
 
 
 class Lab:
@@ -128,19 +94,7 @@ class Lab:
     def spawn(
         self, command: Sequence[str | Path], log: Path, more: Mapping[str, str] | None = None
     ) -> Process:
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("STARLING_")}
-        prctl = ctypes.CDLL(None).prctl
-        with log.open("a") as file:
-            # In a session of its own, the child does not get the Ctrl-C that is meant for this process.
-            child = subprocess.Popen(
-                command,
-                env={**environment, **(more or {})},
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=file,
-                start_new_session=True,
-                preexec_fn=lambda: prctl(PR_SET_PDEATHSIG, signal.SIGKILL),
-            )
+        child = spawn(command, log, {**environment_without_settings(), **(more or {})})
         self.children.append(child)
         return child
 
@@ -172,7 +126,7 @@ class Lab:
     def url(self, node: int) -> str:
         return f"http://127.0.0.1:{self.http_port(node)}"
 
-    def settings(self, node: int) -> str:
+    def settings(self, node: int) -> dict[str, object]:
         folder, peers = self.node_folder(node), {i: f"{relay.FRONT}:{self.peer_port(i)}" for i in ALL_NODES}
         settings: dict[str, object] = {
             "id": f"node-{node}",
@@ -184,20 +138,15 @@ class Lab:
             "partitions": 64,
             "repair.interval": "5s",
         }
-        lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in settings.items()]
         if node in self.founders:
-            founders = ", ".join(f'{{ id = "node-{i}", peer = "{peers[i]}" }}' for i in FOUNDERS)
-            lines.append(f"initial_nodes = [{founders}]")
-        else:
-            lines.append(f"join = {json.dumps([peers[i] for i in sorted(self.members - {node})])}")
-        return "\n".join(lines) + "\n"
+            return settings | founders_setting({f"node-{i}": peers[i] for i in FOUNDERS})
+        return settings | {"join": [peers[i] for i in sorted(self.members - {node})]}
 
     def start(self, node: int, *flags: str) -> None:
         folder, variables = self.node_folder(node), settings_from_environment()
-        (folder / "starling.toml").write_text(self.settings(node))
         if self.library:
-            variables |= preloading(self.library, self.disks[node])
-        command = [str(self.binary), "server", "--config", str(folder / "starling.toml"), *flags]
+            variables |= self.disks[node].variables(self.library)
+        command = [*server_command(self.binary, folder / "starling.toml", self.settings(node)), *flags]
         self.running[node] = self.spawn(command, self.folder / f"node-{node}.log", variables)
         (folder / "pid").write_text(str(self.running[node].pid))
         self.killed.discard(node)

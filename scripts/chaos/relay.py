@@ -7,8 +7,9 @@ A cut link behaves like one that drops packets: nothing is refused, and no new c
 that were sent on an open connection arrive after the healing, as TCP would repeat them.
 
     python3 -m chaos.relay FOLDER start | serve | stop | show | heal
-    python3 -m chaos.relay FOLDER listen NODE PORT | nodes | forget NODE
-    python3 -m chaos.relay FOLDER cut FROM:TO... | slow NODE MS | trap NODE TEXT
+    python3 -m chaos.relay FOLDER listen NODE PORT | refuse NODE | nodes | forget NODE
+    python3 -m chaos.relay FOLDER cut FROM:TO... | trap NODE TEXT
+    python3 -m chaos.relay FOLDER sicken KIND NODE AMOUNT FLAP_MS | cure
 
 A relay between sites has routes in place of nodes. A route is a port through which one site calls one node
 of another site. `block` stops the calls of one site, and lets those in the other direction through.
@@ -27,6 +28,8 @@ import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+
+from .sickness import Sickness, Sicknesses
 
 FRONT, BACK = "127.0.0.1", "127.0.0.2"
 CHUNK_BYTES, QUEUED_CHUNKS = 1 << 16, 256
@@ -119,7 +122,7 @@ class Relay:
         self.folder, self.origins = folder, Origins(folder)
         self.listeners: dict[int, asyncio.Server] = {}
         self.cuts: set[Link] = set()
-        self.delays_ms: dict[int, int] = {}
+        self.sicknesses = Sicknesses(folder)
         # A node is cut off from all others as soon as it sends its text. The text is held back.
         self.traps: dict[int, bytes] = {}
         self.healed = asyncio.Event()
@@ -141,6 +144,7 @@ class Relay:
         with contextlib.suppress(FileNotFoundError):
             while path.stat().st_ino == inode:
                 await asyncio.sleep(0.5)
+        await self.sicknesses.end_all()
         os._exit(0)
 
     async def control(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -157,6 +161,9 @@ class Relay:
                 if int(node) not in self.listeners:
                     accept = partial(self.accept, int(node), int(port))
                     self.listeners[int(node)] = await asyncio.start_server(accept, FRONT, int(port))
+            case ["refuse", node]:
+                # Until `listen`, the port behaves like that of a dead process.
+                self.listeners.pop(int(node)).close()
             case ["nodes"]:
                 return " ".join(map(str, self.listeners))
             case ["cut", *links]:
@@ -169,8 +176,12 @@ class Relay:
             case ["round-trip", text, ms]:
                 a, b = self.parse_link(text)
                 self.round_trips_ms[a, b] = self.round_trips_ms[b, a] = int(ms)
-            case ["slow", node, ms]:
-                self.delays_ms[int(node)] = int(ms)
+            case ["sicken", kind, node, amount, flap_ms]:
+                sickness = Sickness(kind, int(node), int(amount), int(flap_ms))
+                await self.sicknesses.begin(sickness)
+                return str(sickness)
+            case ["cure"]:
+                await self.sicknesses.end_all()
             case ["trap", node, text]:
                 self.traps[int(node)] = text.encode()
             case ["forget", node]:
@@ -179,7 +190,8 @@ class Relay:
                     if int(node) in link:
                         task.cancel()
             case ["heal"]:
-                self.cuts, self.delays_ms, self.traps = set(), {}, {}
+                await self.sicknesses.end_all()
+                self.cuts, self.traps = set(), {}
                 self.blocks, self.round_trips_ms = set(), {}
                 self.healed.set()
                 self.healed = asyncio.Event()
@@ -216,9 +228,7 @@ class Relay:
                 yield f"{self.name(b)} receives nothing from {self.name(a)}"
             elif a < b:
                 yield f"{self.name(a)} and {self.name(b)} can't reach each other"
-        for node, ms in sorted(self.delays_ms.items()):
-            if ms > 0:
-                yield f"messages from and to node-{node} are {ms} ms late"
+        yield from self.sicknesses.describe()
         for a, b in sorted(self.blocks):
             yield f"{self.name(a)} can't pull from {self.name(b)}"
         for (a, b), ms in sorted(self.round_trips_ms.items()):
@@ -226,7 +236,8 @@ class Relay:
                 yield f"a round trip between {self.name(a)} and {self.name(b)} takes {ms} ms"
 
     def delay_ms(self, link: Link) -> float:
-        return sum(self.delays_ms.get(node, 0) for node in link) + self.round_trips_ms.get(link, 0) / 2
+        of_nodes = sum(self.sicknesses.link_delays_ms.get(node, 0) for node in link)
+        return of_nodes + self.round_trips_ms.get(link, 0) / 2
 
     async def until_open(self, call: Link, *links: Link) -> None:
         while call in self.blocks or not self.cuts.isdisjoint(links):

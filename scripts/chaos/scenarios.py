@@ -153,14 +153,14 @@ def leavers_die(operator: Operator) -> None:
     # The leader replaces the group's voters as soon as it learns of the new layout. The cut has to come
     # before that, but after the other nodes have adopted the layout. A delay makes this moment long enough.
     for node in leavers:
-        lab.tell_relay("slow", node, 100)
+        lab.tell_relay("sicken", "slow", node, 100, 0)
     before = lab.layout_version(stays)
     lab.insist(stays, "cluster", "apply", *(f"--leave=node-{node}" for node in leavers), "--yes")
     lab.members -= set(leavers)
     require(until(lambda: lab.layout_version(stays) > before, 60, 0.005), "the layout has not changed")
     lab.isolate(leavers)
     for node in leavers:
-        lab.tell_relay("slow", node, 0)
+        lab.tell_relay("sicken", "slow", node, 0, 0)
     lab.say(f"{names(leavers)} are cut off as they leave")
     require(until(lambda: operator.write(leavers[0], EXACT), 3), "the leavers no longer take writes")
     lab.say(f"node-{leavers[0]} has acknowledged a write. Now both are lost with their disks")

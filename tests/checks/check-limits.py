@@ -11,9 +11,8 @@ machine. Nothing ends the node beyond that size, so this check can report how mu
 
 import argparse
 import json
+import os
 import random
-import socket
-import subprocess
 import sys
 import tempfile
 import time
@@ -26,6 +25,10 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.parse import urljoin
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts"))
+
+from chaos.nodes import Process, reserve_ports, server_command, spawn
 
 MIB = 1 << 20
 MEMORY = 512 * MIB
@@ -90,7 +93,7 @@ def batch(operations: list[dict[str, Any]], **more: bool) -> bytes:
 class Node:
     """One node with 512 MiB."""
 
-    def __init__(self, process: subprocess.Popen[bytes], port: int) -> None:
+    def __init__(self, process: Process, port: int) -> None:
         self.process, self.port = process, port
 
     def send(self, request: Request) -> tuple[int, bytes]:
@@ -142,18 +145,23 @@ class Node:
 
 
 @contextmanager
-def small_node(binary: Path, settings: str) -> Iterator[Node]:
-    with tempfile.TemporaryDirectory() as folder:
-        with socket.create_server(("127.0.0.1", 0)) as http, socket.create_server(("127.0.0.1", 0)) as peer:
-            port, peer_port = http.getsockname()[1], peer.getsockname()[1]
+def small_node(binary: Path, more_settings: dict[str, str]) -> Iterator[Node]:
+    base, reservation = reserve_ports()
+    with reservation, tempfile.TemporaryDirectory() as folder:
         Path(folder, "meminfo").write_text(f"MemTotal: {MEMORY >> 10} kB\n")
-        Path(folder, "node.toml").write_text(
-            f'id = "node-1"\nhttp = "127.0.0.1:{port}"\npeer = "127.0.0.1:{peer_port}"\ndata_dir = "data"\n'
-            f'partitions = 64\nlog.filter = "error"\n{settings}'
-        )
-        script = 'mount --bind meminfo /proc/meminfo && exec "$0" server --config node.toml'
-        command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(binary)]
-        node = Node(subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL), port)
+        settings = {
+            "id": "node-1",
+            "http": f"127.0.0.1:{base + 1}",
+            "peer": f"127.0.0.1:{base + 2}",
+            "data_dir": f"{folder}/data",
+            "partitions": 64,
+            "log.filter": "error",
+            **more_settings,
+        }
+        script = 'mount --bind "$0/meminfo" /proc/meminfo && exec "$@"'
+        command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, folder]
+        command += server_command(binary, Path(folder, "node.toml"), settings)
+        node = Node(spawn(command, None, os.environ), base + 1)
         try:
             while node.send(Request("GET", "/readyz"))[0] != 200:
                 if node.process.poll() is not None:
@@ -303,8 +311,8 @@ def buckets_and_name_size(node: Node) -> Iterator[tuple[str, Requests]]:
 
 
 # Creating so many buckets by requests would take minutes.
-SETTINGS: dict[Pair, str] = {
-    buckets_and_name_size: "".join(f'buckets.{number:0128}.w = "all"\n' for number in range(10_000))
+SETTINGS: dict[Pair, dict[str, str]] = {
+    buckets_and_name_size: {f"buckets.{number:0128}.w": "all" for number in range(10_000)}
 }
 
 
@@ -353,7 +361,7 @@ def main() -> None:
     parser.add_argument("--only", default="", help="a part of the names of the pairs to check")
     arguments, wrong = parser.parse_args(), []
     for play in (it for it in PAIRS if arguments.only in it.__name__):
-        with small_node(arguments.binary.resolve(), SETTINGS.get(play, "")) as node:
+        with small_node(arguments.binary.resolve(), SETTINGS.get(play, {})) as node:
             for name, requests in play(node):
                 wrong += check(node, f"{play.__name__.replace('_', ' ')}: {name}", requests)
     if wrong:

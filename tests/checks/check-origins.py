@@ -8,7 +8,6 @@ Debian's packages chromium and chromium-driver, and selenium.
 import argparse
 import os
 import re
-import subprocess
 import tempfile
 import threading
 import time
@@ -19,6 +18,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from browser import Browser
+from ui_cluster import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENT = ROOT / "clients/typescript"
@@ -186,24 +186,18 @@ def main() -> None:
     site = ThreadingHTTPServer(("127.0.0.1", site_port), Site)
     threading.Thread(target=site.serve_forever, daemon=True).start()
     with tempfile.TemporaryDirectory(prefix="starling-origins-") as folder:
-        settings = {
-            "CLUSTER_DIR": f"{folder}/cluster",
-            "CLUSTER_BASE_PORT": str(base_port),
-            "STARLING_CORS_ORIGINS": f"http://localhost:{site_port}",
-        }
-        cluster = [str(ROOT / "scripts/cluster.sh")]
-        environment = {**os.environ, **settings}
+        cluster = Cluster(folder, base_port)
+        cluster.environment["STARLING_CORS_ORIGINS"] = f"http://localhost:{site_port}"
         browser = Browser()
         try:
-            subprocess.run([*cluster, "up", str(NODES)], env=environment, check=True)
+            cluster.run("up", str(NODES))
             check(browser, site_port, f"http://localhost:{base_port}")
             check_tabs(browser, site_port)
             nodes = [f"http://localhost:{base_port + 10 * node}" for node in range(NODES)]
-            kill = partial(subprocess.run, [*cluster, "kill", "1"], env=environment, check=True)
-            check_live_page(browser, site_port, nodes, kill)
+            check_live_page(browser, site_port, nodes, partial(cluster.run, "kill", "1"))
         finally:
             browser.close()
-            subprocess.run([*cluster, "down"], env=environment, check=True)
+            cluster.run("down")
             site.shutdown()
 
 

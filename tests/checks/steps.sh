@@ -64,6 +64,7 @@ readonly LONG_TESTS=(
     # These mostly wait, for about half a minute or more.
     one_replica_of_three_is_not_enough_for_a_comparison
     network_faults_affect_the_named_links_until_they_are_healed
+    a_sick_node_stays_sick_until_it_is_healed_or_stopped
     a_second_follower_takes_over_from_one_that_hangs
     after_a_cut_with_dying_nodes_sites_are_equal_counters_exact_and_deletions_purged
     a_wrong_ttl_is_undone_after_it_has_ended

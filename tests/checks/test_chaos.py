@@ -65,7 +65,7 @@ class Disks(unittest.TestCase):
             library = disks.build_library(Path(folder), Path(sys.executable))
             assert library
             disk, left = disks.Disk(Path(folder)), set()
-            variables = {**os.environ, **disks.preloading(library, disk)}
+            variables = {**os.environ, **disk.variables(library)}
             for seed in range(5):
                 disk.wipe()
                 disk.data.mkdir()

@@ -1,33 +1,24 @@
 """A temporary cluster for the checks of the web page."""
 
 import json
-import os
-import subprocess
+import sys
 import urllib.request
 from email.message import Message
 from pathlib import Path
 
-SCRIPT = Path(__file__).resolve().parents[2] / "scripts/cluster.sh"
+sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts"))
+
+from chaos.nodes import ClusterScript
 
 
-class Cluster:
+class Cluster(ClusterScript):
     """Nodes that cluster.sh runs in a folder."""
 
     def __init__(self, folder: str, base_port: int) -> None:
+        # A transition must last until the page is checked.
+        super().__init__(f"{folder}/cluster", base_port, STARLING_STREAMING_MAX_BYTES_PER_SECOND="60000")
         self.base_port = base_port
         self.token = ""
-        place = {"CLUSTER_DIR": f"{folder}/cluster", "CLUSTER_BASE_PORT": str(base_port)}
-        # A transition must last until the page is checked.
-        pace = {"STARLING_STREAMING_MAX_BYTES_PER_SECOND": "60000"}
-        self.environment = {**os.environ, **place, **pace}
-
-    def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Begins a command of cluster.sh."""
-        return subprocess.Popen([SCRIPT, *arguments], env=self.environment, stdout=subprocess.DEVNULL)
-
-    def run(self, *arguments: str) -> None:
-        """Runs a command of cluster.sh."""
-        assert self.begin(*arguments).wait() == 0, f"cluster.sh {' '.join(arguments)} failed"
 
     def url(self, node: int, path: str) -> str:
         """The URL of a path at a node."""

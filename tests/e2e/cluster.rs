@@ -103,7 +103,8 @@ impl Cluster {
     pub fn set_memtable_bytes(&self, i: usize, size: &str) {
         let settings = self.nodes[i].settings();
         let text = fs::read_to_string(&settings).expect("there");
-        let changed = text.replace("memtable_bytes = \"8MiB\"", &format!("memtable_bytes = {size:?}"));
+        let changed =
+            text.replace("memtable_bytes = \"8MiB\"", &format!("memtable_bytes = {size:?}"));
         assert_ne!(text, changed);
         fs::write(settings, changed).expect("settings are written");
     }

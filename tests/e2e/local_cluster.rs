@@ -154,12 +154,42 @@ async fn network_faults_affect_the_named_links_until_they_are_healed() {
     assert!(cluster.say("status").await.contains("node-1 and node-3 can't reach each other"));
 
     let up = cluster.run(&["up"], &[]).await;
-    assert!(up.stderr.starts_with(b"network faults are in effect"), "{up:?}");
+    assert!(up.stderr.starts_with(b"faults are in effect"), "{up:?}");
 
     cluster.say("down").await;
     cluster.say("up").await;
     cluster.assert_reach([3; 3]).await;
     assert!(!cluster.say("status").await.contains("relay"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sick_node_stays_sick_until_it_is_healed_or_stopped() {
+    let cluster = LocalCluster::new();
+    cluster.say("up").await;
+    for wrong in ["hang", "hang 1 5", "slow-sync 1", "starve 1 100", "slow-read 1 5 --flap 2s"] {
+        let output = cluster.run(&wrong.split(' ').collect::<Vec<_>>(), &[]).await;
+        assert!(output.stderr.starts_with(b"error: "), "{wrong}: {output:?}");
+    }
+    let all_replicas_write = || async {
+        let put = Request::put("/v1/kv/a/b?consistency=all&timeout=1s", "value");
+        ask(cluster.nodes()[0], &put).await.expect("an answer").status == 204
+    };
+
+    cluster.say("hang 3").await;
+    assert!(!all_replicas_write().await);
+    cluster.say("heal").await;
+    eventually("the disk works again", Duration::from_secs(60), all_replicas_write).await;
+
+    cluster.say("starve 2 20 --flap 500").await;
+    cluster.say("hang 3").await;
+    assert!(!cluster.run(&["pause", "2"], &[]).await.status.success());
+    let status = cluster.run(&["status"], &[]).await;
+    for fault in ["the fsyncs of node-3 hang", "20 % of the time, on and off every 500 ms"] {
+        assert!(String::from_utf8_lossy(&status.stdout).contains(fault), "{status:?}");
+    }
+    cluster.say("down").await;
+    cluster.say("up").await;
+    eventually("a stop ends the faults", Duration::from_secs(60), all_replicas_write).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,17 +1,22 @@
-/* Loaded into a node by LD_PRELOAD. It notes what is durable, and lets the disk run full.
+/* Loaded into a node by LD_PRELOAD. It notes what is durable, and lets the disk run full or be slow.
  *
  * After each fsync, the file that SYNCED_JOURNAL names gets lines about the state before the fsync: the inode and the
  * length of a file, or "name" and each name in a folder. While a file with the name in FULL_DISK exists, writes to files
  * fail. */
 #define _GNU_SOURCE
+#undef _FORTIFY_SOURCE
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
+
+#include "delays.h"
 
 static int journal = -1;
 static const char *full_disk;
@@ -33,14 +38,19 @@ static void describe(int fd, FILE *lines) {
     closedir(folder);
 }
 
+static int sync_slowly(long call, int fd) {
+    delay(SYNC);
+    return syscall(call, fd);
+}
+
 static int sync_and_note(long call, int fd) {
-    if (journal < 0) return syscall(call, fd);
+    if (journal < 0) return sync_slowly(call, fd);
     char *text;
     size_t length;
     FILE *lines = open_memstream(&text, &length);
     describe(fd, lines);
     fclose(lines);
-    int result = syscall(call, fd);
+    int result = sync_slowly(call, fd);
     /* Without its lines, a power cut would remove data that is durable. */
     if (result == 0 && syscall(SYS_write, journal, text, length) != (long)length) abort();
     free(text);
@@ -49,6 +59,28 @@ static int sync_and_note(long call, int fd) {
 
 int fsync(int fd) { return sync_and_note(SYS_fsync, fd); }
 int fdatasync(int fd) { return sync_and_note(SYS_fdatasync, fd); }
+
+/* Delays only data files and value files. The system's cache would have the few small files that a node also reads. */
+static void delay_read(int fd) {
+    if (!delays_us[READ]) return;
+    char link[64], path[PATH_MAX] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof path - 1) < 0) return;
+    const char *ending = strrchr(path, '.');
+    if (ending && (strcmp(ending, ".sst") == 0 || strcmp(ending, ".values") == 0)) delay(READ);
+}
+
+ssize_t read(int fd, void *bytes, size_t length) {
+    delay_read(fd);
+    return syscall(SYS_read, fd, bytes, length);
+}
+
+ssize_t pread64(int fd, void *bytes, size_t length, off64_t offset) {
+    delay_read(fd);
+    return syscall(SYS_pread64, fd, bytes, length, offset);
+}
+
+ssize_t pread(int fd, void *bytes, size_t length, off_t offset) { return pread64(fd, bytes, length, offset); }
 
 /* The node's log is on another disk. */
 static int has_no_room(int fd) {
