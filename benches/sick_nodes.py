@@ -1,0 +1,99 @@
+#!/usr/bin/env python3
+"""Sends requests at a fixed rate through the healthy nodes, while one node is sick, paused or dead.
+
+That node is the first replica of the busy keys, and leads the exact bucket. With --etcd, etcd gets the same
+faults at its leader and at a follower. Times are in milliseconds. benches/README.md explains the tables.
+"""
+
+import argparse
+import resource
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+from sick.etcd import Etcd
+from sick.load import Sample, run_load
+from sick.report import ONSET_SECONDS, cells, print_kinds, print_table
+from sick.starling import Starling
+from sick.store import FAULTS, MOST_NODES, SetUpError, Store
+
+WARM_UP_SECONDS = 1
+
+
+def program(text: str) -> Path:
+    found = shutil.which(text) or shutil.which(f"./{text}")
+    if not found:
+        raise argparse.ArgumentTypeError(f"{text} is not an executable")
+    return Path(found).resolve()
+
+
+def fault_list(text: str) -> list[str]:
+    for name in text.split(","):
+        if name not in FAULTS:
+            raise argparse.ArgumentTypeError(f"there is no fault '{name}'; choose from: {', '.join(FAULTS)}")
+    return text.split(",")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("binary", type=program, help="a release build")
+    add("--etcd", type=program, metavar="PROGRAM", help="also measure this etcd")
+    add("--faults", type=fault_list, default=FAULTS, metavar="LIST", help=f"some of: {', '.join(FAULTS)}")
+    add("--nodes", type=int, choices=range(3, MOST_NODES + 1), default=3, help="of each store (%(default)s)")
+    add("--rate", type=int, default=20, help="requests a second of each kind (%(default)s)")
+    add("--seconds", type=int, default=11, help="the length of each fault (%(default)s)")
+    arguments = parser.parse_args()
+    if not 1 <= arguments.rate <= 200:
+        parser.error("--rate takes 1 to 200")
+    if arguments.seconds <= ONSET_SECONDS:
+        parser.error(f"--seconds must be more than {ONSET_SECONDS}")
+    return arguments
+
+
+def measure(store: Store, role: str, arguments: argparse.Namespace) -> dict[str, list[str]]:
+    """Prints a table for each fault, and returns its last row."""
+    samples: dict[str, list[Sample]] = {}
+    for fault in "none", *arguments.faults:
+        if fault.endswith("slow-read") and not store.can_read_slowly:
+            continue
+        store.wait_until_healthy()
+        faulty = store.node_with(role)
+        workload = store.workload(faulty)
+        ports = [store.port(node) for node in store.nodes if node != faulty]
+        run_load(workload, ports, arguments.rate, WARM_UP_SECONDS)
+        with store.with_fault(fault, faulty):
+            samples[fault] = run_load(workload, ports, arguments.rate, arguments.seconds)
+        print_kinds(f"{fault}: {role}", list(workload), samples[fault], samples["none"])
+    return {fault: cells(measured, samples["none"]) for fault, measured in samples.items()}
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    for ending in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        signal.signal(ending, lambda received, _: sys.exit(128 + received))
+    # Each waiting request has a connection.
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    rows: dict[str, list[list[str]]] = {}
+    for kind, binary in (Starling, arguments.binary), (Etcd, arguments.etcd):
+        if not binary:
+            continue
+        with tempfile.TemporaryDirectory(prefix="starling-sick-") as folder:
+            store = kind(binary, Path(folder), arguments.nodes)
+            with store.started():
+                for role in store.roles:
+                    for fault, row in measure(store, role, arguments).items():
+                        rows.setdefault(fault, []).append([f"{fault}: {role}", *row])
+    print_table("all requests", [row for of_fault in rows.values() for row in of_fault])
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except SetUpError as error:
+        sys.exit(f"error: {error}")
