@@ -1,1 +1,96 @@
-../tests/checks/check-container.sh
+#!/usr/bin/env bash
+# Builds the image from the tarball of a binary, and runs deploy/compose.yaml and the settings of deploy/kubernetes with it. Uses
+# Podman, with its own storage, its own network and a base image from debootstrap. Needs root or sudo.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../../scripts/lib.sh"
+
+readonly KEY=/v1/kv/users/ada
+
+compose() { podman-compose --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" >>"$WORK/log" 2>&1; }
+ask() { fetch --retry 60 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
+
+run_compose() {
+    trap 'podman logs --names --tail 20 starling_node-1_1 >>"$WORK/log" 2>&1 || true; compose down --volumes' EXIT
+    compose up --detach
+    ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
+    [[ "$(ask "http://127.0.0.1:7080$KEY")" == Ada ]]
+    ask http://127.0.0.1:7090/readyz >/dev/null
+    podman healthcheck run starling_node-3_1
+    say "three nodes serve"
+    # New containers get other addresses.
+    compose down
+    compose up --detach
+    [[ "$(ask "http://127.0.0.1:7090$KEY?consistency=all")" == Ada ]]
+    say "new containers have the data"
+}
+
+# start_pod NUMBER: a container like a pod of the StatefulSet. The name of the peer service has the addresses of all.
+start_pod() {
+    local name="starling-$1"
+    podman run --detach --name "$name" --network pods --network-alias starling-peers --publish "127.0.0.1:$((7070 + 10 * $1)):7070" \
+        --read-only --read-only-tmpfs=false --cap-drop ALL --no-healthcheck --volume "$name:/var/lib/starling" \
+        --volume "$ROOT/deploy/kubernetes:/etc/starling:ro" --env STARLING_ID="$name" \
+        --env STARLING_ADVERTISE_HTTP="$name:7070" --env STARLING_ADVERTISE_PEER="$name:7071" \
+        starling server --config /etc/starling/starling.toml >>"$WORK/log" 2>&1
+}
+
+run_pods() {
+    local number
+    trap 'podman logs --tail 20 starling-0 >>"$WORK/log" 2>&1 || true; podman rm --all --force --time 0 >/dev/null' EXIT
+    podman network create pods >/dev/null
+    for number in 0 1 2; do start_pod "$number"; done
+    ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
+    say "three pods form a cluster"
+    start_pod 3
+    [[ "$(ask "http://127.0.0.1:7100$KEY")" == Ada ]]
+    say "a fourth pod joins it"
+}
+
+# As root, in the new namespaces.
+if [[ "${1:-}" == --inside ]]; then
+    ip link set lo up
+    (run_compose)
+    (run_pods)
+    exit
+fi
+if [[ $# -ne 1 || ! -x "$1" ]]; then
+    say "Usage: tests/checks/check-container.sh BINARY" >&2
+    exit 2
+fi
+
+ensure_packages podman podman-compose runc netavark aardvark-dns iptables iproute2
+WORK="$(mktemp -d)"
+trap 'as_root rm -rf --one-file-system "$WORK"' EXIT
+cat >"$WORK/storage.conf" <<CONF
+[storage]
+driver = "overlay"
+graphroot = "$WORK/storage"
+runroot = "$WORK/run"
+CONF
+cat >"$WORK/containers.conf" <<CONF
+[containers]
+# Podman's own defaults are above the hard limits of some machines.
+default_ulimits = ["nofile=4096:4096", "nproc=4096:4096"]
+[network]
+network_backend = "netavark"
+network_config_dir = "$WORK/networks"
+[engine]
+tmp_dir = "$WORK/tmp"
+# Unlike crun, it also supports machines that mix both versions of cgroups.
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+CONF
+# Mounts end with their namespace.
+ISOLATED=(env WORK="$WORK" CONTAINERS_STORAGE_CONF="$WORK/storage.conf" CONTAINERS_CONF="$WORK/containers.conf" unshare --mount)
+
+PACKAGE_COMPRESSION=1 "$ROOT/scripts/package.sh" --binary "$1" "$WORK/context/packages"
+fresh_debian "$WORK/debian"
+as_root tar --create --directory "$WORK/debian" . | as_root "${ISOLATED[@]}" podman import --quiet - localhost/debian
+as_root "${ISOLATED[@]}" podman build --format docker --network host --pull-never --build-arg BASE=localhost/debian \
+    --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
+as_root "${ISOLATED[@]}" --net "$ROOT/tests/checks/check-container.sh" --inside || {
+    cat "$WORK/log"
+    die "the containers failed a check"
+}

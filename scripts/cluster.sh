@@ -48,9 +48,10 @@ A sick node runs, but slowly. With --flap MS, it is sick and healthy by turns, f
 
   slow I MS          delay the messages from and to node I by MS milliseconds
   slow-sync I MS     delay each fsync of node I
-  hang I             let the fsyncs of node I wait for ever
+  hang I             let the fsyncs of node I wait for ever; replaces slow-sync
   slow-read I MS     delay each read of node I that misses its caches
   starve I PERCENT   stop the process of node I for this share of every 100 ms
+  heal I             end these faults of node I; an amount of 0 ends only one
 
 Several sites are clusters that share the bucket demo. up, down, status and heal work on all of them.
 
@@ -138,7 +139,7 @@ check_node() {
     numbers="$(present | paste -sd ' ')"
     [[ "${1:-}" =~ ^[1-9][0-9]{0,3}$ ]] || die "name a node by its number, one of: $numbers"
     [[ $1 -le $(last) ]] || die "there is no node $1, only: $numbers"
-    ! has_left "$1" || die "node-$1 has left the cluster; take in a new one with: $SELF add"
+    ! has_left "$1" || die "node-$1 has left the cluster; add a new one with: $SELF add"
 }
 
 # check_count COMMAND N: rejects a number of new nodes that is malformed or too large.
@@ -283,6 +284,13 @@ stop() {
     wait_gone "$i" || die "node-$i can't be killed"
 }
 
+# Stops node I, which has left the cluster.
+retire() {
+    touch "$(node_dir "$1")/left"
+    cure "$1"
+    stop "$1"
+}
+
 # Whether node J sees node I up, and keeps no hints for it.
 has_brought_all() {
     local cluster repair
@@ -353,6 +361,7 @@ cmd_up() {
     if ((there > 0 && there != n)); then
         die "$DIR holds a cluster of $there nodes; start it with: $SELF up. To make one of $n: '$SELF down', and move that folder aside"
     fi
+    for i in $(present); do refuse_while_hanging "$i"; done
     find_binary
     if [[ -n "$secure" ]] && ! is_secure; then
         ((there == 0)) || die "the cluster in $DIR has no certificates, and docs/security.md says how it gets them; or make a new one in another CLUSTER_DIR"
@@ -410,7 +419,7 @@ cmd_down() {
     local i pids=()
     [[ "$(last)" -gt 0 ]] || { say "there is no cluster in $DIR" && return; }
     # A node can't close its store on a disk that hangs.
-    ! has_relay || relay cure
+    cure
     # Stop all nodes at once. Otherwise the last would wait for nodes that are gone.
     for ((i = 1; i <= $(last); i++)); do
         stop "$i" &
@@ -448,7 +457,7 @@ cmd_kill() {
 cmd_pause() {
     local pid
     pid="$(running_pid "$1")" || die "node-$1 is not running"
-    ! is_starved "$1" || die "node-$1 is starved, so it would go on; first run: $SELF starve $1 0"
+    ! is_starved "$1" || die "a starved node can't be paused; first run: $SELF heal $1"
     kill -STOP "$pid"
     say "node-$1 is paused; let it go on with: $SELF resume $1"
 }
@@ -456,12 +465,15 @@ cmd_pause() {
 cmd_resume() {
     local pid
     pid="$(running_pid "$1")" || die "node-$1 is not running"
+    ! is_starved "$1" || die "node-$1 is starved, not paused; end that with: $SELF heal $1"
     kill -CONT "$pid"
     say "node-$1 goes on"
 }
 
 cmd_restart() {
+    refuse_while_hanging "$1"
     find_binary
+    ! is_starved "$1" || cmd_sicken starve "$1" 0
     restart "$1"
     say "node-$1 is ready: $(url "$1")"
 }
@@ -566,8 +578,7 @@ cmd_remove() {
     through="$(ready_other_than "$1")"
     make_token "$through"
     "$BINARY" cluster apply --yes --wait --node "$(url "$through")" --leave "node-$1"
-    touch "$(node_dir "$1")/left"
-    stop "$1"
+    retire "$1"
     say "node-$1 has left; its folder is $(node_dir "$1")"
 }
 
@@ -580,8 +591,7 @@ cmd_replace() {
     running_pid "$1" >/dev/null || dead=(--dead "node-$1")
     i="$(start_candidates 1 "$1")"
     apply_through "$i" "$through" --replace "node-$1=node-$i" "${dead[@]}"
-    touch "$(node_dir "$1")/left"
-    stop "$1"
+    retire "$1"
     wait_ready "$i"
     say "node-$i has the place of node-$1: $(url "$i")"
 }
@@ -589,6 +599,7 @@ cmd_replace() {
 cmd_wipe() {
     local dir through
     dir="$(node_dir "$1")"
+    refuse_while_hanging "$1"
     # Without another node, the data would be gone for good.
     through="$(ready_other_than "$1")"
     find_binary
@@ -644,8 +655,7 @@ note_left() {
     sleep 3
     for i in $(unknown); do
         say "node-$i has left the cluster meanwhile"
-        touch "$(node_dir "$i")/left"
-        stop "$i"
+        retire "$i"
     done
 }
 
@@ -661,9 +671,9 @@ main() {
         return
     fi
     case "$command" in
-        down | status | heal) takes 0 "$@" ;;
+        down | status) takes 0 "$@" ;;
         up) takes 2 "$@" ;;
-        add | kill | pause | resume | restart | wipe | remove | replace | isolate) takes 1 "$@" ;;
+        add | kill | pause | resume | restart | wipe | remove | replace | isolate | heal) takes 1 "$@" ;;
         cut | split | slow | slow-sync | slow-read | hang | starve) ;;
         -h | --help | help)
             usage
@@ -671,6 +681,7 @@ main() {
             ;;
         *)
             usage >&2
+            [[ -z "$command" ]] || printf '\nerror: there is no command %s\n' "$command" >&2
             exit 2
             ;;
     esac
@@ -684,7 +695,8 @@ main() {
         down) cmd_down ;;
         status) cmd_status ;;
         add) cmd_add "$@" ;;
-        cut | split | heal) "cmd_$command" "$@" ;;
+        cut | split) "cmd_$command" "$@" ;;
+        heal) if [[ $# -eq 0 ]]; then cmd_heal; else cmd_heal_node "$1"; fi ;;
         slow | slow-sync | slow-read | hang | starve) cmd_sicken "$command" "$@" ;;
         kill | pause | resume | restart | wipe | remove | replace | isolate)
             check_node "${1:-}"

@@ -145,5 +145,5 @@ cmd_heal() {
         # The relay was killed, and has left the nodes without their peer ports.
         ensure_relay
     fi
-    say "the network is whole, and no node is slowed"
+    say "the network is whole, and no node is sick"
 }

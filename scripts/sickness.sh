@@ -18,6 +18,22 @@ disk_variables() {
 
 is_starved() { [[ -S "$DIR/relay" && "$(relay show 2>/dev/null)" == *"node-$1 is stopped for"* ]]; }
 
+# Exits if node I would never become ready.
+refuse_while_hanging() {
+    has_relay && grep -qx " *the fsyncs of node-$1 hang" <<<"$(relay show)" || return 0
+    die "node-$1 can't start while its fsyncs hang; first run: $SELF heal $1"
+}
+
+# cure [I]: ends the sicknesses of node I, or of all nodes.
+cure() { ! has_relay || relay cure "$@"; }
+
+cmd_heal_node() {
+    check_node "$1"
+    cure "$1"
+    say "node-$1 is not sick"
+    show_faults
+}
+
 # amount_of KIND I [TEXT]: prints the number in the last argument of a command.
 amount_of() {
     local text="${3:-}"
@@ -46,6 +62,8 @@ cmd_sicken() {
             [[ "${2:-}" =~ ^[1-9][0-9]{2,5}(ms)?$ ]] || die "--flap takes 100 to 999999 milliseconds, such as: --flap 2000"
             flap_ms="${2%ms}"
             shift
+        elif [[ "$1" == --* ]]; then
+            die "$kind has no option $1; see: $SELF help"
         else
             words+=("$1")
         fi
@@ -54,7 +72,11 @@ cmd_sicken() {
     node="${words[0]:-}"
     check_node "$node"
     amount="$(amount_of "$kind" "${words[@]}")"
-    if [[ "$kind" == starve ]]; then
+    if [[ "$amount" == 0 ]]; then
+        ! has_relay || relay sicken "$kind" "$node" 0 0 >/dev/null
+        say "the fault $kind is off for node-$node"
+        return
+    elif [[ "$kind" == starve ]]; then
         running_pid "$node" >/dev/null || die "node-$node is not running"
         [[ "$(process_state "$node")" != paused* ]] || die "node-$node is paused; first run: $SELF resume $node"
     fi

@@ -195,7 +195,7 @@ sites_heal() {
     for site in $(sites); do at_site "$site" cmd_heal >/dev/null; done
     check_relay
     relay heal
-    say "the network is whole, and no node is slowed"
+    say "the network is whole, and no node is sick"
 }
 
 sites_main() {

@@ -9,7 +9,7 @@ that were sent on an open connection arrive after the healing, as TCP would repe
     python3 -m chaos.relay FOLDER start | serve | stop | show | heal
     python3 -m chaos.relay FOLDER listen NODE PORT | refuse NODE | nodes | forget NODE
     python3 -m chaos.relay FOLDER cut FROM:TO... | trap NODE TEXT
-    python3 -m chaos.relay FOLDER sicken KIND NODE AMOUNT FLAP_MS | cure
+    python3 -m chaos.relay FOLDER sicken KIND NODE AMOUNT FLAP_MS | cure [NODE]
 
 A relay between sites has routes in place of nodes. A route is a port through which one site calls one node
 of another site. `block` stops the calls of one site, and lets those in the other direction through.
@@ -182,6 +182,8 @@ class Relay:
                 return str(sickness)
             case ["cure"]:
                 await self.sicknesses.end_all()
+            case ["cure", node]:
+                await self.sicknesses.end([it for it in self.sicknesses.tasks if it.node == int(node)])
             case ["trap", node, text]:
                 self.traps[int(node)] = text.encode()
             case ["forget", node]:

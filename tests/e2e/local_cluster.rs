@@ -177,7 +177,9 @@ async fn a_sick_node_stays_sick_until_it_is_healed_or_stopped() {
 
     cluster.say("hang 3").await;
     assert!(!all_replicas_write().await);
-    cluster.say("heal").await;
+    let restart = cluster.run(&["restart", "3"], &[]).await;
+    assert!(restart.stderr.ends_with(b" heal 3\n"), "{restart:?}");
+    cluster.say("heal 3").await;
     eventually("the disk works again", Duration::from_secs(60), all_replicas_write).await;
 
     cluster.say("starve 2 20 --flap 500").await;
