@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 pub const BINARY: &str = env!("CARGO_BIN_EXE_starling");
 
 const POLL: Duration = Duration::from_millis(20);
+const THREADS: &str = "TOKIO_WORKER_THREADS";
 
 /// A running process; killed when dropped.
 #[derive(Debug)]
@@ -29,7 +30,18 @@ pub fn command(arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
+    if arguments.first() == Some(&"server") && uses_four_threads() {
+        command.env(THREADS, "4");
+    }
     command
+}
+
+/// Chooses half of the tests, because a node on two cores has only one request thread, which hides races.
+/// The choice depends on the test's name, which its thread has, so that a failure repeats.
+fn uses_four_threads() -> bool {
+    let thread = std::thread::current();
+    let hash: u32 = thread.name().unwrap_or_default().bytes().map(u32::from).sum();
+    hash % 2 == 1 && std::env::var_os(THREADS).is_none()
 }
 
 /// Runs a command until it exits. A node's log goes to stderr.
