@@ -176,7 +176,10 @@ def main(binary: Path, arguments: Arguments) -> int:
     signal.signal(signal.SIGALRM, out_of_time)
     signal.alarm(arguments.seconds + GRACE_SECONDS - JUDGING_SECONDS)
     with contextlib.ExitStack() as stack:
-        labs = [stack.enter_context(Lab(binary, site)) for site in arguments.sites or [""]]
+        labs = [
+            stack.enter_context(Lab(binary, site, arguments.old_binary, arguments.threads()))
+            for site in arguments.sites or [""]
+        ]
         run, is_interrupted = Run(labs[0], arguments, labs[1:]), False
         try:
             run.make()

@@ -1,15 +1,18 @@
 """The command line of scripts/chaos.sh. As a program, it only checks the arguments, and prints the help."""
 
 import argparse
+import os
 import random
 import re
 import shlex
+import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from .faults import FAULTS, SITE_FAULTS
+from .lab import OLD_NODES, THREADS
 from .nodes import settings_from_environment
 from .scenarios import SCENARIOS
 from .verifier import OWN_OPTIONS
@@ -26,6 +29,7 @@ Arguments after -- go to `starling verify`, such as: -- --consistency one --expe
 
 ENVIRONMENT = """\
 Environment: CLUSTER_BINARY (the release build). Settings in STARLING_ variables go to the nodes.
+TOKIO_WORKER_THREADS sets their request threads (4 for odd seeds and half of the scenarios).
 Exit codes: 0 sound; 1 an anomaly; 2 wrong usage; 4 not proved; 130 interrupted."""
 
 
@@ -38,11 +42,21 @@ class Arguments:
     keep: Path | None
     for_verify: list[str]
     sites: list[str]
+    old_binary: Path | None
+
+    def threads(self) -> str | None:
+        """A node's request threads, or None for the default. On two cores that is 1, which hides races."""
+        number = list(SCENARIOS).index(self.scenario) if self.scenario else self.seed
+        return os.environ.get(THREADS, "4" if number % 2 else None)
 
     def command(self, faults: list[str]) -> str:
         """The command that repeats a run with these faults."""
         words = [f"{name}={shlex.quote(value)}" for name, value in settings_from_environment().items()]
+        if threads := self.threads():
+            words.append(f"{THREADS}={shlex.quote(threads)}")
         words.append(COMMAND)
+        if self.old_binary:
+            words += ["--old-binary", shlex.quote(str(self.old_binary))]
         if self.sites:
             words += ["--sites", ",".join(self.sites)]
         if self.scenario:
@@ -98,6 +112,19 @@ def parse_seconds(text: str) -> int:
     return seconds
 
 
+def parse_binary(text: str) -> Path:
+    binary = Path(text).absolute()
+    try:
+        run = subprocess.run([binary, "--version"], input=b"", capture_output=True, timeout=10)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise argparse.ArgumentTypeError(
+            f"can't run '{text}': {getattr(error, 'strerror', error)}"
+        ) from error
+    if not run.stdout.startswith(b"starling "):
+        raise argparse.ArgumentTypeError(f"'{text} --version' does not print a version of starling")
+    return binary
+
+
 def catalogue() -> str:
     lines = ["faults, by group:"]
     for group, names in list(groups(has_sites=True).items())[1:]:
@@ -128,6 +155,7 @@ def parse(words: list[str]) -> Arguments:
         metavar="LIST",
         help="starts five nodes at each site, such as fra,nyc",
     )
+    add("--old-binary", type=parse_binary, metavar="FILE", help=f"an older release for the nodes {OLD_NODES}")
     add("--scenario", choices=SCENARIOS, metavar="NAME", help="plays one aimed fault in place of random ones")
     add(
         "--keep",
@@ -161,6 +189,7 @@ def parse(words: list[str]) -> Arguments:
         keep=given.keep,
         for_verify=for_verify,
         sites=given.sites,
+        old_binary=given.old_binary,
     )
 
 

@@ -26,6 +26,8 @@ from .nodes import (
 )
 
 FOUNDERS, ALL_NODES = (1, 2, 3, 4, 5), (1, 2, 3, 4, 5, 6)
+OLD_NODES = (2, 4)
+THREADS = "TOKIO_WORKER_THREADS"
 
 
 class NotProvedError(Exception):
@@ -39,8 +41,10 @@ def names(nodes: Iterable[int]) -> str:
 class Lab:
     """Use it in `with`. Its processes end and its folder is deleted even if this process is killed."""
 
-    def __init__(self, binary: Path, site: str = "") -> None:
+    def __init__(self, binary: Path, site: str, old_binary: Path | None, threads: str | None) -> None:
         self.binary, self.began = binary, time.monotonic()
+        self.old_binary = old_binary
+        self.threads = threads
         self.folder = Path(tempfile.mkdtemp(prefix="starling-chaos-"))
         # The pipe closes when this process ends.
         janitor = ["sh", "-c", 'read -r _; [ ! -d "$0" ] || { sleep 1; rm -rf "$0"; }', str(self.folder)]
@@ -146,7 +150,10 @@ class Lab:
         folder, variables = self.node_folder(node), settings_from_environment()
         if self.library:
             variables |= self.disks[node].variables(self.library)
-        command = [*server_command(self.binary, folder / "starling.toml", self.settings(node)), *flags]
+        if self.threads:
+            variables[THREADS] = self.threads
+        binary = self.old_binary if self.old_binary and node in OLD_NODES else self.binary
+        command = [*server_command(binary, folder / "starling.toml", self.settings(node)), *flags]
         self.running[node] = self.spawn(command, self.folder / f"node-{node}.log", variables)
         (folder / "pid").write_text(str(self.running[node].pid))
         self.killed.discard(node)

@@ -50,6 +50,20 @@ class Schedule(unittest.TestCase):
             self.assertEqual(again.command(again.faults), given.command(given.faults))
             self.assertEqual(again.faults, given.faults)
 
+    def test_half_of_the_runs_have_four_threads_unless_the_environment_has_a_number(self) -> None:
+        for option, values in ("--seed", ["7", "8"]), ("--scenario", list(SCENARIOS)):
+            runs = [arguments.parse([option, value]) for value in values]
+            with mock.patch.dict(os.environ, clear=True):
+                self.assertEqual([it.threads() for it in runs].count("4"), len(runs) // 2)
+                os.environ["TOKIO_WORKER_THREADS"] = "2"
+                self.assertEqual({it.threads() for it in runs}, {"2"})
+
+    def test_an_old_binary_that_is_not_starling_is_rejected(self) -> None:
+        for file in "", "missing", sys.executable:
+            with self.assertRaises(SystemExit), contextlib.redirect_stderr(io.StringIO()) as error:
+                arguments.parse(["--old-binary", file])
+            self.assertIn("argument --old-binary: ", error.getvalue())
+
     def test_the_manual_names_all_faults_and_scenarios(self) -> None:
         manual = (Path(__file__).parents[2] / "docs/verify.md").read_text()
         self.assertEqual([name for name in (*FAULTS, *SCENARIOS) if f"`{name}`" not in manual], [])
