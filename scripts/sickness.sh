@@ -16,11 +16,14 @@ disk_variables() {
         "$DIR${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}" "$(node_dir "$1")/delays"
 }
 
-is_starved() { [[ -S "$DIR/relay" && "$(relay show 2>/dev/null)" == *"node-$1 is stopped for"* ]]; }
+# sickness KIND I: prints "AMOUNT FLAP_MS" if node I has this sickness.
+sickness() { [[ -S "$DIR/relay" ]] && relay sickness "$@" 2>/dev/null; }
+
+is_starved() { [[ -n "$(sickness starve "$1")" ]]; }
 
 # Exits if node I would never become ready.
 refuse_while_hanging() {
-    has_relay && grep -qx " *the fsyncs of node-$1 hang" <<<"$(relay show)" || return 0
+    [[ "$(sickness slow-sync "$1")" == "$FOR_EVER_MS 0" ]] || return 0
     die "node-$1 can't start while its fsyncs hang; first run: $SELF heal $1"
 }
 

@@ -9,7 +9,7 @@ that were sent on an open connection arrive after the healing, as TCP would repe
     python3 -m chaos.relay FOLDER start | serve | stop | show | heal
     python3 -m chaos.relay FOLDER listen NODE PORT | refuse NODE | nodes | forget NODE
     python3 -m chaos.relay FOLDER cut FROM:TO... | trap NODE TEXT
-    python3 -m chaos.relay FOLDER sicken KIND NODE AMOUNT FLAP_MS | cure [NODE]
+    python3 -m chaos.relay FOLDER sicken KIND NODE AMOUNT FLAP_MS | sickness KIND NODE | cure [NODE]
 
 A relay between sites has routes in place of nodes. A route is a port through which one site calls one node
 of another site. `block` stops the calls of one site, and lets those in the other direction through.
@@ -180,6 +180,9 @@ class Relay:
                 sickness = Sickness(kind, int(node), int(amount), int(flap_ms))
                 await self.sicknesses.begin(sickness)
                 return str(sickness)
+            case ["sickness", kind, node]:
+                found = (it for it in self.sicknesses.active() if (it.kind, it.node) == (kind, int(node)))
+                return next((f"{it.amount} {it.flap_ms}" for it in found), "")
             case ["cure"]:
                 await self.sicknesses.end_all()
             case ["cure", node]:
@@ -230,7 +233,7 @@ class Relay:
                 yield f"{self.name(b)} receives nothing from {self.name(a)}"
             elif a < b:
                 yield f"{self.name(a)} and {self.name(b)} can't reach each other"
-        yield from self.sicknesses.describe()
+        yield from map(str, self.sicknesses.active())
         for a, b in sorted(self.blocks):
             yield f"{self.name(a)} can't pull from {self.name(b)}"
         for (a, b), ms in sorted(self.round_trips_ms.items()):

@@ -89,8 +89,8 @@ class Sicknesses:
     async def end_all(self) -> None:
         await self.end(list(self.tasks))
 
-    def describe(self) -> Iterator[str]:
-        return (str(sickness) for sickness, task in self.tasks.items() if not task.done())
+    def active(self) -> Iterator[Sickness]:
+        return (sickness for sickness, task in self.tasks.items() if not task.done())
 
     async def play(self, sickness: Sickness) -> None:
         seconds = sickness.flap_ms / 1000

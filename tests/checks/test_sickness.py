@@ -71,7 +71,9 @@ class SickNodes(unittest.IsolatedAsyncioTestCase):
         begun = time.monotonic()
         self.assertEqual(self.start(SYNCS[0]).wait(60), 0)
         self.assertGreaterEqual(time.monotonic() - begun, 0.5)
-        self.assertEqual(list(self.sicknesses.describe()), ["each fsync of node-1 takes 500 ms longer"])
+        self.assertEqual(
+            list(map(str, self.sicknesses.active())), ["each fsync of node-1 takes 500 ms longer"]
+        )
 
     async def test_a_new_relay_frees_the_disks_of_a_killed_one(self) -> None:
         await self.sicknesses.begin(Sickness("slow-sync", 1, FOR_EVER_MS))
@@ -97,7 +99,7 @@ class SickNodes(unittest.IsolatedAsyncioTestCase):
     async def test_starvation_ends_with_the_process(self) -> None:
         process = self.start("time.sleep(600)")
         await self.sicknesses.begin(Sickness("starve", 1, 50, flap_ms=100))
-        self.assertEqual(len(list(self.sicknesses.describe())), 1)
+        self.assertEqual(len(list(self.sicknesses.active())), 1)
         process.kill()
         process.wait()
-        await until(lambda: not list(self.sicknesses.describe()))
+        await until(lambda: not list(self.sicknesses.active()))
