@@ -47,6 +47,7 @@ const NODE: &Parts = &[
     ("operation", "peers"),
     ("reach", "replica peers"),
     ("links", ""),
+    ("health", "disk peers"),
     ("coordinator", "disk replica peers reach links"),
     ("exact", "disk replica peers"),
     ("handoff", "disk replica peers reach"),

@@ -43,6 +43,9 @@ pub struct StatusView {
     /// If its disk is slow: how long a sync takes.
     #[serde(default)]
     pub slow_sync_ms: Option<u64>,
+    /// If it has stepped aside: what is slow. One of `disk-writes`, `disk-reads`, `network` and `processor`.
+    #[serde(default)]
+    pub sick: Option<String>,
     /// The exact buckets that this node should hold, but whose writes it has not caught up with.
     #[serde(default)]
     pub behind_in: Vec<Bucket>,

@@ -12,7 +12,7 @@
 //!               buckets
 //!       access   sites   cluster/startup
 //!           changes   cluster
-//! coordinator  exact  handoff  repair  transfer  greeting
+//! coordinator  exact  handoff  repair  transfer  greeting  health
 //!              reach     links
 //!            replica     peers
 //!            disk       layout
@@ -32,6 +32,7 @@ mod exact;
 mod greeting;
 mod handler;
 mod handoff;
+mod health;
 #[cfg(any(test, feature = "sim"))]
 mod inspect;
 mod layout;
@@ -82,6 +83,7 @@ use self::disk::Disk;
 use self::exact::Exact;
 use self::greeting::Greetings;
 use self::handoff::Handoff;
+use self::health::NodeHealth;
 use self::layout::CurrentLayout;
 use self::overview::Overview;
 use self::peers::Peers;
@@ -104,6 +106,7 @@ pub struct Node {
     sharing: Arc<Sharing>,
     exact: Arc<Exact>,
     handoff: Arc<Handoff>,
+    health: Arc<NodeHealth>,
     repair: Arc<Repair>,
     transfer: Arc<Transfer>,
     greetings: Arc<Greetings>,

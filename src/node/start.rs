@@ -52,6 +52,7 @@ use crate::exact::Exact;
 use crate::greeting::Greeted;
 use crate::greeting::Greetings;
 use crate::handoff::Handoff;
+use crate::health::NodeHealth;
 use crate::layout::{CurrentLayout, Layout};
 use crate::links::Links;
 use crate::operation::SiteTransport;
@@ -249,6 +250,7 @@ impl Node {
             Arc::new(Sharing::new(&parts, &links, &coordinator, &changes, &cluster, &transfer));
         let buckets = Arc::new(Buckets::new(&parts, &cluster, &coordinator, &exact, &sharing));
         let node = Arc::new(Self {
+            health: Arc::new(NodeHealth::new(&parts)),
             first_state: Arc::new(FirstState::new(&parts, epochs)),
             restoration: Arc::new(Restoration::new(&parts, &greetings, epochs, register)),
             access: Arc::new(Access::new(&parts, register)),
@@ -348,6 +350,7 @@ impl Node {
         self.peers.begin_membership();
         self.disk.watch();
         self.runtime.keep_pulse();
+        self.health.start();
         self.transfer.refill.start();
         if is_new {
             self.cluster.upgrades.begin_set_up();

@@ -16,6 +16,7 @@ mod changes;
 mod encoding;
 mod exact;
 mod fixed;
+mod health;
 mod holdings;
 mod index;
 mod kinds;
@@ -59,6 +60,7 @@ pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble, HeldRows,
     MemberReport, QueriedKeys, Relayed,
 };
+pub use health::{HealthAnswer, HealthAsk, HealthNotice, Resource, Symptom};
 pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
@@ -322,6 +324,8 @@ pub enum Request {
         /// The hashes of the sender's records in that range, 8 bytes each.
         known: Bytes,
     },
+    /// A request about the health of the sender or the receiver. Since version 16.
+    Health(HealthAsk),
 }
 
 impl Request {

@@ -59,9 +59,10 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
 use starling_storage::{
-    Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries,
-    FileCondition, FileNotice, FilePart, Health, KeyRange, NotAppliedCause, OpenError, Page,
-    Prepared, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
+    Batch, BatchEntry, BoxFuture, Broken, Cached, CommitError, DiskTimes, Doubtful, EngineError,
+    Entries, FileCondition, FileNotice, FilePart, Health, KeyRange, Lap, NotAppliedCause,
+    OpenError, Page, Prepared, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics,
+    Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
@@ -378,8 +379,14 @@ impl Inner {
         }
     }
 
+    /// Times a client's read. A background read may be slow only because its thread has a low priority.
+    fn time_read(&self) -> Option<Lap<'_>> {
+        self.at_home().map(|_| self.monitor.times.reads.start())
+    }
+
     /// Reads the value of a key. Blocks.
     fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
+        let _lap = self.time_read();
         let _pin = database.values().pin();
         let stored = self.read_stored(database, space, key)?;
         let found = stored.map(|stored| database.values().resolve(space, stored)).transpose()?;
@@ -673,6 +680,10 @@ impl Store for RocksStore {
 
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(self.inner.monitor.free_bytes())
+    }
+
+    fn times(&self) -> Option<&DiskTimes> {
+        Some(&self.inner.monitor.times)
     }
 
     fn compaction_bytes(&self) -> u64 {

@@ -71,6 +71,7 @@ impl RocksStore {
             // Read in disk order.
             keys.sort_unstable();
             for key in &keys {
+                let _lap = inner.time_read();
                 let bytes = inner.read_stored(database, space, key)?.map_or(0, |it| it.len());
                 inner.large_reads(space).inspect(|reads| reads.note_written(bytes));
             }

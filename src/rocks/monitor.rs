@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, Broken, EngineError, Health, Space, Syncing};
+use starling_storage::{Batch, Broken, DiskTimes, EngineError, Health, Space, Syncing};
 
 use super::data_folder::DataFolder;
 use super::database::Database;
@@ -74,6 +74,7 @@ pub(super) struct Monitor {
     broken: watch::Sender<Option<Broken>>,
     /// Includes the fsyncs of probes, so that an idle disk is measured too.
     pub(super) recent_syncs: RecentSyncs,
+    pub(super) times: DiskTimes,
 }
 
 struct MonitorState {
@@ -118,6 +119,7 @@ impl Monitor {
             stopped: Condvar::new(),
             broken: watch::Sender::new(None),
             recent_syncs: RecentSyncs::default(),
+            times: DiskTimes::default(),
         })
     }
 
@@ -153,6 +155,7 @@ impl Monitor {
     /// Runs a write to a value file. A failure counts as that of a probe, so it holds until the next probe.
     pub(super) fn append<T>(&self, append: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.appending_since.store(self.now(), Ordering::Relaxed);
+        let _lap = self.times.writes.start();
         let appended = append();
         self.appending_since.store(0, Ordering::Relaxed);
         appended.inspect_err(|error| self.note_trial(Err(error)))
@@ -173,6 +176,7 @@ impl Monitor {
         work: impl FnOnce(&DB) -> Result<(), rocksdb::Error>,
     ) -> Result<(), EngineError> {
         self.writing_since.store(self.now(), Ordering::Relaxed);
+        let _lap = self.times.writes.start();
         let done = work(database.db());
         self.writing_since.store(0, Ordering::Relaxed);
         done.map_err(|error| {
@@ -246,7 +250,9 @@ impl Monitor {
             }
             if Instant::now() >= next_trial {
                 let begun = Instant::now();
+                let lap = self.times.writes.start();
                 self.note_trial(try_disk(self.folder.held()).as_ref().copied());
+                drop(lap);
                 self.recent_syncs.add(begun.elapsed());
                 self.try_store(queue);
                 let is_sound = self.health() == Health::Sound;

@@ -26,4 +26,8 @@ impl Clock for ShiftedClock {
     fn steady(&self) -> Duration {
         SystemClock.steady()
     }
+
+    fn processor_time(&self) -> Duration {
+        SystemClock.processor_time()
+    }
 }

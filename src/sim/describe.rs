@@ -47,7 +47,7 @@ fn ask(ask: &KeyAsk) -> String {
         KeyAsk::Turn { path, is_over: false, .. } => format!("turn {}", key(path)),
         KeyAsk::Turn { path, .. } => format!("end of turn {}", key(path)),
         KeyAsk::Merge { path, .. } => format!("merge {}", key(path)),
-        KeyAsk::Mint(extended) => {
+        KeyAsk::Mint(extended) | KeyAsk::MintAsLastResort(extended) => {
             let write = &extended.mint.write;
             format!("write {} at {:?}", key(&write.mutation.path), write.level)
         }

@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use starling_storage::{
-    Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange,
-    MemoryStore, Page, ReadError, ScanLimit, SlowBatches, Snapshot, Space, Store, StoreStatistics,
-    Syncing,
+    Batch, BatchEntry, BoxFuture, Cached, CommitError, DiskTimes, Durability, EngineError, Health,
+    KeyRange, MemoryStore, Page, ReadError, ScanLimit, SlowBatches, Snapshot, Space, Store,
+    StoreStatistics, Syncing,
 };
 use starling_types::Order;
 
@@ -79,6 +79,7 @@ struct SharedDisk {
     /// Syncs only on request.
     memory: MemoryStore,
     state: Mutex<DiskState>,
+    times: DiskTimes,
     witness: BatchWitness,
 }
 
@@ -138,7 +139,13 @@ impl SimDisk {
             is_out: false,
             is_closed: false,
         };
-        let shared = Arc::new(SharedDisk { durability, memory, state: Mutex::new(state), witness });
+        let shared = Arc::new(SharedDisk {
+            durability,
+            memory,
+            state: Mutex::new(state),
+            times: DiskTimes::default(),
+            witness,
+        });
         if durability == Durability::Interval {
             tokio::spawn(Arc::clone(&shared).sync_now_and_then());
         }
@@ -251,6 +258,7 @@ impl SharedDisk {
                 }
                 (state.queue.len(), state.draw(|faults| &faults.sync))
             };
+            let _lap = self.times.writes.start();
             if !wait.is_zero() {
                 sleep(wait).await;
             }
@@ -345,6 +353,7 @@ impl Store for SimDisk {
                 let fails = space == Space::Records && state.happens(|faults| faults.read_error);
                 (state.draw(|faults| &faults.read), fails)
             };
+            let _lap = self.shared.times.reads.start();
             if !wait.is_zero() {
                 sleep(wait).await;
             }
@@ -427,6 +436,10 @@ impl Store for SimDisk {
             true => Health::Failing(EngineError::new(&"the simulated disk failed")),
             false => Health::Sound,
         }
+    }
+
+    fn times(&self) -> Option<&DiskTimes> {
+        Some(&self.shared.times)
     }
 
     fn free_bytes(&self) -> std::io::Result<u64> {

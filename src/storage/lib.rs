@@ -25,6 +25,7 @@ pub mod priority;
 mod range;
 pub mod schema;
 mod slow_batches;
+mod stopwatch;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -48,6 +49,7 @@ pub use prepared::{Prepared, PreparedFile};
 pub use range::PageBuilder;
 pub use range::{Page, ScanLimit};
 pub use slow_batches::SlowBatches;
+pub use stopwatch::{DiskTimes, Lap, Stopwatch};
 
 pub use starling_types::KeyRange;
 
@@ -498,6 +500,11 @@ pub trait Store: Send + Sync + 'static {
     /// Whether the store accepts writes now. Never waits for the disk.
     fn health(&self) -> Health {
         Health::Sound
+    }
+
+    /// How long the disk's operations take. `None` for a store without a disk.
+    fn times(&self) -> Option<&DiskTimes> {
+        None
     }
 
     /// The disk space available to this process, in bytes. Never waits for the disk.

@@ -71,6 +71,8 @@ struct MetricFamilies {
     index_skipped: Counter,
     hedged_reads: Counter,
     failed_over_reads: Counter,
+    sick: Family<ReasonLabel, Gauge>,
+    stepped_aside: Family<ReasonLabel, Counter>,
     actors_retired: Family<ReasonLabel, Counter>,
     alarms: Family<KindLabel, Counter>,
     clock_drift_seconds: Family<PeerLabel, Gauge<f64, AtomicU64>>,
@@ -225,6 +227,16 @@ impl Metrics {
     /// A second replica was asked because the first failed.
     pub fn failed_over_read(&self) {
         self.shared.failed_over_reads.inc();
+    }
+
+    /// Sets whether this node has stepped aside because of this slow resource.
+    pub fn sick(&self, reason: &'static str, is_sick: bool) {
+        self.shared.sick.get_or_create(&ReasonLabel { reason }).set(i64::from(is_sick));
+    }
+
+    /// This node has stepped aside because of this slow resource.
+    pub fn stepped_aside(&self, reason: &'static str) {
+        self.shared.stepped_aside.get_or_create(&ReasonLabel { reason }).inc();
     }
 
     /// A vnode has retired its actor.
@@ -474,6 +486,18 @@ impl MetricFamilies {
                 r,
                 "failed_over_reads",
                 "Replicas asked in addition because another failed",
+                <_>::default(),
+            ),
+            sick: add(
+                r,
+                "sick",
+                "1 while this node has stepped aside, by what is slow",
+                <_>::default(),
+            ),
+            stepped_aside: add(
+                r,
+                "stepped_aside",
+                "Times that this node stepped aside, by what was slow",
                 <_>::default(),
             ),
             actors_retired: add(r, "actors_retired", "Actors that were retired", <_>::default()),

@@ -122,6 +122,9 @@ pub const FILE_NOTICES_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, a write can yield to concurrent ones.
 pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, a node that is much slower than the others steps aside.
+pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

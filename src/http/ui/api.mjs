@@ -21,6 +21,7 @@ import { credentials } from "./token.mjs";
  * @property {boolean} overloaded
  * @property {number | null} [clock_ahead_ms]
  * @property {number | null} [slow_sync_ms]
+ * @property {string | null} [sick]
  * @property {Requests} requests
  * @property {Latency} latency_ms
  */

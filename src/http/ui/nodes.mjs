@@ -79,6 +79,7 @@ function troubles({ state, status }) {
     status.damaged_keys > 0 && `${count(status.damaged_keys, "damaged key")}`,
     status.alarms.length > 0 && `alarm: ${status.alarms.join(", ")}`,
     status.overloaded && "overloaded",
+    status.sick && `stepped aside: slow ${status.sick.replace("-", " ")}`,
     status.slow_sync_ms && `slow disk: ${number(status.slow_sync_ms)} ms a sync`,
     status.clock_ahead_ms && `clock is ${status.clock_ahead_ms > 0 ? "ahead" : "behind"}`,
     status.incomplete_partitions > 0 && "receiving data",

@@ -52,7 +52,7 @@ pub(crate) async fn count_keys(
     Ok(all)
 }
 
-/// Gives each vnode to its first replica that is up and has not failed.
+/// Gives each vnode to its first replica that is up and has not failed. Sick replicas go last.
 pub(crate) fn share_out(
     layout: &Layout,
     vnodes: Vec<VnodeId>,
@@ -61,8 +61,8 @@ pub(crate) fn share_out(
     let mut shares: BTreeMap<NodeId, Vec<VnodeId>> = BTreeMap::new();
     for vnode in vnodes {
         let holders = layout.present_holders(vnode);
-        let Some(peer) = holders.iter().find(|it| layout.is_up(it) && !failed.contains(&it.id))
-        else {
+        let able = holders.iter().filter(|it| layout.is_up(it) && !failed.contains(&it.id));
+        let Some(peer) = able.min_by_key(|it| it.health.is_sick()) else {
             return Err(OperationError::NotReady(format!(
                 "no replica of partition {} could count its keys: each is down, incomplete or too slow; try again later",
                 vnode.partition.get()

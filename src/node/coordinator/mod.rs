@@ -13,11 +13,13 @@ mod gathered_reads;
 mod get;
 mod inbox;
 mod list;
+mod order;
 mod pulled;
 mod read;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -27,8 +29,8 @@ use self::gathered_reads::ReadBundle;
 use self::inbox::Inbox;
 pub use self::list::KeyDigests;
 pub use self::pulled::{PulledMergeError, PurgeNumbers};
-pub use self::write::WriteOutcome;
 use self::write::{KeyQueues, WriteBundle, WriteRound};
+pub use self::write::{WriteOutcome, WriteRoute};
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
@@ -41,7 +43,6 @@ use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::recent_reads::RecentReads;
 use starling_config::ReadRepair;
-use starling_peer::Condition;
 use starling_protocol::causality::Context;
 use starling_protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
 use starling_protocol::quorum::{Quorum, RepairMode, ReplicaIndex};
@@ -104,6 +105,8 @@ pub struct Coordinator {
     hint_store: HintStore,
     peers: Arc<Peers>,
     hedging: HedgeBudget,
+    /// Counts the reads that have left out a replica because its disk reads slowly.
+    spared_reads: AtomicU64,
     reads: Inbox<ReadBundle>,
     writes: Inbox<WriteBundle>,
     queues: KeyQueues<WriteRound>,
@@ -123,6 +126,7 @@ impl Coordinator {
             replica,
             peers,
             hedging: HedgeBudget::default(),
+            spared_reads: AtomicU64::new(0),
             reads: Inbox::default(),
             writes: Inbox::default(),
             queues: KeyQueues::default(),
@@ -156,38 +160,6 @@ impl Coordinator {
             ReadRepair::Async => RepairMode::Async,
             ReadRepair::Off => RepairMode::Off,
         }
-    }
-
-    /// The replicas that may be asked, best first: this node, then peers in good condition, then the others. Replicas
-    /// known to be down are left out. Ties keep the order of the set. That order differs by partition, which spreads
-    /// reads over all nodes.
-    fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
-        let (mut best, mut ailing) = (SmallVec::new(), SmallVec::<[ReplicaIndex; 5]>::new());
-        let mut own = 0;
-        for replica in set.indices().filter(|replica| set.is_up(*replica)) {
-            if set.is_here(replica) {
-                best.insert(own, replica);
-                own += 1;
-            } else if self.is_live(set, replica) {
-                best.push(replica);
-            } else {
-                ailing.push(replica);
-            }
-        }
-        best.extend_from_slice(&ailing);
-        best
-    }
-
-    /// The live replicas of the current set that come before this node; all live ones if this node is not a replica.
-    fn earlier_live(&self, set: &ReplicaSet) -> impl Iterator<Item = ReplicaIndex> {
-        let own = set.local.map_or(set.n(), |local| local.0);
-        (0..own).map(ReplicaIndex).filter(|replica| self.is_live(set, *replica))
-    }
-
-    /// Whether a replica is up, reachable and responsive.
-    fn is_live(&self, set: &ReplicaSet, replica: ReplicaIndex) -> bool {
-        let address = &set.peer(replica).address();
-        set.is_up(replica) && self.peers.transport.condition(address) == Condition::Good
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -18,13 +19,16 @@ use crate::memory::Growing;
 use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, Refusal};
+use starling_peer::messages::{Answer, Refusal, Resource};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{
     Finished, Get, GetCommand, GetPlan, Places, Quorum, RepairMode, ReplicaAnswer, ReplicaIndex,
     Want,
 };
 use starling_types::RequestId;
+
+/// One in this many reads is also sent to a replica that has stepped aside because its disk reads slowly.
+const READS_PER_SAMPLE: u64 = 10;
 
 /// The replicas that a read asks, and how many of them have to respond.
 pub(super) struct ReadPlan<'a> {
@@ -98,6 +102,8 @@ enum Purpose {
     /// The whole record, in a message of its own.
     AskAlone,
     Repair,
+    /// Gives a sick replica's disk work, so that the replica can tell when it has recovered. The response is ignored.
+    Sample,
 }
 
 /// Reads under way.
@@ -274,7 +280,26 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         reading.share.begin();
         reading.begun_ms = now_ms;
         let commands = reading.core.begin();
+        let set = &reading.set;
+        let reads_slowly =
+            |it: &ReplicaIndex| set.peer(*it).health.slow() == Some(Resource::DiskReads);
+        if D::IS_HEDGED
+            && let Some(sick) = set.indices().find(reads_slowly)
+        {
+            self.sample(index, sick);
+        }
         self.carry_out(index, commands);
+    }
+
+    fn sample(&mut self, index: usize, replica: ReplicaIndex) {
+        let Reading { subject, set, .. } = &self.readings[index];
+        let count = self.coordinator.spared_reads.fetch_add(1, Ordering::Relaxed);
+        if count.is_multiple_of(READS_PER_SAMPLE) && set.is_up(replica) {
+            let request =
+                D::request(subject, set.vnode_at(replica), Want::Digest, set.is_stand_in(replica));
+            let call = self.call(index, replica, Purpose::Sample);
+            self.calls.ask_alone(set.peer(replica), call, request);
+        }
     }
 
     /// Begins a read again, unless its time or its epoch is over.
@@ -381,7 +406,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         }
         let is_packed = self.readings.len() > 1;
         let reading = &mut self.readings[index];
-        if reading.attempt != attempt || reading.is_done {
+        if reading.attempt != attempt || reading.is_done || purpose == Purpose::Sample {
             return;
         }
         match (purpose, answer) {

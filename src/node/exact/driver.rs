@@ -326,6 +326,7 @@ impl MemberDriver {
         if is_stuck && !self.exact.runtime.instruments.has(PlantedBug::StuckLeaderStays) {
             self.member.hand_over();
         }
+        self.step_aside_if_sick();
         if self.steered.elapsed() >= STEER_EVERY {
             self.steer();
         }
@@ -335,9 +336,20 @@ impl MemberDriver {
         }
     }
 
+    fn step_aside_if_sick(&mut self) {
+        if let Some(layout) = self.exact.layout.get().filter(|it| it.this().health.is_sick())
+            && !self.exact.runtime.instruments.has(PlantedBug::StuckLeaderStays)
+        {
+            self.member.step_aside(|id| {
+                peer_with(&layout, id.disk()).is_some_and(|it| it.is_up() && !it.health.is_sick())
+            });
+        }
+    }
+
     /// Periodic upkeep. Runs once a second, even while the group sleeps.
     fn upkeep(&mut self) {
         self.steer();
+        self.step_aside_if_sick();
         self.discard_needless_copy();
         let (Some(layout), log) = (self.exact.layout.get(), self.member.log()) else { return };
         let lags = |id: MemberId| {

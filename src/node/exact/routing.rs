@@ -283,7 +283,12 @@ impl<'a> LeaderSearch<'a> {
             .skip(self.calls % set.peers.len().max(1))
             .take(set.peers.len());
         let named = self.hint.take().and_then(|disk| peer_with(layout, disk));
-        let candidates = named.into_iter().chain(in_turn.filter(|peer| layout.is_up(peer)));
+        let up = in_turn.filter(|peer| layout.is_up(peer));
+        let is_first_call = self.calls == 0;
+        // A sick leader hands over. If it could not, the other members name it.
+        let named = named.filter(|peer| !(is_first_call && peer.health.is_sick()));
+        let healthy = up.clone().filter(|peer| is_first_call && !peer.health.is_sick());
+        let candidates = named.into_iter().chain(healthy).chain(up);
         let mut candidates = candidates.filter(|peer| !self.is_awaited(disk_of(peer)));
         let first = candidates.next();
         let is_reached = |peer: &&Arc<Peer>| !self.is_unreached(layout, peer);

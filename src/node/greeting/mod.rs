@@ -41,8 +41,8 @@ use crate::runtime::{Phase, Runtime};
 use crate::start_error::StartError;
 use starling_peer::PeerAddress;
 use starling_peer::messages::{
-    Answer, Envelope, Greeting, GreetingAnswer, Hello, HelloAnswer, Opinion, PastBoot, Refusal,
-    Reply, Request, StartReport,
+    Answer, Envelope, Greeting, GreetingAnswer, HealthNotice, Hello, HelloAnswer, Opinion,
+    PastBoot, Refusal, Reply, Request, StartReport,
 };
 use starling_protocol::cluster::Standing;
 use starling_storage::CommitError;
@@ -173,6 +173,9 @@ impl Greetings {
             Registration::Known => {}
             Registration::New => {
                 self.peers.heard_from(node);
+                // A node starts healthy.
+                let healthy = HealthNotice { start: hello.nonce, number: 0, slow: None };
+                self.peers.adopt_notice(peer, healthy);
                 // The node was away: send it what it missed now.
                 self.runtime.due.hand_off();
                 self.runtime.due.compare(Some(node));

@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::Node;
-use crate::coordinator::WriteOutcome;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
+use crate::coordinator::{WriteOutcome, WriteRoute};
 use crate::layout::Place;
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
@@ -46,7 +46,11 @@ impl Node {
         let Some(layout) = self.layout.get() else { return vec![Err(Refusal::NotServing); count] };
         let mut replies = vec![Err(Refusal::TooLate); count];
         let (mut reads, mut turns, mut merges, mut writes) = Default::default();
+        let mut route = WriteRoute::LastResort;
         for (at, KeyRequest { ask, request_id }) in requests.into_iter().enumerate() {
+            if matches!(ask, KeyAsk::Mint(_)) {
+                route = WriteRoute::Forwarded;
+            }
             let sorted = match ask {
                 KeyAsk::Read { path, table, part } => {
                     layout.place(path, table).map(|it| add(&mut reads, (at, count), (it, part)))
@@ -56,13 +60,16 @@ impl Node {
                     replies[at] = Ok(KeyAnswer::Turn(None));
                     Ok(())
                 }
+                KeyAsk::Turn { .. } if layout.this().health.is_sick() => {
+                    Err(Refusal::Sick(layout.this().health.notice()))
+                }
                 KeyAsk::Turn { path, table, .. } => {
                     layout.place(path, table).map(|it| add(&mut turns, (at, count), it))
                 }
                 KeyAsk::Merge { path, table, record } => {
                     layout.place(path, table).map(|it| add(&mut merges, (at, count), (it, record)))
                 }
-                KeyAsk::Mint(mint) => {
+                KeyAsk::Mint(mint) | KeyAsk::MintAsLastResort(mint) => {
                     let write = self.forwarded_write(*mint, request_id, terms);
                     write.map(|write| add(&mut writes, (at, count), write))
                 }
@@ -81,7 +88,8 @@ impl Node {
         }
         if !writes.is_empty() {
             let (positions, writes): (Vec<usize>, Vec<Write>) = writes.into_iter().unzip();
-            let outcomes = Box::pin(self.coordinator.write_forwarded(&terms.at, writes)).await;
+            let outcomes =
+                Box::pin(self.coordinator.write_forwarded(&terms.at, writes, route)).await;
             positions.into_iter().zip(outcomes).for_each(|(at, it)| replies[at] = it.map(minted));
         }
         replies
@@ -168,8 +176,10 @@ impl Node {
     ) {
         let (Some(writer), turns) = (&terms.request_id, &self.replica.turns) else { return };
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
-        if let ([(_, place)], [false], true) = (&asked[..], &given[..], may_wait) {
-            if !Box::pin(turns.take(&place.path, writer, terms.deadline)).await {
+        if let ([(at, place)], [false], true) = (&asked[..], &given[..], may_wait) {
+            if let Err(refusal) = Box::pin(self.wait_for_turn(place, writer, terms.deadline)).await
+            {
+                replies[*at] = Err(refusal);
                 return;
             }
             given[0] = true;
@@ -188,6 +198,26 @@ impl Node {
         };
         let read = self.replica.read_many(&terms.at, asked.iter().map(|(_, place)| place), answer);
         drop(timeout(READ_TIMEOUT, read).await);
+    }
+
+    /// Waits for a key's turn, unless this node steps aside first.
+    async fn wait_for_turn(
+        &self,
+        place: &Place,
+        writer: &RequestId,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let mut taking = std::pin::pin!(self.replica.turns.take(&place.path, writer, deadline));
+        loop {
+            let generation = self.runtime.generations.current();
+            let notice = self.layout.get().ok_or(Refusal::NotServing)?.this().health.notice();
+            if notice.slow.is_some() {
+                return Err(Refusal::Sick(notice));
+            }
+            if let Some(is_taken) = generation.interrupt(&mut taking).await {
+                return is_taken.then_some(()).ok_or(Refusal::TooLate);
+            }
+        }
     }
 
     /// Merges records in one commit, and ends the turns of their writes.

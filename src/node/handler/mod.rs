@@ -173,6 +173,9 @@ impl Node {
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }
+        if let Request::Health(ask) = envelope.request {
+            return Box::pin(self.health.answer(&envelope, aside.mark, ask)).await;
+        }
         if envelope.request.asker() != Asker::Member {
             return Box::pin(self.reply_in_any_state(envelope, caller)).await;
         }

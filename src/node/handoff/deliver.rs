@@ -175,8 +175,9 @@ impl Handoff {
         hint: &Hint,
     ) -> Delivery {
         let is_asked = |replica: &ReplicaIndex| replica.0 < set.n() && set.peer(*replica).is_up();
-        let asked = others.iter().copied().filter(is_asked);
-        for replica in asked.chain(set.local) {
+        let mut asked: Vec<_> = others.iter().copied().filter(is_asked).chain(set.local).collect();
+        asked.sort_by_cached_key(|replica| set.is_sick(*replica));
+        for replica in asked {
             let delivered = self.deliver_to_all(set, &[replica], kept, hint).await;
             if delivered != Delivery::Failed {
                 return delivered;

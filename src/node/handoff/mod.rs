@@ -156,8 +156,11 @@ impl Handoff {
                 targets.push(target);
             }
         }
-        // Hints without a target come last, because every replica may reject them.
-        targets.sort_by_key(Option::is_none);
+        // A sick target would hold up the others. So would hints without a target, which every replica may reject.
+        targets.sort_by_cached_key(|target| {
+            let peer = target.as_ref().and_then(|id| layout.peer(id));
+            (peer.is_some_and(|peer| peer.health.is_sick()), target.is_none())
+        });
         targets
     }
 

@@ -7,6 +7,7 @@
 //! twice in the [`ReplicaSet`].
 
 mod current;
+mod health;
 pub mod latency;
 mod place;
 mod ring;
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use smallvec::{SmallVec, smallvec};
 
+use self::health::StatedHealth;
 use self::ring::OwnRing;
 use crate::layout::latency::Latency;
 use crate::view::NodeState;
@@ -48,6 +50,7 @@ pub struct Peer {
     address: ArcSwap<PeerAddress>,
     pub incarnation: DataIncarnation,
     pub latency: Latency,
+    pub health: StatedHealth,
     /// Held while a cluster state is sent to the peer or fetched from it. If many requests hit an epoch mismatch at
     /// once, only the first does that work. Holds the last state sent.
     pub sent_state: tokio::sync::Mutex<Option<StateStamp>>,
@@ -399,7 +402,7 @@ impl Layout {
             && self.state.factor_of(&path.bucket) != self.state.next_factor_of(&path.bucket)
     }
 
-    /// The live nodes outside a set, in ring order. They may stand in for its replicas.
+    /// The live nodes outside a set, in ring order and with the sick ones last. They may stand in for its replicas.
     pub fn fallbacks(&self, set: &ReplicaSet) -> Vec<Arc<Peer>> {
         let Some(table) = self.state.table(set.vnode.table) else { return Vec::new() };
         let all = table.replicas(set.vnode.partition).chain(table.fallbacks(set.vnode.partition));
@@ -407,7 +410,9 @@ impl Layout {
         let is_outside = |peer: &&Arc<Peer>| !set.peers.iter().any(|p| Arc::ptr_eq(p, peer));
         let mine = self.this();
         let may = |peer: &&Arc<Peer>| peer.is_up() || Arc::ptr_eq(peer, mine);
-        peers.filter(is_outside).filter(may).cloned().collect()
+        let mut fallbacks: Vec<Arc<Peer>> = peers.filter(is_outside).filter(may).cloned().collect();
+        fallbacks.sort_by_cached_key(|peer| peer.health.is_sick());
+        fallbacks
     }
 
     /// The set with a fallback in place of each replica that is down, as long as there are
@@ -452,6 +457,7 @@ impl Peer {
             listed,
             incarnation: node.incarnation,
             latency: Latency::default(),
+            health: StatedHealth::default(),
             sent_state: tokio::sync::Mutex::default(),
             state_sends: AtomicU64::new(0),
             state: AtomicU8::new(0),
@@ -515,6 +521,12 @@ impl ReplicaSet {
     #[inline]
     pub fn is_up(&self, replica: ReplicaIndex) -> bool {
         self.is_here(replica) || self.peer(replica).is_up()
+    }
+
+    /// Whether the node at this index has stepped aside.
+    #[inline]
+    pub fn is_sick(&self, replica: ReplicaIndex) -> bool {
+        self.peer(replica).health.is_sick()
     }
 
     /// Whether this index refers to the local node, as a replica or as a fallback.

@@ -16,7 +16,7 @@ use crate::repair::REPAIR_TASK;
 use crate::replica::trees::TREE_TASK;
 use crate::transfer::REFILL_TASK;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
-use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Task};
+use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Symptom, Task};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
 use starling_types::{Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
@@ -301,6 +301,10 @@ impl Look<'_> {
         )
     }
 
+    fn sick_nodes(&self) -> Vec<(NodeId, Symptom)> {
+        self.statuses().filter_map(|(id, status)| Some((id.clone(), status.symptom?))).collect()
+    }
+
     fn slow_disks(&self) -> Vec<(NodeId, u64)> {
         let is_slow =
             |status: &Status| status.sync_ms >= SLOW_SYNC_MS && status.refuses_writes.is_none();
@@ -401,6 +405,7 @@ impl Overview {
             groups: look.groups.iter().map(|group| group.facts(&dead_links)).collect(),
             dead_links,
             slow_disks: look.slow_disks(),
+            sick: look.sick_nodes(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
             differing_limit: look.differing_limit(),
             indexes: look.unready_indexes(),

@@ -104,6 +104,7 @@ impl Overview {
             limits: if may_tell { self.limits() } else { Vec::new() },
             builds: self.buckets.own_builds(layout),
             files: Vec::new(),
+            symptom: *self.runtime.symptom.lock(),
         }
     }
 

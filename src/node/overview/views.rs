@@ -167,6 +167,7 @@ fn status_view(reported: &ReportedStatus) -> StatusView {
         latency_ms: LatencyView { read_p50, read_p99, write_p50, write_p99 },
         clock_ahead_ms: None,
         slow_sync_ms: None,
+        sick: status.symptom.map(|symptom| symptom.resource.name().into()),
         behind_in: Vec::new(),
         indexing: status
             .builds

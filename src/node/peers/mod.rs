@@ -15,7 +15,7 @@ use self::membership::Membership;
 use self::starts::Starts;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::runtime::Runtime;
-use starling_peer::messages::{Asker, Hello, Mark, Refusal, Reply, Request};
+use starling_peer::messages::{Asker, HealthNotice, Hello, Mark, Refusal, Reply, Request};
 use starling_peer::{Condition, PeerAddress, Transport};
 use starling_storage::{BoxFuture, Store};
 use starling_types::NodeId;
@@ -92,6 +92,16 @@ impl Peers {
         }
     }
 
+    /// Whether a peer is up, reachable and responsive.
+    pub fn is_live(&self, peer: &Peer) -> bool {
+        peer.is_up() && self.transport.condition(&peer.address()) == Condition::Good
+    }
+
+    /// Takes a notice that the peer itself has sent.
+    pub fn adopt_notice(&self, peer: &Peer, notice: HealthNotice) {
+        self.runtime.generations.advance_if(|| peer.health.adopt(notice));
+    }
+
     /// Whether most nodes run releases that are incompatible with this node's.
     pub fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
         let is_foreign =
@@ -102,7 +112,9 @@ impl Peers {
     /// Whether to accept a reply. Rejects a reply from a peer process that a later boot has replaced, because the new
     /// process may lack the acknowledged write.
     fn admit_reply(&self, outgoing: &Outgoing, reply: &Reply, mark: Option<Mark>) -> bool {
-        let Some(to) = outgoing.to.filter(|_| outgoing.request.asker() == Asker::Member) else {
+        let is_checked = outgoing.request.asker() == Asker::Member
+            || matches!(outgoing.request, Request::Health(_));
+        let Some(to) = outgoing.to.filter(|_| is_checked) else {
             return true;
         };
         match reply {

@@ -118,7 +118,7 @@ impl Question {
                 return None;
             }
             KeyAsk::Read { .. } | KeyAsk::Turn { .. } => true,
-            KeyAsk::Merge { .. } | KeyAsk::Mint(_) => false,
+            KeyAsk::Merge { .. } | KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_) => false,
         };
         Some((Packing::Bundle { is_read }, ask.length()))
             .filter(|(_, bytes)| *bytes <= LONGEST_PACKED)
@@ -350,7 +350,15 @@ async fn call_bundle(
             other => return vec![Err(other.err().unwrap_or(PeerFailure::WrongAnswer)); count],
         }
     };
-    if answers.iter().any(|it| matches!(it, Err(PeerFailure::Refused(Refusal::StaleEpoch)))) {
+    let mut is_stale = false;
+    for answer in &answers {
+        match answer {
+            Err(PeerFailure::Refused(Refusal::StaleEpoch)) => is_stale = true,
+            Err(PeerFailure::Refused(Refusal::Sick(notice))) => peers.adopt_notice(peer, *notice),
+            _ => {}
+        }
+    }
+    if is_stale {
         Box::pin(peers.catch_up(&terms.at, peer, terms.deadline)).await;
     }
     answers

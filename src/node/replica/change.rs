@@ -12,6 +12,7 @@
 //! when that key is done.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -138,6 +139,10 @@ impl Replica {
         if count == 0 {
             return (Vec::new(), Committing::default());
         }
+        // A hanging disk may never release the locks.
+        if terms.when_full == WhenFull::RefusedIfItWrites && self.disk.failure().is_some() {
+            return refuse_all(count, &Refusal::NotServing);
+        }
         let keys: Vec<&[u8]> = edits.iter().map(|(place, _)| &place.key()[..]).collect();
         let locked = terms.in_time(self.locks.lock_all(keys.into_iter())).await;
         let guard = match locked.and_then(|guard| self.admit_by(terms, &guard).map(|()| guard)) {
@@ -167,6 +172,7 @@ impl Replica {
                 }
             }
         }
+        debug_assert_eq!(all.len(), count, "each edit has one result");
         let committing = self.queue(changing, &mut all, terms).await;
         (all, committing)
     }
@@ -238,7 +244,9 @@ impl Replica {
             Box::pin(self.hints.add_for_absent(&mut changing.hints, place, targets)).await;
         }
         let first = changing.first;
-        self.commit(changing, terms.syncing).unwrap_or_else(|refusal| {
+        let committing =
+            terms.check_generation().and_then(|()| self.commit(changing, terms.syncing));
+        committing.unwrap_or_else(|refusal| {
             all[first..].fill_with(|| Err(refusal.clone().into()));
             Committing::default()
         })
@@ -264,7 +272,7 @@ impl Replica {
                 };
                 let mut _parsing = None;
                 if edit.is_document() {
-                    stored.actor = Some(self.actor_of(place).await?);
+                    stored.actor = Some(terms.in_generation(pin!(self.actor_of(place))).await??);
                     let bytes = edit.memory_to_parse(&stored);
                     _parsing = terms.in_time(self.runtime.memory.to_parse(bytes)).await?;
                 }
@@ -272,7 +280,11 @@ impl Replica {
                 (stored, next)
             }
         };
-        self.prepare(place, &stored, &next, &changing.guard).await?;
+        debug_assert!(
+            terms.generation.is_none() || matches!(next, Next::Write { .. }),
+            "only the preparation of a write may be dropped halfway: it leaves an unused actor"
+        );
+        terms.in_generation(pin!(self.prepare(place, &stored, &next, &changing.guard))).await??;
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
         let has_indexes = !layout.state.features.indexes(&place.path.bucket).is_empty();
@@ -285,7 +297,8 @@ impl Replica {
                 Box::pin(self.changed_rows(place, records, &mut changing.rows, terms)).await?;
             staged.index_rows = Some(Box::new(rows));
         }
-        if let Some(entry) = self.entry_move(place, &staged, stripped).await? {
+        let moved = terms.in_generation(pin!(self.entry_move(place, &staged, stripped))).await??;
+        if let Some(entry) = moved {
             changing.moves.push(*entry, is_repeated);
         }
         Ok(self.add_to(changing, key, staged, &layout))
@@ -293,6 +306,7 @@ impl Replica {
 
     /// Checks that the cluster state and the disk allow the change. Needs the key's lock.
     fn admit_by(&self, terms: &ChangeTerms, held: &KeyGuard) -> Result<(), Refusal> {
+        terms.check_generation()?;
         if let Some(at) = &terms.at {
             self.admit(at, held)?;
         }
@@ -316,7 +330,8 @@ impl Replica {
         }
         let cached =
             cached.unwrap_or_else(|| self.disk.store.get_cached(Space::Records, place.key()));
-        let mut stored = match self.load_after(cached, place, |bytes| decoded(&bytes)).await {
+        let loading = pin!(self.load_after(cached, place, |bytes| decoded(&bytes)));
+        let mut stored = match terms.in_generation(loading).await? {
             Ok(found) => self.sound(place, found.unwrap_or_default()),
             Err(Unreadable::Failed) => return Err(Refusal::StoreFailed),
             Err(Unreadable::Corrupt) => {
@@ -364,6 +379,10 @@ impl Replica {
         let Changing { batch, changes, is_minted, needs_sweep, hinted, repeated, .. } = changing;
         let change = staged.in_indexes();
         let Staged { changed, act, ends_quarantine, index_rows, size } = staged;
+        debug_assert!(
+            changed.wrote.is_none() || matches!(act, Act::Put(_)),
+            "a dot that other nodes learn of is stored here"
+        );
         *is_minted |= changed.wrote.is_some();
         match act {
             Act::Nothing => {}

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::replica::merge::Received;
 use crate::replica::tree_entry::TreeEntry;
 use crate::runtime::Runtime;
+use crate::runtime::generations::Generation;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Dot, New, Record};
 use starling_protocol::cluster::StateStamp;
@@ -109,6 +110,8 @@ pub struct ChangeTerms {
     pub deadline: Option<Instant>,
     /// The machine's total suspended time when the deadline was set.
     pub suspended: Duration,
+    /// Once this generation has ended, the change is refused with [`Refusal::Later`], unless its batch is queued.
+    pub generation: Option<Arc<Generation>>,
     pub when_full: WhenFull,
     /// Reads the record from the disk, and compares its indexes with it.
     pub verify: bool,
@@ -121,6 +124,7 @@ impl Default for ChangeTerms {
             at: None,
             deadline: None,
             suspended: Duration::ZERO,
+            generation: None,
             when_full: WhenFull::Done,
             verify: false,
             syncing: Syncing::AsConfigured,
@@ -146,10 +150,28 @@ impl ChangeTerms {
 
     /// Waits for a lock or for memory until the deadline.
     pub(super) async fn in_time<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Refusal> {
+        let waiting = std::pin::pin!(waiting);
+        let waiting = self.in_generation(waiting);
         match self.deadline {
-            Some(deadline) => timeout_at(deadline, waiting).await.map_err(|_| Refusal::TooLate),
+            Some(deadline) => timeout_at(deadline, waiting).await.map_err(|_| Refusal::TooLate)?,
+            None => waiting.await,
+        }
+    }
+
+    /// Waits until the generation ends at the latest. It must be safe to drop `waiting` halfway.
+    pub async fn in_generation<T>(
+        &self,
+        waiting: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, Refusal> {
+        match &self.generation {
+            Some(generation) => generation.interrupt(waiting).await.ok_or(Refusal::Later),
             None => Ok(waiting.await),
         }
+    }
+
+    pub(super) fn check_generation(&self) -> Result<(), Refusal> {
+        let has_ended = self.generation.as_deref().is_some_and(Generation::has_ended);
+        if has_ended { Err(Refusal::Later) } else { Ok(()) }
     }
 }
 

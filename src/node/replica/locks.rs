@@ -72,6 +72,7 @@ impl KeyLocks {
             let mut passed = passed.await.expect("a lock is passed on to each task that waits");
             held.hashes.append(&mut passed.hashes);
         }
+        debug_assert_eq!(held.hashes, wanted, "locks are taken in the order of their hashes");
         // Take the gate only once. A second read lock could deadlock behind a task that is closing the gate.
         KeyGuard { held, _gate: Arc::clone(&self.gate).read_owned().await }
     }

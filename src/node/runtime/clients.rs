@@ -112,7 +112,7 @@ impl Clients {
     }
 
     /// How many requests have begun so far.
-    pub(super) fn begun(&self) -> u64 {
+    pub fn begun(&self) -> u64 {
         self.begun.load(Relaxed)
     }
 

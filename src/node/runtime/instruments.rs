@@ -313,9 +313,28 @@ pub enum PlantedBug {
     DeletedAfterAnswer,
     /// A restored disk keeps its vnodes although a bucket may have been purged under another `n` meanwhile.
     MissedTransitionsIgnored,
+    /// A slow node steps aside although the others are as slow.
+    SickWithoutComparison,
+    /// A sick node goes on minting the writes of its own clients.
+    SickNodeMints,
+    /// Writes that wait for a key's lock stay there when the node steps aside.
+    WaitingWritesStay,
+    /// The new minter begins before the old one's writes have their outcomes.
+    HandoverNotAwaited,
+    /// Reads ask a sick replica as early as a healthy one.
+    SickReplicaRead,
 }
 
 impl PlantedBug {
+    /// The bugs that runs with a sick node trigger.
+    pub const OF_SICK_NODES: [Self; 5] = [
+        Self::SickWithoutComparison,
+        Self::SickNodeMints,
+        Self::WaitingWritesStay,
+        Self::HandoverNotAwaited,
+        Self::SickReplicaRead,
+    ];
+
     /// The bugs that affect only readers of the change feed.
     pub const OF_CHANGES: [Self; 17] = [
         Self::OneReplicaFollowed,

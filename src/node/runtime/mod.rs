@@ -3,6 +3,7 @@
 pub mod clients;
 pub mod copied_in;
 pub mod due;
+pub mod generations;
 pub mod instruments;
 pub mod local_time;
 pub mod opened;
@@ -25,12 +26,14 @@ use tokio::time::Instant;
 use crate::memory::Memory;
 use crate::runtime::opened::Opened;
 use starling_config::Settings;
+use starling_peer::messages::Symptom;
 use starling_protocol::causality::{Drift, Hlc, Record};
 use starling_telemetry::{Metrics, Tracer};
 use starling_types::{HlcStamp, NodeId, Release};
 
 use self::clients::Clients;
 use self::due::Due;
+use self::generations::Generations;
 use self::instruments::Instruments;
 use self::process::Process;
 use self::pulse::Pulse;
@@ -90,6 +93,9 @@ pub struct Runtime {
     /// Bounds the memory that requests hold.
     pub memory: Memory,
     pub due: Due,
+    pub generations: Generations,
+    /// The reason why this node has stepped aside, for status views.
+    pub symptom: Mutex<Option<Symptom>>,
     hlc: Mutex<Hlc>,
     /// The time of the last warning that a peer's clock is ahead.
     drift_warned: Mutex<Option<Instant>>,
@@ -122,6 +128,8 @@ impl Runtime {
             clients: Clients::default(),
             tally: Tally::default(),
             due: Due::default(),
+            symptom: Mutex::default(),
+            generations: Generations::default(),
             hlc: Mutex::new(Hlc::default()),
             drift_warned: Mutex::default(),
             pulse: Pulse::new(),

@@ -22,6 +22,11 @@ pub trait Clock: Send + Sync + 'static {
     /// Monotonic time since an arbitrary point. Unlike timers and tokio's `Instant`, it advances while the machine is
     /// suspended.
     fn steady(&self) -> Duration;
+
+    /// The processor time that all threads of the process have used. A simulated process uses none.
+    fn processor_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The file with a node's admin token, which gives the machine's administrator all rights.
@@ -57,9 +62,17 @@ impl Clock for SystemClock {
     }
 
     fn steady(&self) -> Duration {
-        let now = clock_gettime(STEADY);
-        Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+        time_on(STEADY)
     }
+
+    fn processor_time(&self) -> Duration {
+        time_on(ClockId::ProcessCPUTime)
+    }
+}
+
+fn time_on(clock: ClockId) -> Duration {
+    let now = clock_gettime(clock);
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
 /// The seeded generator that supplies all randomness of a node.

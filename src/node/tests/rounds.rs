@@ -27,7 +27,7 @@ async fn started(world: World, size: usize) -> World {
 }
 
 /// A key, and its replicas in their order.
-fn hot_key(world: &World) -> (KeyPath, Vec<usize>) {
+pub(super) fn hot_key(world: &World) -> (KeyPath, Vec<usize>) {
     let key = path("b", "hot");
     let (_, replicas) = world.member(1).node.place_of(&key).expect("it serves");
     let numbers = replicas.iter().filter_map(|it| (1..=9).find(|i| id(*i) == *it));
@@ -38,7 +38,7 @@ fn commits(world: &World, i: usize) -> u64 {
     world.member(i).store.statistics().batches
 }
 
-fn named_write(key: &KeyPath, name: u128) -> Write {
+pub(super) fn named_write(key: &KeyPath, name: u128) -> Write {
     let value = Value { body: format!("v{name}").into(), ..Value::default() };
     let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
@@ -227,6 +227,54 @@ async fn a_short_timeout_does_not_end_the_writes_that_wait_with_it() {
     };
     let ended = join_all([5_000, 50, 5_000, 50, 5_000].map(send)).await;
     assert_eq!(ended, [true, false, true, false, true].map(|is_ok| (is_ok, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_and_local_writes_with_any_deadlines_share_rounds() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let before = commits(&world, replicas[0]);
+    let writes = (0..60).map(|name| {
+        let mut write = named_write(&key, name);
+        write.terms.deadline += Duration::from_millis(500 * name as u64);
+        world.member(replicas[name as usize % 3]).node.write(write)
+    });
+    assert!(join_all(writes).await.iter().all(Result::is_ok));
+    let commits = commits(&world, replicas[0]) - before;
+    assert!(commits <= 5, "{commits}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_write_of_a_round_ends_at_its_own_deadline_and_none_is_minted_later() {
+    for bug in [None, Some(PlantedBug::DeadlinesBundled)] {
+        let mut world = World::new(3);
+        world.bug = bug;
+        let world = started(world, 3).await;
+        let (key, replicas) = hot_key(&world);
+        let ms = Duration::from_millis;
+        for to in [replicas[1], replicas[2]] {
+            world.network.delay(&address(replicas[0]), &address(to), ms(100)..=ms(100));
+        }
+        let send = async |(after, timeout): (u64, u64)| {
+            sleep(ms(after)).await;
+            world.put(replicas[0], &key, &format!("v{timeout}")).within(ms(timeout)).send().await
+        };
+        // The second round mints after 200 ms, and is acknowledged after 300.
+        let ended = join_all([(0, 5_000), (2, 4_000), (4, 250), (6, 150)].map(send)).await;
+        assert!(
+            matches!(
+                ended[..],
+                [
+                    Ok(_),
+                    Ok(_),
+                    Err(OperationError::Timeout { maybe_applied: true, context: Some(_), .. }),
+                    Err(OperationError::Timeout { maybe_applied: false, .. })
+                ]
+            ),
+            "{ended:?}"
+        );
+        assert_eq!(world.values(1, &key).await == ["v250"], bug.is_none());
+    }
 }
 
 #[tokio::test(start_paused = true)]

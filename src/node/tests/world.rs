@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::clocks::TestClock;
 use super::late_handler::LateHandler;
+use super::panics::PanicWatch;
 use crate::operation::{
     ChangeRequest, Freshness, Get, GetAnswer, RequestOptions, Service, SiteTransport,
     TopologyError, Write,
@@ -65,6 +66,7 @@ pub(super) struct World {
     /// Maps a node to the index of its address, if that differs from the node's number.
     pub(super) places: BTreeMap<usize, usize>,
     pub(super) sites: Option<Arc<dyn SiteTransport>>,
+    _panics: PanicWatch,
 }
 
 pub(super) fn id(i: usize) -> NodeId {
@@ -116,6 +118,7 @@ impl World {
             acts_large: false,
             places: BTreeMap::new(),
             sites: None,
+            _panics: PanicWatch::begin(),
         }
     }
 

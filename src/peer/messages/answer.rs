@@ -149,6 +149,8 @@ pub enum Answer {
     UsedNames(Vec<starling_types::Bucket>, Option<Bytes>),
     /// Replaces [`Answer::PurgeNumbers`] from feature level 4 on. Since version 15.
     PurgesAndDetails(Box<PurgeNumbers>, Box<super::VnodeDetails>),
+    /// To [`Request::Health`](super::Request::Health). Since version 16.
+    Health(super::HealthAnswer),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -39,6 +39,7 @@ impl Request {
             | Self::KeepDelta(_)
             | Self::Recover(_)
             | Self::PurgeNumbers
+            | Self::Health(_)
             | Self::Upgrade(UpgradeAsk::Introduce) => Asker::MemberInAnyState,
             Self::Read { .. }
             | Self::Merge { .. }

@@ -39,6 +39,9 @@ pub enum KeyAsk {
     Merge { path: KeyPath, table: ReplicationFactor, record: Carried },
     /// Mints a write, or forwards it to an earlier replica.
     Mint(Box<ExtendedMint>),
+    /// Like [`KeyAsk::Mint`], for a sick receiver, because no healthy replica is left. Only nodes of version 16 say that
+    /// they are sick.
+    MintAsLastResort(Box<ExtendedMint>),
 }
 
 /// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
@@ -61,7 +64,9 @@ impl Bundle {
     /// The writes that the sender forwards.
     pub fn forwarded(&self) -> impl Iterator<Item = &ForwardedWrite> {
         self.requests.iter().filter_map(|request| match &request.ask {
-            KeyAsk::Mint(extended) => Some(&extended.mint.write),
+            KeyAsk::Mint(extended) | KeyAsk::MintAsLastResort(extended) => {
+                Some(&extended.mint.write)
+            }
             _ => None,
         })
     }
@@ -84,7 +89,7 @@ impl Bundle {
             Some(KeyAsk::Read { .. }) | None => "read",
             Some(KeyAsk::Turn { .. }) => "turn",
             Some(KeyAsk::Merge { .. }) => "merge",
-            Some(KeyAsk::Mint(_)) => "write",
+            Some(KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_)) => "write",
         }
     }
 }
@@ -95,7 +100,7 @@ impl KeyAsk {
         let (path, bytes) = match self {
             Self::Read { path, .. } | Self::Turn { path, .. } => (path, 0),
             Self::Merge { path, record, .. } => (path, record.record.len()),
-            Self::Mint(extended) => {
+            Self::Mint(extended) | Self::MintAsLastResort(extended) => {
                 let mutation = &extended.mint.write.mutation;
                 (
                     &mutation.path,

@@ -155,6 +155,7 @@ impl Versioned for Request {
             | Self::KeysOfParts(..)
             | Self::DigestsOfOtherLeaves { .. }
             | Self::PageOfOtherRecords { .. } => 15,
+            Self::Health(_) => 16,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -232,6 +233,7 @@ impl Versioned for Reply {
                 | Answer::UsedNames(..)
                 | Answer::PurgesAndDetails(..),
             ) => 15,
+            Ok(Answer::Health(_)) | Err(Refusal::Sick(_)) => 16,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

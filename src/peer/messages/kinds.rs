@@ -56,6 +56,7 @@ impl Request {
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),
+            Self::Health(_) => ("health", Lane::Control),
             Self::Greet(_) => ("hello", Lane::Control),
             Self::PurgeNumbers => ("purge-numbers", Lane::Control),
             Self::Survey(_) => ("survey", Lane::Control),

@@ -75,4 +75,7 @@ pub enum Refusal {
     /// greetings shows which of the two happened. Since version 13.
     #[error("it knows another start of this node")]
     OtherStart,
+    /// The receiver has stepped aside, so it grants no turn and mints no write. Since version 16.
+    #[error("it is much slower than the other nodes, and has stepped aside")]
+    Sick(super::HealthNotice),
 }

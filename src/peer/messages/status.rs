@@ -72,6 +72,8 @@ pub struct Status {
     pub builds: Vec<super::BuildReport>,
     /// Sentences that name the files behind the alarms. Empty below feature level 5.
     pub files: Vec<String>,
+    /// Set while the node has stepped aside for more than a moment.
+    pub symptom: Option<super::Symptom>,
 }
 
 /// The startup stage of a node that does not serve yet.
@@ -216,6 +218,7 @@ impl From<Tagged> for Status {
             limits: fields.get(53).unwrap_or_default(),
             builds: fields.get(54).unwrap_or_default(),
             files: fields.get(60).unwrap_or_default(),
+            symptom: fields.get(61),
         }
     }
 }
@@ -275,6 +278,9 @@ impl From<Status> for Tagged {
         }
         if !status.files.is_empty() {
             fields.set(60, &status.files);
+        }
+        if let Some(symptom) = &status.symptom {
+            fields.set(61, symptom);
         }
         fields
     }

@@ -465,6 +465,21 @@ impl GroupMember {
         }
     }
 
+    /// Transfers leadership to the most advanced of the active voters that are `able`, once it has the whole log. Behind
+    /// slow links, no voter would have that while the leader takes commands.
+    pub fn step_aside(&mut self, able: impl Fn(MemberId) -> bool) {
+        if self.leads().is_none() || self.raw.raft.lead_transferee.is_some() {
+            return;
+        }
+        let others = self.log().state().members.voters.iter().copied().filter(|id| *id != self.id);
+        let ready = others.filter(|id| able(*id) && self.is_active(*id) && self.has_caught_up(*id));
+        if let Some(successor) = ready.max_by_key(|id| self.matched(*id)) {
+            self.wake();
+            self.raw.transfer_leader(successor.0);
+            self.pump(None);
+        }
+    }
+
     /// On a leader: takes the next step towards the membership that the ring prescribes.
     pub fn steer(&mut self, wanted: &WantedMembers, applicants: &[MemberId]) {
         let raft = &self.raw.raft;
@@ -518,7 +533,13 @@ impl GroupMember {
         if let Some(index) = written.installs {
             self.raw.advance_apply_to(index);
         }
-        written.messages.into_iter().for_each(|message| self.send(message));
+        // One fsync may cover many appends. The last acknowledgement says it all, and lets the leader apply them at once.
+        let mut messages = written.messages.into_iter().peekable();
+        while let Some(message) = messages.next() {
+            if !messages.peek().is_some_and(|next| acknowledges_more(next, &message)) {
+                self.send(message);
+            }
+        }
     }
 
     /// The entries to apply next. Call [`Self::applied`] after applying them, and also after each membership change
@@ -631,6 +652,15 @@ impl GroupMember {
         let ticks = (wait * (5 + place) / 5).min(LONGEST_ELECTION_TICKS - rank.min(ELECTION_TICKS));
         self.raw.raft.set_randomized_election_timeout(ticks);
     }
+}
+
+/// Whether both messages acknowledge appends of one leader, and `later` includes `earlier`.
+fn acknowledges_more(later: &Message, earlier: &Message) -> bool {
+    let acknowledges = |it: &Message| it.msg_type == MessageType::MsgAppendResponse && !it.reject;
+    acknowledges(later)
+        && acknowledges(earlier)
+        && (later.to, later.term) == (earlier.to, earlier.term)
+        && later.index >= earlier.index
 }
 
 /// Raft's description of one step of [`WantedMembers::next_step`].

@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 use crate::coordinator::freshness::{Demand, SessionRetries};
 use crate::coordinator::write::look::Look;
@@ -17,10 +19,11 @@ use crate::operation::Write;
 use crate::peers::calls::CallTerms;
 use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
+use crate::runtime::generations::Generation;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::WriteFailure;
 use starling_protocol::causality::{Receipt, Record, Session, Summary};
-use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_protocol::operation::{OperationError, Seen, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
 use starling_storage::BoxFuture;
 use starling_telemetry::{RunningStep, Scope};
@@ -36,6 +39,8 @@ pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 pub(in crate::coordinator) struct WriteBundle {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
+    /// The generation in which the minters were chosen.
+    pub generation: Arc<Generation>,
     pub terms: CallTerms,
     /// The machine's total time in suspension when the deadline was set. Any later suspension counts against the
     /// deadline.
@@ -61,6 +66,9 @@ pub(super) struct Writing {
     pub set: ReplicaSet,
     /// `None` once the client has its response. It gets no outcome if it has to forward the write again, alone.
     pub client: Option<oneshot::Sender<Option<WriteOutcome>>>,
+    /// Set while the write waits with others, whose deadlines may be later. Its own is checked afterwards, so a write
+    /// that still waits at its deadline is never minted.
+    pub waits_in_round: Arc<AtomicBool>,
     pub search: MinterSearch,
     pub turn: WriteTurn,
     /// The next round of the key waits until this is dropped.
@@ -77,15 +85,66 @@ pub(super) struct Writing {
     pub session_retries: SessionRetries,
 }
 
+/// The request's end of a [`Writing`].
+pub(super) struct AwaitedWrite {
+    path: KeyPath,
+    level: Level,
+    deadline: Instant,
+    waits_in_round: Arc<AtomicBool>,
+    outcome: oneshot::Receiver<Option<WriteOutcome>>,
+}
+
+impl AwaitedWrite {
+    /// Waits for the outcome, for at most `margin` beyond the deadline. `None` if the write is sent back.
+    pub async fn outcome(mut self, layout: &Layout, margin: Duration) -> Option<WriteOutcome> {
+        let mut received = timeout_at(self.deadline, &mut self.outcome).await;
+        let is_unbegun = received.is_err() && self.waits_in_round.load(Ordering::SeqCst);
+        if received.is_err() && !is_unbegun {
+            received = timeout_at(self.deadline + margin, &mut self.outcome).await;
+        }
+        let error = match received {
+            Ok(Ok(outcome)) => return outcome,
+            Ok(Err(_)) => {
+                let message = "the write ended unexpectedly; see the log of the node".into();
+                OperationError::Internal { message, maybe_applied: true }
+            }
+            Err(_) => {
+                let set = layout.replica_set(&self.path);
+                let required = required_of(&set.write_quorums(self.level));
+                let reached = Reports::new(&set).reached(&set, 0, required);
+                OperationError::Timeout { reached, maybe_applied: !is_unbegun, context: None }
+            }
+        };
+        Some(Err(WriteFailure { error: Box::new(error), is_unbegun }))
+    }
+}
+
 /// How a write has reached this node.
 #[derive(Clone, Copy)]
 pub(in crate::coordinator) struct WriteOrigin {
-    /// Another node has forwarded the write. That node retries it if it is not begun here.
-    pub is_forwarded: bool,
+    pub route: WriteRoute,
     /// The request has other writes too, so the limit on requests does not bound the memory of such writes.
     pub is_of_batch: bool,
     /// The write was forwarded in one message with other requests' keys, whose responses wait for its own.
     pub has_companions: bool,
+}
+
+impl WriteOrigin {
+    /// Whether another node has sent the write. That node retries it if it is not begun here.
+    pub fn is_forwarded(self) -> bool {
+        self.route != WriteRoute::Direct
+    }
+}
+
+/// The sender of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteRoute {
+    /// A client.
+    Direct,
+    /// A node that takes this one for healthy.
+    Forwarded,
+    /// A node that has no healthy replica left.
+    LastResort,
 }
 
 /// The search for a replica that mints a write.
@@ -93,6 +152,8 @@ pub(in crate::coordinator) struct WriteOrigin {
 pub(super) struct MinterSearch {
     /// The replica that is currently being tried.
     pub minter: Option<ReplicaIndex>,
+    /// The minter was chosen although it is sick.
+    pub is_last_resort: bool,
     /// Replicas that have provably not begun the write.
     pub passed: Places,
     /// The outcomes of the replicas in `passed`.
@@ -141,6 +202,8 @@ pub(super) enum Setback {
     /// The write was rejected in a round, and restarts. The cause may be an earlier write of the round, which may
     /// itself still fail, so the rejection is not final.
     LeftRound,
+    /// This node is sick, and the sender of the forwarded write does not know that yet.
+    SteppedAside,
     /// The bucket accepts no writes in this epoch.
     Closed,
     /// No replica can mint the write, and its level is `any`.
@@ -167,14 +230,13 @@ pub(super) fn begun(error: OperationError) -> WriteFailure {
 }
 
 impl WriteBundle {
-    /// Adds a write, under the settings of its bucket. Returns its level.
-    pub fn add(
+    /// Adds a write, under the settings of its bucket.
+    pub(super) fn add(
         &mut self,
         mut write: Write,
         origin: WriteOrigin,
         scope: &Scope,
-        client: oneshot::Sender<Option<WriteOutcome>>,
-    ) -> Result<Level, OperationError> {
+    ) -> Result<AwaitedWrite, OperationError> {
         let Self { coordinator, layout, .. } = &*self;
         let bucket = coordinator.layout.bucket_settings(layout, &write.mutation.path.bucket);
         let level = write.terms.level.unwrap_or(bucket.w);
@@ -194,6 +256,14 @@ impl WriteBundle {
             }
             write.lifespan = Lifespan::default();
         }
+        let (client, outcome) = oneshot::channel();
+        let awaited = AwaitedWrite {
+            path: write.mutation.path.clone(),
+            level,
+            deadline: write.terms.deadline,
+            waits_in_round: Arc::default(),
+            outcome,
+        };
         self.writes.push(Writing {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
             origin,
@@ -203,6 +273,7 @@ impl WriteBundle {
             is_sloppy,
             set,
             client: Some(client),
+            waits_in_round: Arc::clone(&awaited.waits_in_round),
             search: MinterSearch::default(),
             turn: WriteTurn::None,
             ticket: None,
@@ -214,7 +285,7 @@ impl WriteBundle {
             left_rounds: 0,
             session_retries: SessionRetries::default(),
         });
-        Ok(level)
+        Ok(awaited)
     }
 
     /// Creates another bundle in the same epoch. It has the earliest deadline of its own writes.
@@ -224,6 +295,7 @@ impl WriteBundle {
         Self {
             coordinator: Arc::clone(&self.coordinator),
             layout: Arc::clone(&self.layout),
+            generation: Arc::clone(&self.generation),
             terms,
             suspended: self.suspended,
             is_gathered: self.is_gathered && writes.len() > 1,
@@ -272,6 +344,12 @@ impl WriteBundle {
             && self.writes_meet()
     }
 
+    /// Whether a write needs a turn from the key's first live replica.
+    pub(super) fn needs_turn(&self, writing: &Writing) -> bool {
+        (self.writes_meet() && writing.write.mutation.seen == Seen::OwnRead)
+            || self.needs_first_replica(writing)
+    }
+
     pub(super) fn demand_of(&self, writing: &Writing) -> Option<Demand> {
         self.coordinator.demand_of(&writing.path().bucket, &writing.write.terms.freshness)
     }
@@ -316,6 +394,10 @@ impl Writing {
         }
     }
 
+    pub fn set_waiting(&self, waits: bool) {
+        self.waits_in_round.store(waits, Ordering::SeqCst);
+    }
+
     /// Whether this node is the chosen minter.
     pub fn is_minted_here(&self) -> bool {
         self.search.minter == self.set.local
@@ -323,7 +405,10 @@ impl Writing {
 
     /// Tells the forwarding node to send the write again, alone.
     pub fn send_back(mut self) {
-        self.client.take().into_iter().for_each(|client| drop(client.send(None)));
+        debug_assert!(self.origin.is_forwarded(), "a client's write has no node to go back to");
+        if let Some(client) = self.client.take() {
+            drop(client.send(None));
+        }
     }
 
     /// Responds to the client, at most once. The write continues even if the client has disconnected.

@@ -1,5 +1,4 @@
-//! Chooses a write's minter, and forwards the write there (correctness, section 2, "Writes meet" and "Who mints
-//! otherwise").
+//! Forwards writes to their minter (correctness, section 2, "Who mints otherwise").
 //!
 //! A write is minted once. So the next replica is tried only if the one before has provably not begun the write: nothing
 //! reached its connection, or it refused before minting. In every other case the client is told that the write may have
@@ -9,11 +8,11 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::coordinator::Reports;
 use crate::coordinator::write::bundle::{
     Setback, WriteBundle, WriteOutcome, Writing, begun, unbegun,
 };
-use crate::coordinator::{Reports, refuse_unavailable};
-use crate::layout::{Peer, Place};
+use crate::layout::Place;
 use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, Calls};
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
@@ -22,82 +21,10 @@ use starling_peer::messages::{
 };
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::document::Counters;
-use starling_protocol::document::WriteKind;
 use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
-use starling_protocol::quorum::ReplicaIndex;
-use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
+use starling_types::{ActorId, OperationId};
 
 impl WriteBundle {
-    /// Chooses a minter for each write. A write that can't get one is marked with a `Setback`.
-    pub(super) fn choose_minters(&mut self) {
-        for index in 0..self.writes.len() {
-            match self.minter_of(&self.writes[index]) {
-                Ok(minter) => self.writes[index].search.minter = Some(minter),
-                Err(setback) => self.writes[index].setback = Some(setback),
-            }
-        }
-    }
-
-    fn minter_of(&self, writing: &Writing) -> Result<ReplicaIndex, Setback> {
-        let Writing { set, level, search, .. } = writing;
-        if !writing.origin.is_forwarded {
-            self.admit(&writing.path().bucket)?;
-        }
-        self.check_kind(writing)?;
-        level.for_write(set.n()).map_err(OperationError::from)?;
-        let available =
-            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_quorums(*level));
-        let minter = available.and_then(|()| {
-            search.minter.or_else(|| self.next_minter(writing)).ok_or_else(|| unminted(writing))
-        });
-        minter.map_err(|error| match !writing.origin.is_forwarded && may_be_kept_as_hint(writing) {
-            true => Setback::NoMinter,
-            false => error.into(),
-        })
-    }
-
-    /// Checks that a bucket takes a client's write.
-    fn admit(&self, bucket: &Bucket) -> Result<(), Setback> {
-        let state = &self.layout.state;
-        if state.features.is_closed(bucket) {
-            self.layout.refuse_dropping(bucket)?;
-            return Err(Setback::Closed);
-        }
-        if state.features.is_declared_only() && !state.has_properties(bucket) {
-            if !self.coordinator.runtime.settings.buckets.contains_key(bucket) {
-                return Err(OperationError::Undeclared(bucket.clone()).into());
-            }
-            if state.is_unlisted(bucket) {
-                let why = format!(
-                    "the cluster has yet to hear of bucket {bucket} in this node's settings; retry in a moment"
-                );
-                return Err(OperationError::NotReady(why).into());
-            }
-        }
-        Ok(())
-    }
-
-    /// The next replica to try as minter: the first live replica if the write requires it, otherwise preferably this
-    /// node. A forwarded write is only passed on to replicas earlier in the set, so forwarding never loops.
-    fn next_minter(&self, writing: &Writing) -> Option<ReplicaIndex> {
-        let set = &writing.set;
-        let is_untried =
-            |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
-        if writing.origin.is_forwarded {
-            set.local?;
-        }
-        if self.needs_first_replica(writing)
-            && let Some(earlier) = self.coordinator.earlier_live(set).find(is_untried)
-        {
-            return Some(earlier);
-        }
-        let own = set.local.filter(is_untried);
-        if own.is_some() || writing.origin.is_forwarded {
-            return own;
-        }
-        self.coordinator.candidates(set).into_iter().find(is_untried)
-    }
-
     /// Splits off writes that another node mints. `None` if none is left.
     ///
     /// The minter responds to all writes of a message at once. So the writes of different requests share one only if
@@ -123,6 +50,12 @@ impl WriteBundle {
 
     /// Forwards the writes to the minter. Responds to the client for each write that the minter has begun, or may have.
     pub(super) async fn forward(&mut self) {
+        if self.generation.has_ended() {
+            for writing in &mut self.writes {
+                writing.setback = Some(Setback::Again);
+            }
+            return;
+        }
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), self.writes.len());
         let is_too_late = self.coordinator.runtime.is_too_late(self.terms.deadline, self.suspended);
         for index in 0..self.writes.len() {
@@ -156,7 +89,12 @@ impl WriteBundle {
         let session = writing.write.terms.freshness.session.as_deref().cloned();
         let (kind, sender) =
             (writing.write.kind, writing.write.sender.filter(|_| writing.is_document));
-        KeyAsk::Mint(Box::new(ExtendedMint { mint, kind, sender, session }))
+        let mint = Box::new(ExtendedMint { mint, kind, sender, session });
+        if writing.search.is_last_resort {
+            KeyAsk::MintAsLastResort(mint)
+        } else {
+            KeyAsk::Mint(mint)
+        }
     }
 
     fn take_forwarded(&mut self, index: usize, answer: Answered) {
@@ -178,7 +116,8 @@ impl WriteBundle {
                 writing.search.clock_ms = Some(theirs_ms);
                 return writing.setback = Some(Setback::Again);
             }
-            Err(PeerFailure::Refused(Refusal::Later)) => {
+            // A sick minter is not passed: it may return, or be the last resort.
+            Err(PeerFailure::Refused(Refusal::Later | Refusal::Sick(_))) => {
                 return writing.setback = Some(Setback::MustWait);
             }
             Err(failure) if failure.is_out_of_reach() => {
@@ -212,6 +151,7 @@ impl WriteBundle {
     async fn mint_as_hint(&self, writing: &Writing) -> WriteOutcome {
         let (coordinator, runtime) = (&self.coordinator, &self.coordinator.runtime);
         let (Writing { write, set, .. }, path) = (writing, writing.path());
+        debug_assert!(set.local.is_none(), "a replica mints with its own actor");
         let seen = write.mutation.seen.without_a_read();
         let mut record = Record::absent();
         let actor = ActorId::new(runtime.random.u64());
@@ -269,61 +209,12 @@ impl WriteBundle {
     }
 }
 
-impl Writing {
-    pub(super) fn minter(&self) -> &Arc<Peer> {
-        self.set.peer(self.search.minter.expect("a minter is chosen first"))
-    }
-
-    /// The minter has provably not begun the write, so the next replica is tried.
-    pub(super) fn pass_minter(
-        &mut self,
-        outcome: ReplicaOutcome,
-        why: Option<Box<OperationError>>,
-    ) {
-        let search = &mut self.search;
-        let minter = search.minter.take().expect("a minter is chosen first");
-        search.passed.insert(minter);
-        search.reports.get_or_insert_with(|| Reports::new(&self.set)).set(minter, outcome);
-        search.refusal = why.or(search.refusal.take());
-        (search.was_taught, search.clock_ms) = (false, None);
-        self.setback = Some(Setback::Again);
-    }
-
-    fn reports(&self) -> Reports {
-        self.search.reports.clone().unwrap_or_else(|| Reports::new(&self.set))
-    }
-}
-
 fn outcome_of(
     Minted { outcome, is_replay, expires_ms }: Minted,
     counters: Counters,
     session: Option<String>,
 ) -> WriteOutcome {
     outcome.map(|answer| WriteAnswer { is_replay, expires_ms, counters, session, ..answer })
-}
-
-/// The error for a write that no replica has begun.
-fn unminted(writing: &Writing) -> OperationError {
-    if let Some(refusal) = &writing.search.refusal {
-        return (**refusal).clone();
-    }
-    let reached = writing.reports().reached(&writing.set, 0, writing.required());
-    match reached.replicas.iter().all(|report| report.outcome == ReplicaOutcome::Down) {
-        // Fallbacks can keep a write, but only replicas can mint it.
-        true => OperationError::Unavailable(reached),
-        false => OperationError::LevelNotReached { reached, maybe_applied: false, context: None },
-    }
-}
-
-/// Whether this node may store a write as a hint when no replica can mint it. Not if the write depends on the stored
-/// record, through a condition, a session or keeping the old expiry.
-fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
-    *level == Level::Any
-        && set.local.is_none()
-        && write.kind != WriteKind::Yielding
-        && write.mutation.conditions.is_empty()
-        && write.terms.freshness.of_key().is_none()
-        && write.lifespan != Lifespan::Kept
 }
 
 /// The outcome to report for a replica that has rejected a write. `None` if no other replica should be tried.

@@ -92,8 +92,7 @@ impl WriteBundle {
         let vnodes = coordinator.replica.vnodes.view();
         for index in 0..self.writes.len() {
             let needs_own_turn = self.needs_first_replica(&self.writes[index]);
-            let needs_turn =
-                self.writes_meet() && self.writes[index].write.mutation.seen == Seen::OwnRead;
+            let needs_turn = self.needs_turn(&self.writes[index]);
             let writing = &mut self.writes[index];
             writing.begin_look(index, coordinator.replica.is_whole_in(&vnodes, writing.set.vnode));
             if needs_own_turn {
@@ -133,6 +132,10 @@ impl WriteBundle {
                     self.go_on_apart(ready);
                 }
             }
+            debug_assert!(
+                self.writes.is_sorted_by_key(|it| it.look.number),
+                "the search needs that"
+            );
             while let Some(((number, replica), answer)) = next {
                 if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.look.number) {
                     self.take_look(index, replica, answer, &mut open);
@@ -143,12 +146,16 @@ impl WriteBundle {
         self.end_look().await;
     }
 
-    /// Requests a write's turn from the next live replica. Only replicas that precede this node in the replica set are
+    /// Requests a write's turn from the next healthy replica. Only replicas that precede this node in the replica set are
     /// asked. After them, this node grants the turn itself.
     fn ask_next_giver(&mut self, index: usize, open: &mut LookCalls) {
         let writing = &self.writes[index];
         let after = if let WriteTurn::Asked(replica) = writing.turn { Some(replica) } else { None };
-        let giver = self.coordinator.earlier_live(&writing.set).find(|next| Some(*next) > after);
+        let set = &writing.set;
+        debug_assert!(set.local.is_some(), "only a replica mints");
+        let mut earlier = set.indices().take_while(|next| Some(*next) < set.local);
+        let giver =
+            earlier.find(|next| Some(*next) > after && self.coordinator.is_healthy(set, *next));
         if let Some(giver) = giver {
             open.ask(writing, giver, self.question(writing, turn_request(writing, false)));
         }
@@ -166,12 +173,16 @@ impl WriteBundle {
         let due = self.writes.iter().filter(|it| is_due(it)).map(Writing::path);
         let mut taken = turns.take_own_free(due, writer);
         let has_to_wait = self.may_wait() && taken[0].is_none();
+        let mut may_go_on = has_to_wait;
         if has_to_wait {
             let (path, until) = (self.writes[0].path(), self.half_time().deadline);
-            taken[0] = Box::pin(turns.take_own(path, writer, until)).await;
+            match Box::pin(self.generation.interrupt(turns.take_own(path, writer, until))).await {
+                Some(turn) => taken[0] = turn,
+                None => may_go_on = false,
+            }
         }
         for (writing, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
-            writing.setback = (turn.is_none() && !has_to_wait).then_some(Setback::MustWait);
+            writing.setback = (turn.is_none() && !may_go_on).then_some(Setback::MustWait);
             writing.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
         }
         has_to_wait
@@ -200,7 +211,7 @@ impl WriteBundle {
             if let [first, second, ..] = untried[..]
                 && !open.calls.has_unsent(set.peer(first))
                 && open.calls.has_unsent(set.peer(second))
-                && self.coordinator.is_live(set, second)
+                && self.coordinator.is_healthy(set, second)
             {
                 untried.swap(0, 1);
             }
@@ -268,7 +279,7 @@ impl WriteBundle {
     }
 
     /// Turns from silent replicas to others. A read does so after the usual time if the hedging budget allows it, and
-    /// later in any case. A turn is asked of the next replica only once the silent one is no longer live.
+    /// later in any case. A turn is asked of the next replica only once the silent one is sick or no longer live.
     fn check_silent(&mut self, open: &mut LookCalls, is_hedge: bool) {
         let coordinator = self.coordinator.clone();
         let is_reading = |it: &Writing| it.look.is_waiting && it.look.asked != it.look.ended;
@@ -277,7 +288,7 @@ impl WriteBundle {
         for index in 0..self.writes.len() {
             let Writing { turn, set, look, .. } = &self.writes[index];
             let asked = look.asked;
-            if matches!(turn, WriteTurn::Asked(giver) if !coordinator.is_live(set, *giver)) {
+            if matches!(turn, WriteTurn::Asked(giver) if !coordinator.is_healthy(set, *giver)) {
                 self.ask_next_giver(index, open);
             } else if asks_more {
                 self.ask_for_heads(index, open, true);

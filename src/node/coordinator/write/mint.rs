@@ -1,6 +1,9 @@
 //! A client's write as an edit of this node's record. A write that has its dot is *minted*.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
@@ -89,6 +92,17 @@ impl From<Refusal> for MintError {
 impl WriteBundle {
     /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
     pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing, SendGuard) {
+        debug_assert!(self.writes.iter().all(Writing::is_minted_here), "others are forwarded");
+        debug_assert!(self.writes.iter().all(|it| it.setback.is_none()), "those have left");
+        debug_assert_eq!(
+            self.writes.iter().map(Writing::path).collect::<BTreeSet<_>>().len(),
+            if self.is_round { 1 } else { self.writes.len() },
+            "a round has one key, and any other bundle has each key once"
+        );
+        debug_assert!(
+            self.writes.iter().all(|it| !it.waits_in_round.load(Ordering::SeqCst)),
+            "the client of a waiting write is told that it was not applied"
+        );
         // How many writes become one version.
         let together =
             if self.is_round && self.writes[0].is_document { self.writes.len() } else { 1 };
@@ -110,9 +124,17 @@ impl WriteBundle {
                 Err(done @ MintError::Setback(Setback::Done(_))) => {
                     self.take_mint_error(index, done)
                 }
-                Err(_) if self.is_round => {
-                    let leaving = self.writes[index..index + together].iter_mut();
-                    leaving.for_each(|writing| writing.setback = Some(Setback::LeftRound));
+                Err(error) if self.is_round => {
+                    // These refusals don't depend on the other writes, so they don't count towards going alone.
+                    let is_cut_short =
+                        matches!(error, MintError::Refused(Refusal::Later | Refusal::TooLate));
+                    for at in index..index + together {
+                        self.writes[at].setback = Some(if is_cut_short {
+                            self.timeout_of(&self.writes[at]).unwrap_or(Setback::Again)
+                        } else {
+                            Setback::LeftRound
+                        });
+                    }
                 }
                 // A restart would read the large record again on each replica.
                 Err(MintError::NoRoom)
@@ -141,9 +163,16 @@ impl WriteBundle {
         reserved: &mut [Reserved],
     ) -> (Vec<Result<Changed, MintError>>, Committing) {
         let coordinator = Arc::clone(&self.coordinator);
+        let mut deadline = self.terms.deadline;
+        if self.is_round && !coordinator.runtime.instruments.has(PlantedBug::DeadlinesBundled) {
+            deadline =
+                self.writes.iter().map(|it| it.write.terms.deadline).fold(deadline, Ord::min);
+        }
+        let stays = coordinator.runtime.instruments.has(PlantedBug::WaitingWritesStay);
         let terms = ChangeTerms {
             suspended: self.suspended,
-            ..ChangeTerms::for_clients(self.terms.at, self.terms.deadline)
+            generation: (!stays).then(|| Arc::clone(&self.generation)),
+            ..ChangeTerms::for_clients(self.terms.at, deadline)
         };
         let mut patience = None;
         loop {
@@ -152,7 +181,7 @@ impl WriteBundle {
             {
                 let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
                 let room = &coordinator.runtime.memory.writes;
-                if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
+                if !Box::pin(share.wait(room, until.min(deadline))).await {
                     return (vec![Err(MintError::NoRoom)], Committing::default());
                 }
                 share.begin();
@@ -165,12 +194,16 @@ impl WriteBundle {
                 });
             let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
             if !self.is_round {
-                warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
+                let warming =
+                    pin!(warm(&coordinator.replica, edits.iter().map(|(place, _)| place)));
+                // If the generation has ended, the change is refused.
+                drop(terms.in_generation(warming).await);
             }
             let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
             match changed[..] {
                 [Err(MintError::Lacking)] => {
-                    if let Err(setback) = Box::pin(self.fetch_lacking()).await {
+                    let mut fetching = Box::pin(self.fetch_lacking());
+                    if let Ok(Err(setback)) = terms.in_generation(fetching.as_mut()).await {
                         return (vec![Err(MintError::Setback(setback))], committing);
                     }
                 }
@@ -239,6 +272,16 @@ impl WriteBundle {
         }
     }
 
+    /// Fails a write that is not minted, if its own deadline has passed.
+    pub(super) fn timeout_of(&self, writing: &Writing) -> Option<Setback> {
+        self.coordinator.runtime.is_too_late(writing.write.terms.deadline, self.suspended).then(
+            || {
+                let reached = only_here(writing, ReplicaOutcome::Timeout);
+                OperationError::Timeout { reached, maybe_applied: false, context: None }.into()
+            },
+        )
+    }
+
     fn take_mint_error(&mut self, index: usize, error: MintError) {
         let (may_wait, coordinator) = (self.may_wait(), &self.coordinator);
         let writing = &mut self.writes[index];
@@ -249,7 +292,9 @@ impl WriteBundle {
                 return writing.setback = Some(Setback::MustWait);
             }
             MintError::NoRoom => OperationError::Overloaded,
-            MintError::Lacking => return writing.setback = Some(Setback::Again),
+            MintError::Lacking | MintError::Refused(Refusal::Later) => {
+                return writing.setback = Some(Setback::Again);
+            }
             MintError::NotWhole => {
                 writing.own_record = OwnRecord::Distrusted;
                 return writing.setback = Some(Setback::Again);

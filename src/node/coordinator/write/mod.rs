@@ -19,6 +19,7 @@ mod document;
 mod forward;
 mod look;
 mod mint;
+mod minter;
 mod probe;
 mod queue;
 mod replicate;
@@ -28,17 +29,16 @@ mod round;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::bundle::WriteBundle;
-pub use self::bundle::WriteOutcome;
-use self::bundle::{Setback, WriteOrigin, Writing, begun, unbegun};
+use self::bundle::{Setback, WriteOrigin, Writing, unbegun};
+pub use self::bundle::{WriteOutcome, WriteRoute};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
+use crate::coordinator::Coordinator;
 use crate::coordinator::inbox::{Gathered, KEY_BYTES};
-use crate::coordinator::{Coordinator, Reports, required_of};
 use crate::layout::Layout;
 use crate::operation::Write;
 use crate::peers::calls::CallTerms;
@@ -67,7 +67,7 @@ impl Coordinator {
             Err(error) => return vec![Err(error); writes.len()],
         };
         let _serving = self.runtime.clients.serve_timed();
-        let outcomes = self.coordinate(&layout, writes, false).await;
+        let outcomes = self.coordinate(&layout, writes, WriteRoute::Direct).await;
         let outcomes = outcomes.into_iter().map(|it| it.expect("no client's write is sent back"));
         outcomes.map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
     }
@@ -77,12 +77,17 @@ impl Coordinator {
         self: &Arc<Self>,
         at: &StateStamp,
         writes: Vec<Write>,
+        route: WriteRoute,
     ) -> Vec<Result<WriteOutcome, Refusal>> {
         let layout = match self.layout.serving_at(at) {
             Ok(layout) => layout,
             Err(refusal) => return vec![Err(refusal); writes.len()],
         };
-        let result_of = |outcome: Option<WriteOutcome>| match outcome.ok_or(Refusal::Later)? {
+        let sent_back = || {
+            let notice = layout.this().health.notice();
+            if notice.slow.is_some() { Refusal::Sick(notice) } else { Refusal::Later }
+        };
+        let result_of = |outcome: Option<WriteOutcome>| match outcome.ok_or_else(sent_back)? {
             // The epoch changed before the mint. Tell the forwarding node to retry in the new epoch.
             Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
                 Err(Refusal::StaleEpoch)
@@ -93,16 +98,16 @@ impl Coordinator {
             }
             outcome => Ok(outcome),
         };
-        self.coordinate(&layout, writes, true).await.into_iter().map(result_of).collect()
+        self.coordinate(&layout, writes, route).await.into_iter().map(result_of).collect()
     }
 
     /// Starts a bundle, and waits for the outcome of each write. The outcomes arrive by the deadline, unless a disk
-    /// hangs. A write with companions has none if it would have had to wait.
+    /// hangs. A forwarded write has none if it is sent back.
     async fn coordinate(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         writes: Vec<Write>,
-        is_forwarded: bool,
+        route: WriteRoute,
     ) -> Vec<Option<WriteOutcome>> {
         let Some(first) = writes.iter().min_by_key(|write| write.terms.deadline) else {
             return Vec::new();
@@ -110,7 +115,7 @@ impl Coordinator {
         let (deadline, request_id) = (first.terms.deadline, Some(first.terms.request_id.clone()));
         let is_gathered = writes.iter().any(|it| Some(&it.terms.request_id) != request_id.as_ref());
         let origin = WriteOrigin {
-            is_forwarded,
+            route,
             is_of_batch: writes.len() > 1 && !is_gathered,
             has_companions: is_gathered
                 && writes.iter().any(|it| it.mutation.path != first.mutation.path),
@@ -118,49 +123,27 @@ impl Coordinator {
         let mut bundle = WriteBundle {
             coordinator: Arc::clone(self),
             layout: Arc::clone(layout),
+            generation: self.runtime.generations.current(),
             terms: CallTerms { at: layout.stamp, deadline, request_id },
             suspended: self.runtime.suspended(),
             is_gathered,
             is_round: false,
             writes: Vec::with_capacity(writes.len()),
         };
-        let (mut awaited, scope) = (Vec::with_capacity(writes.len()), Scope::present());
-        for write in writes {
-            let (client, outcome) = oneshot::channel();
-            let path = write.mutation.path.clone();
-            let added = bundle.add(write, origin, &scope, client);
-            awaited.push(added.map(|level| (path, level, outcome)));
-        }
+        let scope = Scope::present();
+        let awaited: Vec<_> = writes.into_iter().map(|it| bundle.add(it, origin, &scope)).collect();
         // A batch is a bundle already.
-        if awaited.len() > 1 && !is_forwarded {
+        if awaited.len() > 1 && !origin.is_forwarded() {
             bundle.start()
         } else {
             bundle.gather()
         }
-        let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };
+        let margin = if origin.is_forwarded() { FORWARDED_MARGIN } else { ANSWER_MARGIN };
         let mut outcomes = Vec::with_capacity(awaited.len());
         for awaited in awaited {
             outcomes.push(match awaited {
                 Err(error) => Some(Err(unbegun(error))),
-                Ok((path, level, outcome)) => match timeout_at(until, outcome).await {
-                    Ok(Ok(outcome)) => outcome,
-                    Ok(Err(_)) => {
-                        let message =
-                            "the write ended unexpectedly; see the log of the node".into();
-                        Some(Err(begun(OperationError::Internal { message, maybe_applied: true })))
-                    }
-                    Err(_) => {
-                        let set = layout.replica_set(&path);
-                        let required = required_of(&set.write_quorums(level));
-                        let reached = Reports::new(&set).reached(&set, 0, required);
-                        let (maybe_applied, context) = (true, None);
-                        Some(Err(begun(OperationError::Timeout {
-                            reached,
-                            maybe_applied,
-                            context,
-                        })))
-                    }
-                },
+                Ok(awaited) => awaited.outcome(layout, margin).await,
             });
         }
         outcomes
@@ -185,6 +168,15 @@ impl Gathered for WriteBundle {
 
     /// Chooses the minter of each write, and starts a task for the writes of each minter.
     fn start(mut self) {
+        self.generation = self.coordinator.runtime.generations.current();
+        if self.generation.is_paused && !self.writes.is_empty() {
+            return self.spawn(|bundle| {
+                Box::pin(async move {
+                    bundle.generation.ended().await;
+                    bundle.start();
+                })
+            });
+        }
         self.choose_minters();
         self.part_with_setbacks();
         while let Some(forwarded) = self.split_off_forwarded() {
@@ -241,12 +233,13 @@ impl WriteBundle {
 
     async fn store(&mut self) {
         if !self.writes.is_empty() {
+            let unfinished = self.generation.begin_mint();
             let (minted, committed, _sending) = self.mint().await;
             let lacking: Vec<Writing> =
                 self.writes.extract_if(.., |it| it.share.is_lacking()).collect();
             lacking.into_iter().for_each(|writing| self.go_on_apart(vec![writing]));
             self.part_with_setbacks();
-            self.replicate(minted, committed).await;
+            self.replicate(minted, committed, unfinished).await;
         }
     }
 
@@ -265,15 +258,19 @@ impl WriteBundle {
         let (mut again, mut later) = (Vec::new(), Vec::new());
         for mut writing in leaving {
             writing.joined = None;
+            writing.set_waiting(false);
             match writing.setback.take().expect("only writes with a setback were removed") {
                 Setback::Done(receipt) => {
                     self.with(vec![writing]).spawn(|it| Box::pin(it.answer_retried(receipt)));
                 }
                 Setback::LeftRound => self.start_again(writing),
-                _ if may_start_over && !writing.origin.is_forwarded => later.push(writing),
+                _ if may_start_over && !writing.origin.is_forwarded() => later.push(writing),
+                Setback::SteppedAside => writing.send_back(),
                 Setback::Closed => later.push(writing),
                 Setback::MustWait if writing.origin.has_companions => writing.send_back(),
                 Setback::MustWait => self.with(vec![writing]).start(),
+                // The writes of a round may have any deadlines, so they form no bundle.
+                Setback::Again if self.is_round => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
                 Setback::NoMinter => {
                     self.with(vec![writing]).spawn(|it| Box::pin(it.keep_as_hint()))

@@ -31,7 +31,7 @@ impl WriteBundle {
             return false;
         };
         let (set, minter) = (&writing.set, writing.minter());
-        let is_live = || writing.search.minter.is_some_and(|it| self.coordinator.is_live(set, it));
+        let is_live = || self.coordinator.peers.is_live(minter);
         // Don't probe a minter that is already known not to be live: it was chosen as a last resort.
         if minter.latency.has_responded_within(JUST_NOW) || !is_live() {
             return false;
@@ -43,13 +43,13 @@ impl WriteBundle {
             (),
             self.question(writing, KeyAsk::Read { path, table, part: Part::Digest }),
         );
-        // Keep a minter that is slow but live. Otherwise two conditional writes could be checked on different replicas.
+        // Keep a slow minter until it steps aside. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;
         while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {
             if !is_live() {
                 return true;
             }
-            if Instant::now() >= until {
+            if Instant::now() >= until || self.generation.has_ended() {
                 break;
             }
         }

@@ -18,6 +18,7 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, Calls, Question, RecordSource};
 use crate::replica::edit::Committing;
 use crate::runtime::Phase;
+use crate::runtime::generations::MintGuard;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
 use starling_protocol::causality::{
@@ -41,7 +42,7 @@ struct Sends<'a> {
     /// False when resending in a later epoch. On the first attempt, the mint's commit stores the local copy, so this
     /// node sends nothing to itself.
     is_first: bool,
-    /// How many clients wait.
+    /// For how many of the bundle's writes a client waits.
     unanswered: usize,
     /// A write has failed, and the cluster has moved to another epoch.
     is_overtaken: bool,
@@ -80,6 +81,8 @@ struct OwnCopy {
     /// `None` once the batch has ended.
     committing: Option<Committing>,
     is_stored: bool,
+    /// A new minter waits for this, until all clients have their responses.
+    unfinished: Option<MintGuard>,
 }
 
 impl WriteBundle {
@@ -89,13 +92,22 @@ impl WriteBundle {
         &mut self,
         mut versions: Vec<NewVersion>,
         committing: Committing,
+        unfinished: MintGuard,
     ) {
+        debug_assert_eq!(versions.len(), self.writes.len(), "each write has one version");
         if versions.is_empty() {
             return;
         }
+        if self.is_round {
+            self.use_latest_deadline();
+        }
         let count = if self.is_round { versions.len() - 1 } else { 0 };
         let mut earlier = self.writes.drain(..count).zip(versions.drain(..count)).collect();
-        let mut own = OwnCopy { committing: Some(committing), is_stored: false };
+        let mut own = OwnCopy {
+            committing: Some(committing),
+            is_stored: false,
+            unfinished: Some(unfinished),
+        };
         let mut is_first = true;
         let copies = loop {
             let mut sends = Sends::begin(self, &mut versions, &mut earlier, is_first);
@@ -110,6 +122,7 @@ impl WriteBundle {
             self.move_to(layout);
             is_first = false;
         };
+        own.unfinished = None;
         let writes = self.writes.iter().zip(&versions).zip(&copies);
         let untaken = writes.filter_map(|((writing, version), copies)| {
             let set = &writing.set;
@@ -155,7 +168,6 @@ impl<'a> Sends<'a> {
     ) -> Self {
         let count = versions.len();
         let calls = Calls::new(&bundle.coordinator.peers, bundle.terms.clone(), count);
-        let unanswered = bundle.writes.iter().filter(|writing| writing.client.is_some()).count();
         let copies = Vec::with_capacity(count);
         let mut sends = Self {
             bundle,
@@ -164,11 +176,19 @@ impl<'a> Sends<'a> {
             copies,
             calls,
             is_first,
-            unanswered,
+            unanswered: 0,
             is_overtaken: false,
         };
-        (0..count).for_each(|write| sends.send(write));
+        for write in 0..count {
+            sends.unanswered += usize::from(sends.is_awaited(write));
+            sends.send(write);
+        }
         sends
+    }
+
+    /// Whether a client waits for the outcome of this write's sends.
+    fn is_awaited(&self, write: usize) -> bool {
+        self.bundle.writes[write].client.is_some() || !self.earlier.is_empty()
     }
 
     /// Sends a write to all replicas that are up, and to fallbacks for the others.
@@ -217,6 +237,10 @@ impl<'a> Sends<'a> {
             (self.bundle.coordinator.runtime.phase(), self.bundle.terms.deadline);
         while (own.committing.is_some() || !self.calls.is_empty()) && !self.is_overtaken {
             let (is_committing, is_calling) = (own.committing.is_some(), !self.calls.is_empty());
+            if self.unanswered == 0 {
+                own.unfinished = None;
+            }
+            let early = self.next_deadline_in_round();
             tokio::select! {
                 biased;
                 committed = async { own.committing.as_mut().expect("it is under way").await },
@@ -226,6 +250,8 @@ impl<'a> Sends<'a> {
                     self.take_own_copy(own.is_stored);
                 }
                 Some((call, answer)) = self.calls.next(), if is_calling => self.take(call, answer),
+                () = async { Box::pin(sleep_until(early.unwrap_or(deadline))).await },
+                    if early.is_some() => self.time_out_in_round(),
                 // Calls end at the deadline by themselves. The local disk does not.
                 () = async { Box::pin(sleep_until(deadline)).await },
                     if self.unanswered > 0 && !is_calling => self.give_up(),
@@ -234,6 +260,34 @@ impl<'a> Sends<'a> {
             }
         }
         self.give_up();
+    }
+
+    /// The next deadline of a waiting client that comes before the deadline of its round.
+    fn next_deadline_in_round(&self) -> Option<Instant> {
+        if !self.bundle.is_round {
+            return None;
+        }
+        let all = self.earlier.iter().map(|(writing, _)| writing).chain(&self.bundle.writes);
+        let waiting = all.filter(|writing| writing.client.is_some());
+        let next = waiting.map(|writing| writing.write.terms.deadline).min();
+        next.filter(|next| *next < self.bundle.terms.deadline)
+    }
+
+    /// Fails the writes that have the next deadline. The sends go on for the others.
+    fn time_out_in_round(&mut self) {
+        let next = self.next_deadline_in_round();
+        let is_late = |writing: &Writing| Some(writing.write.terms.deadline) == next;
+        let end = WriteEnd { write: 0, is_reached: false, is_late: true };
+        let late: Vec<_> = self.earlier.extract_if(.., |(writing, _)| is_late(writing)).collect();
+        for (mut writing, version) in late {
+            let outcome = self.outcome(&writing, &version, end);
+            writing.answer(outcome);
+        }
+        if is_late(&self.bundle.writes[0]) {
+            let outcome = self.outcome(&self.bundle.writes[0], &self.versions[0], end);
+            self.bundle.writes[0].answer(outcome);
+        }
+        debug_assert!(self.is_awaited(0), "one client has the deadline of the round");
     }
 
     fn take_own_copy(&mut self, is_stored: bool) {
@@ -342,7 +396,7 @@ impl<'a> Sends<'a> {
     }
 
     fn answer(&mut self, write: usize, is_reached: bool) {
-        if self.bundle.writes[write].client.is_none() {
+        if !self.is_awaited(write) {
             return;
         }
         let is_late = !is_reached && Instant::now() >= self.bundle.terms.deadline;

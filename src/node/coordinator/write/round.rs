@@ -11,12 +11,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::coordinator::inbox::Gathered;
 use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
 use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
+use crate::layout::Place;
 use crate::memory::SMALL_BYTES;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::MOST_RECEIPTS;
@@ -39,19 +40,15 @@ const MAX_PARSING_BYTES: usize = 8 << 20;
 /// A write that has dropped out of this many rounds continues alone, so that other writes can't starve it.
 const MAX_LEFT_ROUNDS: u8 = 2;
 
-/// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// The longest wait for earlier rounds. Their turn ends after that time anyway.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A write joins a round only if its deadline is close to the leader's: within 1/`DEADLINES_WITHIN` of the leader's
-/// remaining time. The limit is tight because a round uses the earliest deadline of its writes.
-const DEADLINES_WITHIN: u32 = 100;
+/// The longest wait of writes that need no turn, for a round that may be held up by its turn or its read.
+const TURNLESS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The writes that have joined a leader.
 pub(in crate::coordinator) struct WriteRound {
     kind: RoundKind,
-    deadline: Instant,
-    /// By how much the deadline of a write may differ from the leader's.
-    leeway: Duration,
     followers: Vec<WriteBundle>,
     /// The memory for parsing the round's edits.
     parsing_bytes: usize,
@@ -63,7 +60,8 @@ struct RoundKind {
     at: StateStamp,
     level: Level,
     is_sloppy: bool,
-    is_forwarded: bool,
+    /// The address of the generation in which this node was chosen as the minter.
+    generation: usize,
     needs_first_replica: bool,
     replaces_current: bool,
     needs_read: bool,
@@ -73,15 +71,12 @@ impl Round for WriteRound {
     type Write = WriteBundle;
 
     fn led_by(leader: &WriteBundle) -> Self {
-        let (deadline, leeway) = (leader.terms.deadline, leader.time_left() / DEADLINES_WITHIN);
         let parsing_bytes = leader.writes[0].memory_to_parse();
-        Self { kind: leader.round_kind(), deadline, leeway, followers: Vec::new(), parsing_bytes }
+        Self { kind: leader.round_kind(), followers: Vec::new(), parsing_bytes }
     }
 
     fn takes(&self, bundle: &WriteBundle) -> bool {
-        let theirs = bundle.terms.deadline;
         self.followers.len() + 1 < MAX_WRITES
-            && theirs.max(self.deadline) - theirs.min(self.deadline) <= self.leeway
             && bundle.round_kind() == self.kind
             && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MAX_PARSING_BYTES
     }
@@ -89,6 +84,7 @@ impl Round for WriteRound {
     fn add(&mut self, mut bundle: WriteBundle) {
         let writing = &mut bundle.writes[0];
         writing.joined = writing.scope.step("round", None);
+        writing.set_waiting(true);
         self.parsing_bytes += writing.memory_to_parse();
         self.followers.push(bundle);
     }
@@ -152,7 +148,7 @@ impl WriteBundle {
             at: self.terms.at,
             level: writing.level,
             is_sloppy: writing.is_sloppy,
-            is_forwarded: writing.origin.is_forwarded,
+            generation: Arc::as_ptr(&self.generation).addr(),
             needs_first_replica: self.needs_first_replica(writing),
             replaces_current: writing.write.mutation.seen == Seen::OwnRead,
             needs_read: writing.needs_read(),
@@ -169,12 +165,10 @@ impl WriteBundle {
     /// No write may join once the read has begun. Otherwise the read could miss a write that was acknowledged before
     /// the late joiner arrived.
     pub(super) async fn begin_round(&mut self) {
-        let until = Instant::now() + PATIENCE.min(self.time_left() / 10);
+        let generation = Arc::clone(&self.generation);
+        generation.interrupt(self.wait_in_queue()).await;
         let joins_late = self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined);
-        let ticket = self.writes[0].ticket.as_mut().expect("only a write with a ticket waits");
-        let waiting = Scope::begin_step("queue", None);
-        ticket.wait(until).await;
-        drop(waiting);
+        let ticket = self.writes[0].ticket.as_ref().expect("only a write with a ticket waits");
         let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
         if followers.is_empty() && !joins_late && self.writes[0].left_rounds == 0 {
             // Two overlapping batches leave many such writes, which can share a bundle again.
@@ -182,6 +176,16 @@ impl WriteBundle {
             (writing.ticket, writing.left_rounds) = (None, 1);
             return self.with(vec![writing]).gather();
         }
+        if generation.has_ended() {
+            self.is_round = true;
+            self.writes.extend(followers.into_iter().flat_map(|follower| follower.writes));
+            for index in 0..self.writes.len() {
+                self.end_wait(index);
+                self.writes[index].setback.get_or_insert(Setback::Again);
+            }
+            return self.part_with_setbacks();
+        }
+        self.writes[0].set_waiting(!followers.is_empty());
         self.share_deadline(&followers);
         self.look().await;
         if joins_late && let Some(Writing { ticket: Some(ticket), .. }) = self.writes.first() {
@@ -199,13 +203,56 @@ impl WriteBundle {
                 None => bundle.start_again(writing),
             }
         }
-        self.part_with_setbacks();
+        debug_assert!(self.writes.len() <= MAX_WRITES, "the record must keep all receipts");
+        self.fail_late_writes();
         self.is_round = self.writes.len() > 1;
+    }
+
+    /// Keeps the round open until it can begin. A round that closed earlier would leave the next writes to yet another
+    /// one, and rounds would form faster than they end.
+    async fn wait_in_queue(&mut self) {
+        let _step = Scope::begin_step("queue", None);
+        let until = Instant::now() + QUEUE_TIMEOUT.min(self.time_left() / 2);
+        let needs_turn = self.needs_turn(&self.writes[0]);
+        let leader = &mut self.writes[0];
+        let ticket = leader.ticket.as_mut().expect("only a write with a ticket waits");
+        if needs_turn {
+            return ticket.wait(until).await;
+        }
+        ticket.wait(until.min(Instant::now() + TURNLESS_TIMEOUT)).await;
+        let place = Place::new(leader.set.vnode, leader.path().clone());
+        drop(timeout_at(until, self.coordinator.replica.locks.lock(place.key())).await);
+    }
+
+    /// Removes the writes whose own deadlines have passed, and those with another setback. The turn stays in the round.
+    fn fail_late_writes(&mut self) {
+        for index in 0..self.writes.len() {
+            self.end_wait(index);
+        }
+        if let Some(first) = self.writes.iter().position(|it| it.setback.is_none()) {
+            self.pass_turn_to(first);
+        }
+        self.part_with_setbacks();
+        self.use_latest_deadline();
+    }
+
+    fn end_wait(&mut self, index: usize) {
+        self.writes[index].set_waiting(false);
+        let is_planted = self.coordinator.runtime.instruments.has(PlantedBug::DeadlinesBundled);
+        if self.writes[index].setback.is_none() && !is_planted {
+            self.writes[index].setback = self.timeout_of(&self.writes[index]);
+        }
+    }
+
+    /// Lets the calls of a round run for as long as one of its clients waits.
+    pub(super) fn use_latest_deadline(&mut self) {
+        let deadlines = self.writes.iter().map(|writing| writing.write.terms.deadline);
+        self.terms.deadline = deadlines.max().unwrap_or(self.terms.deadline);
     }
 
     fn share_deadline(&mut self, followers: &[Self]) {
         for bundle in followers {
-            self.terms.deadline = self.terms.deadline.min(bundle.terms.deadline);
+            self.terms.deadline = self.terms.deadline.max(bundle.terms.deadline);
             self.suspended = self.suspended.min(bundle.suspended);
         }
     }
@@ -225,16 +272,24 @@ impl WriteBundle {
 
     /// Moves the round's turn and ticket to the last minted write, because only that write's record is sent to the replicas.
     pub(super) fn pass_turn(&mut self) {
-        let (turn, ticket) =
-            (std::mem::take(&mut self.writes[0].turn), self.writes[0].ticket.take());
         let last = self.writes.iter().rposition(|writing| writing.setback.is_none());
-        let last = &mut self.writes[last.unwrap_or(0)];
-        (last.turn, last.ticket) = (turn, ticket);
+        self.pass_turn_to(last.unwrap_or(0));
+    }
+
+    fn pass_turn_to(&mut self, index: usize) {
+        debug_assert!(
+            self.writes[1..].iter().all(|it| it.ticket.is_none()),
+            "a round has one ticket"
+        );
+        self.writes[index].turn = std::mem::take(&mut self.writes[0].turn);
+        self.writes[index].ticket = self.writes[0].ticket.take();
     }
 
     /// Restarts a write that has left a round.
     pub(super) fn start_again(&self, mut writing: Writing) {
-        (writing.left_rounds, writing.joined) = (writing.left_rounds + 1, None);
+        writing.left_rounds += 1;
+        writing.joined = None;
+        writing.set_waiting(false);
         self.with(vec![writing]).start();
     }
 }

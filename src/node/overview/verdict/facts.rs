@@ -1,6 +1,6 @@
 //! The inputs of a verdict.
 
-use starling_peer::messages::{ExactTrouble, StartStage};
+use starling_peer::messages::{ExactTrouble, StartStage, Symptom};
 use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_protocol::pull::{LinkNote, PullNote};
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
@@ -82,6 +82,8 @@ pub struct Facts {
     pub wrong_clocks: Vec<(NodeId, i64)>,
     /// Nodes whose disks are slow, and how long a sync takes, in ms.
     pub slow_disks: Vec<(NodeId, u64)>,
+    /// The nodes that have stepped aside.
+    pub sick: Vec<(NodeId, Symptom)>,
     /// The unsettled states that nodes report for exact buckets.
     pub exact: Vec<(Bucket, ExactTrouble)>,
     /// All exact buckets.

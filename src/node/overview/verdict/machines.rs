@@ -1,9 +1,9 @@
-//! Findings about one machine: a starting node, a slow disk, a wrong clock, a dead link, differing limits.
+//! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing limits.
 
 use super::words::{are, list, milliseconds};
 use super::{DifferingLimit, Facts, Finding, UNREACHED};
 use crate::view::Severity;
-use starling_peer::messages::StartStage;
+use starling_peer::messages::{Resource, StartStage, Symptom};
 use starling_types::NodeId;
 
 fn starting(facts: &Facts) -> Option<Finding> {
@@ -43,18 +43,53 @@ pub fn node_starting(facts: &Facts) -> Option<Finding> {
     starting(facts).filter(|_| !facts.waits_for_starts())
 }
 
+const CHECK_DISK: &str = "On that machine, see whether another program uses the disk, or whether it is throttled or failing.";
+const CHECK_NETWORK: &str = "Look for delays or packet loss between that machine and the others. A node in a distant zone stays aside until it is moved closer.";
+const CHECK_PROCESSOR: &str = "On that machine, see whether another program uses the processor, whether a container's CPU limit is reached, or whether it swaps.";
+
+/// Names a sick node and its slow resource.
+fn symptom_of((id, Symptom { resource, own, others }): &(NodeId, Symptom)) -> String {
+    let own = milliseconds(own.as_millis() as u64);
+    let others = milliseconds(others.as_millis().max(1) as u64);
+    let slow = match resource {
+        Resource::DiskWrites => format!("The disk of {id} is slow: {own} a sync"),
+        Resource::DiskReads => format!("The disk of {id} is slow: {own} a read"),
+        Resource::Network => format!("The network of {id} is slow: {own} a round trip"),
+        Resource::Processor => format!("The processor of {id} is slow: work waits for {own}"),
+    };
+    format!("{slow}, against {others} on other nodes.")
+}
+
+pub fn sick_node(facts: &Facts) -> Option<Finding> {
+    let (_, first) = facts.sick.first()?;
+    let (code, label, check) = match first.resource {
+        Resource::DiskWrites | Resource::DiskReads => ("disk-slow", "The disk", CHECK_DISK),
+        Resource::Network => ("network-slow", "The network", CHECK_NETWORK),
+        Resource::Processor => ("processor-slow", "The processor", CHECK_PROCESSOR),
+    };
+    let symptoms: Vec<String> = facts.sick.iter().take(3).map(symptom_of).collect();
+    let why = format!(
+        "Requests go around {}, unless their consistency level needs that copy. A node returns by itself, within a minute after it has recovered.",
+        list(&nodes_of(&facts.sick), "and")
+    );
+    let finding = Finding::new(Severity::Warn, code, facts.data(), symptoms.join(" "));
+    Some(finding.because(why).advise(label, check, None))
+}
+
+/// Reports the slow disks of nodes that have not stepped aside.
 pub fn slow_disk(facts: &Facts) -> Option<Finding> {
-    let (_, ms) = facts.slow_disks.iter().max_by_key(|(_, ms)| *ms)?;
+    let mut slow = facts.slow_disks.clone();
+    slow.retain(|(id, _)| facts.sick.iter().all(|(sick, _)| sick != id));
+    let (_, ms) = slow.iter().max_by_key(|(_, ms)| *ms)?;
     let took = milliseconds(*ms);
-    let act = match &nodes_of(&facts.slow_disks)[..] {
+    let act = match &nodes_of(&slow)[..] {
         [one] => format!("The disk of {one} is slow: {took} a sync."),
         several => format!("The disks of {} are slow: up to {took} a sync.", list(several, "and")),
     };
     let finding = Finding::new(Severity::Warn, "disk-slow", facts.data(), act);
     let finding = finding
         .because("Writes that need this disk wait for it, and so do reads of the same keys.");
-    let check = "On that machine, see whether another program uses the disk, or whether it is throttled or failing.";
-    Some(finding.advise("The disk", check, None))
+    Some(finding.advise("The disk", CHECK_DISK, None))
 }
 
 pub fn dead_link(facts: &Facts) -> Option<Finding> {

@@ -74,6 +74,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     topology::node_filling,
     machines::dead_link,
     machines::wrong_clock,
+    machines::sick_node,
     machines::slow_disk,
     machines::limits_differ,
     indexes::failed,

@@ -11,9 +11,11 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
         ([], []) => return None,
         // `losses::disks_full` already reports this.
         _ if facts.copies.unwritable > 0 => return None,
-        ([], failing) => {
-            (failing, "look at", "It fails or hangs: its log says how. Reads of its data go on.")
-        }
+        ([], failing) => (
+            failing,
+            "look at",
+            "The node's log says whether the disk fails or hangs. Reads of its data go on.",
+        ),
         (full, _) => (
             full,
             "free",

@@ -1,0 +1,166 @@
+//! Chooses the replica that mints a write (correctness, section 2, "Writes meet", and section 21).
+
+use std::sync::Arc;
+
+use crate::coordinator::order::Fitness;
+use crate::coordinator::write::bundle::{Setback, WriteBundle, WriteRoute, Writing};
+use crate::coordinator::{Reports, refuse_unavailable};
+use crate::layout::Peer;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::document::WriteKind;
+use starling_protocol::operation::{OperationError, ReplicaOutcome};
+use starling_protocol::quorum::ReplicaIndex;
+use starling_types::{Bucket, Level, Lifespan};
+
+/// A minter, with its health at the moment of the choice. It may step aside just afterwards, and must then refuse.
+struct ChosenMinter {
+    replica: ReplicaIndex,
+    is_sick: bool,
+}
+
+impl WriteBundle {
+    /// Chooses a minter for each write. A write that can't get one is marked with a `Setback`.
+    pub(super) fn choose_minters(&mut self) {
+        for index in 0..self.writes.len() {
+            match self.minter_of(&self.writes[index]) {
+                Ok(ChosenMinter { replica, is_sick }) => {
+                    let search = &mut self.writes[index].search;
+                    debug_assert!(!search.passed.has(replica), "each replica is passed once");
+                    if search.minter.replace(replica) != Some(replica) {
+                        search.was_taught = false;
+                        search.clock_ms = None;
+                    }
+                    search.is_last_resort = is_sick;
+                }
+                Err(setback) => self.writes[index].setback = Some(setback),
+            }
+        }
+    }
+
+    fn minter_of(&self, writing: &Writing) -> Result<ChosenMinter, Setback> {
+        let Writing { set, level, .. } = writing;
+        if writing.origin.route == WriteRoute::Forwarded && self.layout.this().health.is_sick() {
+            return Err(Setback::SteppedAside);
+        }
+        if !writing.origin.is_forwarded() {
+            self.admit(&writing.path().bucket)?;
+        }
+        self.check_kind(writing)?;
+        level.for_write(set.n()).map_err(OperationError::from)?;
+        let available =
+            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_quorums(*level));
+        let minter =
+            available.and_then(|()| self.next_minter(writing).ok_or_else(|| unminted(writing)));
+        minter.map_err(|error| {
+            match !writing.origin.is_forwarded() && may_be_kept_as_hint(writing) {
+                true => Setback::NoMinter,
+                false => error.into(),
+            }
+        })
+    }
+
+    /// Checks that a bucket takes a client's write.
+    fn admit(&self, bucket: &Bucket) -> Result<(), Setback> {
+        let state = &self.layout.state;
+        if state.features.is_closed(bucket) {
+            self.layout.refuse_dropping(bucket)?;
+            return Err(Setback::Closed);
+        }
+        if state.features.is_declared_only() && !state.has_properties(bucket) {
+            if !self.coordinator.runtime.settings.buckets.contains_key(bucket) {
+                return Err(OperationError::Undeclared(bucket.clone()).into());
+            }
+            if state.is_unlisted(bucket) {
+                let why = format!(
+                    "the cluster has yet to hear of bucket {bucket} in this node's settings; retry in a moment"
+                );
+                return Err(OperationError::NotReady(why).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The next replica to try as minter: the first of the key's order if the write requires it, otherwise preferably this
+    /// node.
+    fn next_minter(&self, writing: &Writing) -> Option<ChosenMinter> {
+        let coordinator = &self.coordinator;
+        let set = &writing.set;
+        let is_untried =
+            |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
+        let own = set.local.filter(is_untried);
+        if writing.origin.is_forwarded() {
+            // The sender tries the other replicas. If this node did, the write could go in a circle.
+            own?;
+        }
+        let is_aside = own.is_some_and(|own| set.is_sick(own));
+        let healthy = |replica| ChosenMinter { replica, is_sick: false };
+        if is_aside && coordinator.runtime.instruments.has(PlantedBug::SickNodeMints) {
+            return own.map(healthy);
+        }
+        // A sick node would hold another replica's turn for too long.
+        if self.needs_first_replica(writing) || (is_aside && self.needs_turn(writing)) {
+            let untried = || set.indices().filter(is_untried);
+            let first = |fitness| untried().find(|it| coordinator.fitness(set, *it) == fitness);
+            // To a node with slow links, healthy peers may look silent.
+            let first_up = || untried().find(|it| is_aside && set.is_up(*it) && !set.is_sick(*it));
+            if let Some(replica) = first(Fitness::Healthy).or_else(first_up) {
+                return Some(healthy(replica));
+            }
+            if let Some(replica) = first(Fitness::Sick) {
+                return Some(ChosenMinter { replica, is_sick: true });
+            }
+        } else if own.is_some() && (!is_aside || writing.origin.is_forwarded()) {
+            return own.map(healthy);
+        }
+        let replica = coordinator.candidates(set).into_iter().find(is_untried)?;
+        Some(ChosenMinter { replica, is_sick: set.is_sick(replica) })
+    }
+}
+
+impl Writing {
+    pub(super) fn minter(&self) -> &Arc<Peer> {
+        self.set.peer(self.search.minter.expect("a minter is chosen first"))
+    }
+
+    /// The minter has provably not begun the write, so the next replica is tried.
+    pub(super) fn pass_minter(
+        &mut self,
+        outcome: ReplicaOutcome,
+        why: Option<Box<OperationError>>,
+    ) {
+        let search = &mut self.search;
+        let minter = search.minter.take().expect("a minter is chosen first");
+        search.passed.insert(minter);
+        search.reports.get_or_insert_with(|| Reports::new(&self.set)).set(minter, outcome);
+        search.refusal = why.or(search.refusal.take());
+        self.setback = Some(Setback::Again);
+    }
+
+    pub(super) fn reports(&self) -> Reports {
+        self.search.reports.clone().unwrap_or_else(|| Reports::new(&self.set))
+    }
+}
+
+/// The error for a write that no replica has begun.
+fn unminted(writing: &Writing) -> OperationError {
+    if let Some(refusal) = &writing.search.refusal {
+        return (**refusal).clone();
+    }
+    let reached = writing.reports().reached(&writing.set, 0, writing.required());
+    match reached.replicas.iter().all(|report| report.outcome == ReplicaOutcome::Down) {
+        // Fallbacks can keep a write, but only replicas can mint it.
+        true => OperationError::Unavailable(reached),
+        false => OperationError::LevelNotReached { reached, maybe_applied: false, context: None },
+    }
+}
+
+/// Whether this node may store a write as a hint when no replica can mint it. Not if the write depends on the stored
+/// record, through a condition, a session or keeping the old expiry.
+fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
+    *level == Level::Any
+        && set.local.is_none()
+        && write.kind != WriteKind::Yielding
+        && write.mutation.conditions.is_empty()
+        && write.terms.freshness.of_key().is_none()
+        && write.lifespan != Lifespan::Kept
+}

@@ -1,0 +1,160 @@
+//! A sick node beside other faults. The simulator's family `sick-nodes` has each kind of sickness on its own.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::rounds::{hot_key, named_write};
+use super::world::{World, address, id};
+use crate::operation::Service;
+use starling_protocol::operation::{Condition, OperationError};
+use starling_types::{KeyPath, Level, Release};
+
+const SLOW: Duration = Duration::from_millis(100);
+
+fn delay_link(world: &World, one: usize, other: usize, by: Duration) {
+    world.network.delay(&address(one), &address(other), by..=by);
+    world.network.delay(&address(other), &address(one), by..=by);
+}
+
+fn delay_links(world: &World, node: usize, by: Duration) {
+    for other in (1..=9).filter(|other| *other != node) {
+        delay_link(world, node, other, by);
+    }
+}
+
+/// The nodes that `viewer` takes for sick.
+fn sick_for(world: &World, viewer: usize) -> Vec<usize> {
+    let layout = world.member(viewer).node.layout.get().unwrap();
+    (1..=9).filter(|i| layout.peer(&id(*i)).is_some_and(|it| it.health.is_sick())).collect()
+}
+
+/// A key whose first replica has stepped aside, and its replicas.
+async fn with_sick_replica(size: usize) -> (World, KeyPath, Vec<usize>) {
+    let world = World::new(size).started().await;
+    world.settle().await;
+    let (key, replicas) = hot_key(&world);
+    delay_links(&world, replicas[0], SLOW);
+    world.within(5, "all know", |it| (1..=size).all(|i| sick_for(it, i) == [replicas[0]])).await;
+    (world, key, replicas)
+}
+
+async fn winners(world: &World, key: &KeyPath, through: &[usize]) -> usize {
+    let create = |i: &usize| world.put(*i, key, "v").only_if(Condition::NothingLive).send();
+    join_all(through.iter().map(create)).await.iter().flatten().count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_replica_delays_no_quorum_and_still_gets_each_write() {
+    let (world, key, replicas) = with_sick_replica(5).await;
+    let begun = Instant::now();
+    for through in (1..=5).filter(|i| *i != replicas[0]) {
+        world.member(through).node.write(named_write(&key, through as u128)).await.unwrap();
+        world.put(through, &key, "plain").ok().await;
+        assert_eq!(world.values(through, &key).await, ["plain"]);
+    }
+    assert!(begun.elapsed() < SLOW);
+    assert_eq!(world.put(replicas[1], &key, "all").level(Level::All).ok().await.acks.got, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_names_the_sick_node_until_it_has_returned() {
+    let (world, _, replicas) = with_sick_replica(3).await;
+    let overview = async || world.member(replicas[1]).node.overview().await.unwrap();
+    world.settle().await;
+    let view = overview().await;
+    assert_eq!(
+        view.nodes[replicas[0] - 1].status.as_ref().unwrap().sick.as_deref(),
+        Some("network")
+    );
+    let verdict = view.verdict.unwrap();
+    assert_eq!(verdict.code, "network-slow");
+    assert!(verdict.sentence.contains(&format!("node-{} is slow: 20", replicas[0])), "{verdict:?}");
+    assert_eq!(world.metric(replicas[0], "starling_sick"), 1.0);
+    world.network.heal_all();
+    sleep(Duration::from_secs(8)).await;
+    assert!(overview().await.verdict.unwrap().sentence.contains("othing to do"));
+    assert_eq!(world.metric(replicas[0], "starling_sick"), 0.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_replica_mints_if_no_other_can_and_no_write_goes_in_a_circle() {
+    let (world, key, replicas) = with_sick_replica(4).await;
+    let send = |through: usize, name| {
+        let mut write = named_write(&key, name);
+        write.terms.level = Some(Level::One);
+        world.member(through).node.write(write)
+    };
+    world.member(replicas[1]).store.leave_free(Some(0));
+    world.member(replicas[2]).store.leave_free(Some(0));
+    sleep(Duration::from_secs(1)).await;
+    for through in 1..=4 {
+        send(through, through as u128).await.unwrap();
+    }
+    world.member(replicas[0]).store.leave_free(Some(0));
+    sleep(Duration::from_secs(1)).await;
+    for through in 1..=4 {
+        assert!(matches!(send(through, 9).await, Err(OperationError::DiskFull { .. })));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditional_writes_meet_although_a_node_reaches_only_the_sick_replica() {
+    let (world, key, replicas) = with_sick_replica(4).await;
+    let outsider = (1..=4).find(|i| !replicas.contains(i)).unwrap();
+    world.network.refuse(&address(outsider), &address(replicas[1]));
+    world.network.refuse(&address(outsider), &address(replicas[2]));
+    let first = world.member(replicas[1]).node.write(named_write(&key, 1)).await.unwrap();
+    let second = world.member(outsider).node.write(named_write(&key, 2)).await.unwrap();
+    assert_eq!(first.version.actor(), second.version.actor());
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditional_writes_meet_at_once_after_a_restart_of_either_minter() {
+    for restarted in [0, 1] {
+        let (mut world, key, replicas) = with_sick_replica(3).await;
+        world.crash(replicas[restarted]);
+        if restarted == 0 {
+            world.network.heal_all();
+        }
+        world.start(&[replicas[restarted]]).await;
+        assert!(restarted == 1 || sick_for(&world, replicas[1]).is_empty());
+        assert_eq!(winners(&world, &key, &replicas).await, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_has_missed_the_return_learns_of_it() {
+    let (world, _, replicas) = with_sick_replica(4).await;
+    world.network.heal_all();
+    world.network.cut(&address(replicas[0]), &address(replicas[1]));
+    world.within(10, "it returns", |it| sick_for(it, replicas[2]).is_empty()).await;
+    assert_eq!(sick_for(&world, replicas[1]), [replicas[0]]);
+    world.network.heal_all();
+    world.within(2, "the peer asks", |it| sick_for(it, replicas[1]).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_link_makes_neither_end_sick_and_two_sick_nodes_do_not_hide_each_other() {
+    let world = World::new(6).started().await;
+    delay_link(&world, 1, 2, SLOW);
+    sleep(Duration::from_secs(15)).await;
+    assert!((1..=6).all(|i| world.metric(i, "starling_stepped_aside_total") == 0.0));
+    delay_links(&world, 1, SLOW);
+    delay_links(&world, 2, SLOW);
+    world.within(5, "both step aside", |it| sick_for(it, 3) == [1, 2]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_steps_aside_until_all_are_upgraded() {
+    let mut world = World::new(3).running(Release::FIFTH).started().await;
+    world = world.running(Release::THIS);
+    for upgraded in [1, 2] {
+        world.stop(upgraded).await;
+        world.start(&[upgraded]).await;
+    }
+    delay_links(&world, 1, SLOW);
+    sleep(Duration::from_secs(10)).await;
+    assert!(sick_for(&world, 1).is_empty());
+}
