@@ -140,6 +140,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .chain(PlantedBug::OF_SESSIONS)
             .chain(PlantedBug::OF_EXACT_SESSIONS)
             .chain(PlantedBug::OF_EXACT_BUCKETS)
+            .chain(PlantedBug::OF_SICK_NODES)
             .chain(PlantedBug::OF_SITES)
     };
     let known = all().find(|bug| format!("{bug:?}") == name);

@@ -7,6 +7,7 @@ use super::scenario::{
     EDITORS_FROM, FINDERS_FROM, Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM, SESSIONS_FROM,
     Scenario, UNDOS_FROM,
 };
+use super::sick::{self, SICK_FROM};
 use super::{exact, sites};
 
 /// The system that a run simulates. One seed gives a different run in each.
@@ -38,7 +39,13 @@ pub static FAMILIES: &[Family] = &[
     family("site-plots", Simulated::Sites, PLOTS_FROM..EDITORS_FROM, sites::PLOT_COUNT),
     family("exact", Simulated::ExactBucket, 0..PLOTS_FROM, 60),
     family("exact-plots", Simulated::ExactBucket, PLOTS_FROM..EDITORS_FROM, exact::PLOT_COUNT),
-    family("exact-sessions", Simulated::ExactBucket, SESSIONS_FROM..UNDOS_FROM, 20),
+    family("exact-sessions", Simulated::ExactBucket, SESSIONS_FROM..SICK_FROM, 20),
+    family(
+        "sick-nodes",
+        Simulated::ExactBucket,
+        SICK_FROM..SICK_FROM + PLOTS_FROM,
+        2 * sick::KINDS,
+    ),
     family("ordinary", Simulated::Cluster, 0..PLOTS_FROM, 300),
     family("follower-plots", Simulated::Cluster, PLOTS_FROM..READERS_FROM, PLOT_COUNT),
     family("followers", Simulated::Cluster, READERS_FROM..EDITORS_FROM, 20),

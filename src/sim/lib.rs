@@ -40,6 +40,7 @@ mod run;
 pub mod scenario;
 mod sessions;
 pub mod shrink;
+pub mod sick;
 pub mod sites;
 mod trace;
 mod world;

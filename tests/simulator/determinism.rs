@@ -1,6 +1,7 @@
 use std::ops::Range;
 
 use starling_sim::scenario::Scenario;
+use starling_sim::sick::SICK_FROM;
 use starling_sim::{Detail, Options, RunOutcome, exact, run};
 
 fn play(seed: u64, detail: Detail) -> RunOutcome {
@@ -59,7 +60,7 @@ fn runs_are_as_large_as_promised() {
 
 #[test]
 fn a_run_of_an_exact_bucket_is_the_same_each_time() {
-    for seed in 0..6 {
+    for seed in (0..6).chain([SICK_FROM]) {
         let [first, second] = [0, 1].map(|_| exact::run(seed, &Options::default()));
         assert!(first.succeeded > 200, "seed {seed}: {} responses", first.succeeded);
         assert_eq!(first.traced.hash, second.traced.hash, "seed {seed}");

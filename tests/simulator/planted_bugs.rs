@@ -10,6 +10,7 @@ use starling_sim::scenario::{
     Call, ClientPlan, EDITORS_FROM, FINDERS_FROM, FREE_KEYS, Fault, PLOT_COUNT, PLOTS_FROM,
     PlannedFault, SESSIONS_FROM, Scenario, Step, With,
 };
+use starling_sim::sick::SICK_FROM;
 use starling_sim::{Options, exact, run};
 use starling_types::Level;
 
@@ -40,6 +41,8 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
     } else if PlantedBug::OF_SESSIONS.contains(&bug) || PlantedBug::OF_EXACT_SESSIONS.contains(&bug)
     {
         SESSIONS_FROM..SESSIONS_FROM + 200
+    } else if PlantedBug::OF_SICK_NODES.contains(&bug) {
+        SICK_FROM..SICK_FROM + 200
     } else if bug == PlantedBug::ActorKeptOnReacquisition {
         // Most seeds that reach it only raise an alarm.
         0..1_000
@@ -88,6 +91,7 @@ fn outage(seed: u64) -> Scenario {
 fn finds(seed: u64, bug: PlantedBug) -> bool {
     let options = Options { bug: Some(bug), ..Options::default() };
     let is_exact = PlantedBug::OF_EXACT_BUCKETS.contains(&bug)
+        || PlantedBug::OF_SICK_NODES.contains(&bug)
         || PlantedBug::OF_EXACT_PLOTS.contains(&bug)
         || PlantedBug::OF_EXACT_SESSIONS.contains(&bug);
     let outcome = match is_exact {
@@ -123,6 +127,7 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_EXACT_SESSIONS,
         &PlantedBug::OF_EXACT_BUCKETS,
         &PlantedBug::OF_EXACT_PLOTS,
+        &PlantedBug::OF_SICK_NODES,
     ]
     .concat();
     let next = AtomicUsize::new(0);

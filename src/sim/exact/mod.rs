@@ -28,6 +28,7 @@ pub use self::plots::PLOT_COUNT;
 use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
 use super::scenario::{Following, PLOTS_FROM, SESSIONS_FROM, Scenario, Weather, Workload};
+use super::sick::{self, SICK_FROM};
 use super::world::{World, node_number};
 use starling_checkers::exact::{Contradiction, ExactCall, one_history};
 use starling_node::Node;
@@ -50,8 +51,11 @@ const EPISODES: usize = 4;
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 /// Runs one seed. Seeds from [`PLOTS_FROM`] up to [`SESSIONS_FROM`] play one scripted plot each. Higher seeds add
-/// clients with sessions to a random run.
+/// clients with sessions to a random run, and those from [`SICK_FROM`] on have a sick node instead.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
+    if seed >= SICK_FROM {
+        return sick::run(seed, options);
+    }
     if (PLOTS_FROM..SESSIONS_FROM).contains(&seed) {
         return plots::run(seed, options);
     }
@@ -80,7 +84,7 @@ fn violation(found: &Contradiction, calls: &[ExactCall]) -> Violation {
     Violation::new(ONE_HISTORY, format!("{}{calls}", found.fault))
 }
 
-fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
+pub(crate) fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
     let (nodes, spares) = ([3, 4, 5, 5][random.random_range(0..4)], 2);
     Scenario {
         seed,
@@ -149,13 +153,13 @@ async fn play(
 
 /// The world, and the bucket in it.
 #[derive(Clone)]
-struct Stage {
-    world: Arc<World>,
-    bucket: Bucket,
+pub(crate) struct Stage {
+    pub world: Arc<World>,
+    pub bucket: Bucket,
 }
 
 impl Stage {
-    fn note(&self, what: &str) {
+    pub fn note(&self, what: &str) {
         self.world.common.trace.note("episode", what);
     }
 
@@ -165,7 +169,7 @@ impl Stage {
     }
 
     /// Starts the nodes, and makes the bucket exact, with `n` replicas if that is given.
-    async fn begin(&self, n: Option<u8>) -> Result<(), Violation> {
+    pub async fn begin(&self, n: Option<u8>) -> Result<(), Violation> {
         (0..self.world.scenario.nodes).for_each(|number| self.power_on(number));
         let patch =
             BucketPatch { exact: Some(Some(true)), n: n.map(Some), ..BucketPatch::default() };
@@ -179,7 +183,7 @@ impl Stage {
         self.operate(what, async move |node, _| node.apply(request).await.is_ok()).await
     }
 
-    fn state(&self) -> ClusterState {
+    pub fn state(&self) -> ClusterState {
         self.world.observer.latest_state().expect("the cluster has formed")
     }
 
@@ -203,7 +207,7 @@ impl Stage {
     }
 
     /// Runs `work` in a node's process. Returns `None` if the node is not serving, dies, or times out.
-    async fn through<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    pub async fn through<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         number: usize,
         work: impl FnOnce(Arc<Node>, Bucket) -> F,
@@ -213,7 +217,7 @@ impl Stage {
     }
 
     /// Tries an operator's request on one node after another, until it succeeds.
-    async fn operate<F: Future<Output = bool> + Send + 'static>(
+    pub async fn operate<F: Future<Output = bool> + Send + 'static>(
         &self,
         what: &str,
         work: impl FnOnce(Arc<Node>, Bucket) -> F + Clone,
@@ -231,7 +235,7 @@ impl Stage {
     }
 
     /// The node that leads the group.
-    async fn leader(&self) -> Result<usize, Violation> {
+    pub async fn leader(&self) -> Result<usize, Violation> {
         for holder in self.holders().into_iter().cycle().take(50) {
             let view =
                 self.through(holder, async |node, bucket| node.exact_group(&bucket).await).await;
