@@ -124,3 +124,23 @@ fn files_named_in_documents_exist() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+#[test]
+fn retired_names_are_not_used() {
+    const RETIRED: [(&str, &str); 6] = [
+        ("CallTerms", "CallOptions"),
+        ("ChangeTerms", "ChangeOptions"),
+        ("Setback", "ExitReason"),
+        ("go_on_apart", "split_off"),
+        ("change_usual", "change_on_fast_path"),
+        ("change_rare", "change_on_slow_path"),
+    ];
+    let mut files = Vec::new();
+    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node"), &mut files);
+    for file in files {
+        let text = fs::read_to_string(&file).expect("readable");
+        for (retired, name) in RETIRED {
+            assert!(!text.contains(retired), "{}: use {name} for {retired}", file.display());
+        }
+    }
+}

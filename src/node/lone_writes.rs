@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::layout::Place;
-use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, New};
 use starling_types::KeyPath;
@@ -30,7 +30,7 @@ impl Node {
     /// `replaces` is set, and otherwise becomes their sibling.
     pub async fn write_alone(&self, path: KeyPath, new: New, replaces: bool) -> Option<Carried> {
         let place = Place::new(self.layout.get()?.state.vnode_of(&path), path);
-        let (edit, terms) = (LoneWrite { new, replaces }, ChangeTerms::default());
+        let (edit, terms) = (LoneWrite { new, replaces }, ChangeOptions::default());
         let (changed, committing) = self.replica.change(&place, edit, &terms).await.ok()?;
         committing.await.ok()?;
         changed.carried

@@ -32,7 +32,7 @@ pub use self::sites::{
     SiteFailure, SiteIdentity, SiteOrder, SiteTransport, longest_silence,
 };
 use crate::memory::{Memory, Share};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
     SitesView, TasksView,
@@ -124,8 +124,8 @@ pub struct ReadFreshness {
 
 impl RequestOptions {
     /// The options for this request's calls to replicas, in the cluster state `at`.
-    pub(super) fn of_calls(&self, at: StateStamp) -> CallTerms {
-        CallTerms { at, deadline: self.deadline, request_id: Some(self.request_id.clone()) }
+    pub(super) fn of_calls(&self, at: StateStamp) -> CallOptions {
+        CallOptions { at, deadline: self.deadline, request_id: Some(self.request_id.clone()) }
     }
 }
 

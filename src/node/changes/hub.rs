@@ -18,7 +18,7 @@ use super::round::{FinishedRound, RoundPlan};
 use super::{Changes, origin_of};
 use crate::layout::{Layout, Peer};
 use crate::operation::FollowError;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::replica::feed::ANSWER_MARGIN;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::watched::Watched;
@@ -117,7 +117,7 @@ impl Hub {
         deadline: Instant,
     ) -> Asking<'a> {
         let partitions = changes.holders.lock().of(layout, &self.bucket);
-        let terms = CallTerms { at: layout.stamp, deadline, request_id: None };
+        let terms = CallOptions { at: layout.stamp, deadline, request_id: None };
         Asking { changes, layout, bucket: &self.bucket, partitions, terms }
     }
 

@@ -21,7 +21,7 @@ use crate::layout::{Layout, ReplicaSet};
 use crate::operation::{
     BoxFuture, EtagSet, Follow, FollowError, Follower, KeyWatch, Patience, Since,
 };
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::replica::feed::ANSWER_MARGIN;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
@@ -177,7 +177,7 @@ impl KeyWait {
         let mut included = Places::default();
         let is_it = |replica: &ReplicaIndex| DiskId::from(set.peer(*replica).incarnation) == disk;
         set.indices().find(is_it).into_iter().for_each(|replica| included.insert(replica));
-        let terms = CallTerms {
+        let terms = CallOptions {
             at: layout.stamp,
             deadline: Instant::now() + READ_TIMEOUT,
             request_id: None,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Changes;
 use crate::layout::{Layout, Peer, ReplicaSet};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
 use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
@@ -56,7 +56,7 @@ pub(super) struct Asking<'a> {
     pub bucket: &'a Bucket,
     /// The replicas of each partition.
     pub partitions: Arc<[Holders]>,
-    pub terms: CallTerms,
+    pub terms: CallOptions,
 }
 
 impl Asking<'_> {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::lists::Asking;
 use crate::coordinator::ChangedRecord;
 use crate::operation::{KeyChange, OperationError};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::ChangesAsk;
 use starling_protocol::causality::{Summary, decode_summary};
@@ -132,7 +132,7 @@ impl Asking<'_> {
             reads.insert(key, read);
         }
         let deadline = self.terms.deadline.min(Instant::now() + SECOND_READ);
-        let terms = CallTerms { deadline, ..self.terms.clone() };
+        let terms = CallOptions { deadline, ..self.terms.clone() };
         let found = coordinator.read_changed(self.layout, &terms, &second).await;
         for ((path, included), read) in second.into_iter().zip(found) {
             let round_key = keys.get_mut(&path.key).expect("it was listed");

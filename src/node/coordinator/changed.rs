@@ -8,7 +8,7 @@ use crate::coordinator::read::Reading;
 use crate::layout::Layout;
 use crate::memory::Share;
 use crate::operation::{KeyChange, ListedKey};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{BodyLengths, ContextToken, Record, Shown};
 use starling_protocol::operation::OperationError;
@@ -31,7 +31,7 @@ impl Coordinator {
     pub async fn read_changed(
         &self,
         layout: &Layout,
-        terms: &CallTerms,
+        terms: &CallOptions,
         keys: &[(KeyPath, Places)],
     ) -> Vec<Result<ChangedRecord, OperationError>> {
         // Always repair before responding, whatever `read_repair` says, so that a later read can't return older data.
@@ -42,7 +42,7 @@ impl Coordinator {
     pub async fn read_records(
         &self,
         layout: &Layout,
-        terms: &CallTerms,
+        terms: &CallOptions,
         keys: &[(KeyPath, Places)],
         mut repair: RepairMode,
     ) -> Vec<Result<ChangedRecord, OperationError>> {

@@ -11,7 +11,7 @@ use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::coordinator::read::{Found, ReadClient, ReadPlan};
 use crate::memory::Growing;
 use crate::operation::Get;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use starling_protocol::operation::OperationError;
 use starling_telemetry::Scope;
 use starling_types::KeyPath;
@@ -21,7 +21,7 @@ const USUAL_READS: usize = 16;
 
 pub(super) struct ReadBundle {
     coordinator: Arc<Coordinator>,
-    terms: CallTerms,
+    terms: CallOptions,
     reads: Vec<GatheredRead>,
 }
 
@@ -37,7 +37,7 @@ impl Coordinator {
     pub(super) fn read_gathered(
         self: &Arc<Self>,
         (get, scope): (&Get, Scope),
-        terms: CallTerms,
+        terms: CallOptions,
         plan: ReadPlan<'static>,
     ) -> impl Future<Output = (Result<Found<ReadRecord>, OperationError>, Growing)> + use<> {
         let (outcome, read) = oneshot::channel();
@@ -53,7 +53,7 @@ impl Coordinator {
 }
 
 impl Gathered for ReadBundle {
-    fn terms(&mut self) -> &mut CallTerms {
+    fn terms(&mut self) -> &mut CallOptions {
         &mut self.terms
     }
 

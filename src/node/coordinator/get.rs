@@ -13,7 +13,7 @@ use crate::coordinator::{Coordinator, beyond_n};
 use crate::layout::Layout;
 use crate::memory::{Growing, PATIENCE, SMALL_BYTES};
 use crate::operation::{Get, GetAnswer};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{
     ContextToken, Liveness, Record, Shown, Value, Version, token_cover_for_get,
@@ -45,7 +45,7 @@ impl PlannedGet<'_> {
 
     /// The options for calls to replicas. A single-replica read under `max_staleness` gets half of the remaining time,
     /// in case a quorum read has to follow.
-    fn call_terms(&self, layout: &Layout) -> CallTerms {
+    fn call_terms(&self, layout: &Layout) -> CallOptions {
         let mut terms = self.get.terms.of_calls(layout.stamp);
         if self.is_proven() {
             terms.deadline -= terms.deadline.saturating_duration_since(Instant::now()) / 2;

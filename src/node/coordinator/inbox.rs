@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::layout::Layout;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use starling_telemetry::Scope;
@@ -34,7 +34,7 @@ const TRIED: usize = 4;
 
 /// Requests that can pass through a driver together.
 pub(super) trait Gathered: Send + 'static {
-    fn terms(&mut self) -> &mut CallTerms;
+    fn terms(&mut self) -> &mut CallOptions;
 
     /// The size of its keys and values.
     fn bytes(&self) -> usize;
@@ -73,7 +73,7 @@ impl<B: Gathered> Inbox<B> {
     }
 
     pub fn add(&self, runtime: &Runtime, mut bundle: B) {
-        let (bytes, &mut CallTerms { at, deadline, .. }) = (bundle.bytes(), bundle.terms());
+        let (bytes, &mut CallOptions { at, deadline, .. }) = (bundle.bytes(), bundle.terms());
         let is_planted = runtime.instruments.has(PlantedBug::DeadlinesBundled);
         let mut all = self.0.bundles.lock();
         for open in all.iter_mut().rev().take(TRIED) {

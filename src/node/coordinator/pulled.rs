@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::{Coordinator, FAIL_OVER_AFTER};
 use crate::layout::{Layout, ReplicaSet};
-use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, Carried, KeyAsk, Part, Refusal};
 use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
@@ -81,7 +81,7 @@ impl Coordinator {
     pub async fn lacking(
         &self,
         layout: &Layout,
-        terms: &CallTerms,
+        terms: &CallOptions,
         expected: Vec<(KeyPath, Option<u64>)>,
     ) -> Vec<KeyPath> {
         let mut calls = Calls::new(&self.peers, terms.clone(), expected.len());
@@ -128,7 +128,7 @@ impl Coordinator {
     pub async fn merge_pulled(
         &self,
         layout: &Layout,
-        terms: &CallTerms,
+        terms: &CallOptions,
         (records, level): (Vec<(KeyPath, Bytes)>, Level),
         numbers: &mut PurgeNumbers,
     ) -> Result<(), PulledMergeError> {

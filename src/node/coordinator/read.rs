@@ -16,7 +16,7 @@ use crate::coordinator::freshness::Demand;
 use crate::coordinator::{Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailable, required_of};
 use crate::layout::ReplicaSet;
 use crate::memory::Growing;
-use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal, Resource};
@@ -109,7 +109,7 @@ enum Purpose {
 /// Reads under way.
 struct ReadDriver<'r, 'a, D: Fetched> {
     coordinator: &'r Coordinator,
-    terms: &'r CallTerms,
+    terms: &'r CallOptions,
     readings: &'r mut [Reading<'a, D>],
     /// How many readings have no outcome yet.
     open: usize,
@@ -159,7 +159,7 @@ impl Coordinator {
     /// Reads until each reading has an outcome. Non-blocking repairs continue in the background.
     pub(super) async fn read<D: Fetched>(
         &self,
-        terms: &CallTerms,
+        terms: &CallOptions,
         readings: &mut [Reading<'_, D>],
     ) {
         let open = readings.len();
@@ -200,7 +200,7 @@ impl Coordinator {
     /// Reads one key. If `share` could not get enough memory, the caller waits for memory and reads again.
     pub(super) async fn read_one<D: Fetched>(
         &self,
-        terms: &CallTerms,
+        terms: &CallOptions,
         reading: &mut Reading<'_, D>,
         share: &mut Growing,
     ) -> Result<Found<D>, OperationError> {

@@ -12,7 +12,7 @@ use super::tidying::TIDIED_AT_ONCE;
 use super::{Exact, holders, peer_with};
 use crate::layout::Layout;
 use crate::memory::{Growing, SMALL_BYTES};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{
     ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal, Relayed,
@@ -27,7 +27,7 @@ impl Exact {
     pub async fn answer(
         self: &Arc<Self>,
         ExactRequest { bucket, ask }: ExactRequest,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Result<ExactAnswer, Refusal> {
         let layout = self.layout.serving_at(&terms.at)?;
         let member = self.member(&layout, &bucket);
@@ -56,7 +56,7 @@ impl Exact {
         layout: &Layout,
         member: &RunningMember,
         ask: ExactAsk,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> ExactAnswer {
         let done = match ask {
             ExactAsk::Packet(packet) => {
@@ -91,7 +91,7 @@ impl Exact {
         layout: &Layout,
         member: &RunningMember,
         relayed: Relayed,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Option<ExactAnswer> {
         let leader: MemberId = member.view.borrow().leader?;
         let peer = peer_with(layout, leader.disk()).filter(|peer| layout.is_up(peer))?;
@@ -110,7 +110,7 @@ impl Exact {
         layout: &Layout,
         member: &RunningMember,
         query: &ExactQuery,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Option<ExactAnswer> {
         let now_ms = self.runtime.shared_ms();
         let is_trusted = self.runtime.instruments.has(PlantedBug::LeaderReadsAlone)
@@ -155,7 +155,7 @@ impl Exact {
         &self,
         member: &RunningMember,
         query: &ExactQuery,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Option<ExactPage> {
         let room = &self.runtime.memory.peers;
         let mut share = Growing::for_page(room, memory_to_build(query), terms.deadline).await?;

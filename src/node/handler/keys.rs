@@ -17,7 +17,7 @@ use crate::coordinator::{WriteOutcome, WriteRoute};
 use crate::layout::Place;
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
     Minted, Part, Refusal, Reply,
@@ -40,7 +40,7 @@ impl Node {
         self: &Arc<Self>,
         Bundle { requests, may_wait }: Bundle,
         from: &NodeId,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Vec<KeyReply> {
         let count = requests.len();
         let Some(layout) = self.layout.get() else { return vec![Err(Refusal::NotServing); count] };
@@ -101,7 +101,7 @@ impl Node {
         &self,
         mut reads: OfKind<(Place, Part)>,
         may_wait: bool,
-        terms: &CallTerms,
+        terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
         if !may_wait {
@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Reads one key. A whole record waits for the memory budget, because peers may request many large records at once.
-    async fn answer_read(&self, place: &Place, part: Part, terms: &CallTerms) -> KeyReply {
+    async fn answer_read(&self, place: &Place, part: Part, terms: &CallOptions) -> KeyReply {
         let (mut share, room) = (Growing::default(), &self.runtime.memory.peers);
         let decode = |stored: Bytes| {
             if part == Part::Record {
@@ -171,7 +171,7 @@ impl Node {
         &self,
         mut asked: OfKind<Place>,
         may_wait: bool,
-        terms: &CallTerms,
+        terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
         let (Some(writer), turns) = (&terms.request_id, &self.replica.turns) else { return };
@@ -225,7 +225,7 @@ impl Node {
         &self,
         merges: OfKind<(Place, Carried)>,
         from: &NodeId,
-        terms: &CallTerms,
+        terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
         let (positions, records): (Vec<usize>, Vec<_>) = merges.into_iter().unzip();
@@ -242,7 +242,7 @@ impl Node {
         &self,
         ExtendedMint { mint, kind, sender, session }: ExtendedMint,
         request_id: Option<RequestId>,
-        terms: &CallTerms,
+        terms: &CallOptions,
     ) -> Result<Write, Refusal> {
         let Mint { write, intent, lifespan, deadline_ms } = mint;
         let (now, now_ms) = (Instant::now(), self.runtime.shared_ms());

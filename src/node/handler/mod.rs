@@ -17,7 +17,7 @@ use self::callers::{check_caller, is_stranger};
 use crate::Node;
 use crate::greeting::Greetings;
 use crate::peers::ThisNode;
-use crate::peers::calls::{CallTerms, deadline_of, narrowed};
+use crate::peers::calls::{CallOptions, deadline_of, narrowed};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::{Phase, Runtime};
 use starling_peer::messages::{
@@ -66,7 +66,7 @@ impl Handler for Node {
 }
 
 impl ThisNode for Node {
-    fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply> {
+    fn answer(self: Arc<Self>, request: Request, terms: CallOptions) -> BoxFuture<'static, Reply> {
         let (request, form) = match request.bundled() {
             Ok((Request::Bundle(reads), form)) if reads.name() == "read" => {
                 return Box::pin(async move {
@@ -198,7 +198,7 @@ impl Node {
             let request = envelope.request.kind().0;
             tracing::debug!(from = %envelope.from, request, "handling a peer's request");
         }
-        let terms = CallTerms { at, deadline, request_id };
+        let terms = CallOptions { at, deadline, request_id };
         self.answer_member((envelope.request, form), &envelope.from, terms).await
     }
 
@@ -207,7 +207,7 @@ impl Node {
         self: &Arc<Self>,
         (request, form): (Request, BundleForm),
         from: &NodeId,
-        terms: CallTerms,
+        terms: CallOptions,
     ) -> Reply {
         match request {
             Request::Bundle(bundle) => form.reply(self.answer_bundle(bundle, from, &terms).await),

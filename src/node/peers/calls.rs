@@ -30,7 +30,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The parameters shared by all calls of one operation.
 #[derive(Clone, Debug)]
-pub struct CallTerms {
+pub struct CallOptions {
     /// The cluster state that the operation belongs to.
     pub at: StateStamp,
     pub deadline: Instant,
@@ -188,7 +188,7 @@ impl Peers {
         request_id: Option<RequestId>,
     ) -> Result<Answer, PeerFailure> {
         if let Some(this) = self.this_if(peer) {
-            let reply = this.answer(request, CallTerms { at: *at, deadline, request_id }).await;
+            let reply = this.answer(request, CallOptions { at: *at, deadline, request_id }).await;
             return reply.map_err(PeerFailure::Refused);
         }
         let (name, lane) = request.kind();

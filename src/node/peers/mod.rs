@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use self::calls::{CallTerms, Outgoing};
+use self::calls::{CallOptions, Outgoing};
 use self::membership::Membership;
 use self::starts::Starts;
 use crate::layout::{CurrentLayout, Layout, Peer};
@@ -32,7 +32,7 @@ pub trait Learn: Send + Sync {
 
 /// Answers the calls that this node makes to itself. They are not encoded, and they need no connection.
 pub trait ThisNode: Send + Sync {
-    fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply>;
+    fn answer(self: Arc<Self>, request: Request, terms: CallOptions) -> BoxFuture<'static, Reply>;
 }
 
 pub struct Peers {

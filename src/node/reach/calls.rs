@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::layout::{Peer, ReplicaSet};
 use crate::peers::Peers;
-use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::runtime::Phase;
 use starling_peer::messages::{
     Answer, Bundle, Carried, KeyAsk, KeyReply, KeyRequest, Packed, Part, Refusal, Reply, Request,
@@ -41,7 +41,7 @@ pub type Answered = Result<Answer, PeerFailure>;
 /// Open calls continue after this is dropped, so that the transport can detect a silent node.
 pub struct Calls<T: Send + 'static> {
     peers: Arc<Peers>,
-    terms: CallTerms,
+    terms: CallOptions,
     /// How many keys the calls are about.
     keys: usize,
     unsent: Vec<Message<T>>,
@@ -124,7 +124,7 @@ impl Question {
             .filter(|(_, bytes)| *bytes <= LONGEST_PACKED)
     }
 
-    async fn ask_alone(self, peers: &Arc<Peers>, terms: &CallTerms, peer: &Peer) -> Answered {
+    async fn ask_alone(self, peers: &Arc<Peers>, terms: &CallOptions, peer: &Peer) -> Answered {
         match self {
             Self::Key(request) => {
                 let bundle = Bundle { requests: vec![request], may_wait: true };
@@ -152,7 +152,7 @@ impl From<Request> for Question {
 
 impl<T: Send + 'static> Calls<T> {
     /// Creates an empty set of calls about `keys` keys.
-    pub fn new(peers: &Arc<Peers>, terms: CallTerms, keys: usize) -> Self {
+    pub fn new(peers: &Arc<Peers>, terms: CallOptions, keys: usize) -> Self {
         Self {
             peers: Arc::clone(peers),
             terms,
@@ -309,7 +309,7 @@ impl<T: Send + 'static> Drop for Calls<T> {
 }
 
 impl<T> Message<T> {
-    async fn send(self, peers: Arc<Peers>, terms: CallTerms) -> Arrived<T> {
+    async fn send(self, peers: Arc<Peers>, terms: CallOptions) -> Arrived<T> {
         let Self { peer, packing, tags, keys: requests, lists, .. } = self;
         let answers = match packing {
             Packing::Bundle { .. } => {
@@ -323,7 +323,7 @@ impl<T> Message<T> {
 
 fn call<'a>(
     peers: &'a Arc<Peers>,
-    terms: &'a CallTerms,
+    terms: &'a CallOptions,
     peer: &'a Peer,
     request: Request,
 ) -> impl Future<Output = Answered> + 'a {
@@ -333,7 +333,7 @@ fn call<'a>(
 /// Sends requests about keys in one message. Each has a response of its own.
 async fn call_bundle(
     peers: &Arc<Peers>,
-    terms: &CallTerms,
+    terms: &CallOptions,
     peer: &Peer,
     bundle: Bundle,
 ) -> Vec<Answered> {
@@ -367,7 +367,7 @@ async fn call_bundle(
 /// Sends a bundle in the messages of a feature level that has no bundles.
 async fn call_unbundled(
     peers: &Arc<Peers>,
-    terms: &CallTerms,
+    terms: &CallOptions,
     peer: &Peer,
     Bundle { requests, may_wait }: Bundle,
     level: FeatureLevel,
@@ -399,7 +399,7 @@ fn unpacked(reply: &Packed<Reply>) -> Answered {
 /// the remaining requests get no page.
 async fn call_lists(
     peers: &Arc<Peers>,
-    terms: &CallTerms,
+    terms: &CallOptions,
     peer: &Peer,
     requests: Vec<Request>,
 ) -> Vec<Answered> {
@@ -422,7 +422,7 @@ async fn call_lists(
 
 async fn call_new_replica(
     peers: &Arc<Peers>,
-    terms: &CallTerms,
+    terms: &CallOptions,
     peer: &Peer,
     request: KeyRequest,
 ) -> Answered {

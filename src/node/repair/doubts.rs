@@ -20,7 +20,7 @@ use crate::layout::{CurrentLayout, Layout, Place};
 use crate::parts::CoreParts;
 use crate::repair::indexed::{Indexed, read_page};
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Health, Next, Stored};
 use crate::replica::tree_entry::{TreeEntry, decode_digest_with_drop};
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
@@ -258,7 +258,7 @@ impl Doubts {
 
     /// Checks one record that may be missing or outdated, and corrects it or quarantines its key.
     async fn settle_doubt(&self, place: &Place) -> anyhow::Result<()> {
-        let terms = ChangeTerms { syncing: Syncing::Later, ..ChangeTerms::verifying() };
+        let terms = ChangeOptions { syncing: Syncing::Later, ..ChangeOptions::verifying() };
         let (_, done) = self.replica.change(place, Doubted, &terms).await?;
         Ok(done.await?)
     }

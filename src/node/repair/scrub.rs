@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::layout::Place;
 use crate::repair::Repair;
 use crate::repair::indexed::{Indexed, read_page};
-use crate::replica::edit::{ChangeTerms, Health, Look};
+use crate::replica::edit::{ChangeOptions, Health, Look};
 use crate::replica::trees::PAGE;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
@@ -190,7 +190,8 @@ impl Repair {
     /// raced with a write.
     async fn recheck(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
         let (replica, place) = (Arc::clone(&self.replica), place.clone());
-        let looking = async move { replica.change(&place, Look, &ChangeTerms::verifying()).await };
+        let looking =
+            async move { replica.change(&place, Look, &ChangeOptions::verifying()).await };
         match self.runtime.tasks.in_foreground(looking).await {
             // If a crash loses the repair, the next scrub finds the damage again.
             Ok((changed, _)) => Ok(changed.health),

@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::edit::{
-    ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, WhenFull,
+    ChangeOptions, Changed, Committing, Edit, Health, Next, Stored, WhenFull,
 };
 use crate::replica::feed::moves::EntryMoves;
 use crate::replica::hints::HintsOfBatch;
@@ -120,7 +120,7 @@ impl Replica {
         self: &Arc<Self>,
         place: &Place,
         edit: E,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Result<(Changed, Committing), E::Refused> {
         let (mut changed, committing) = self.change_all(vec![(place.clone(), edit)], terms).await;
         Ok((changed.swap_remove(0)?, committing))
@@ -133,7 +133,7 @@ impl Replica {
     pub async fn change_all<E: Edit>(
         self: &Arc<Self>,
         edits: Vec<(Place, E)>,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> (Vec<Result<Changed, E::Refused>>, Committing) {
         let count = edits.len();
         if count == 0 {
@@ -155,9 +155,9 @@ impl Replica {
         }
         let (mut edits, mut all) = (edits.into_iter(), Vec::with_capacity(count));
         while let Some((key, halfway)) =
-            self.change_usual(&mut edits, &mut changing, &mut all, terms)
+            self.change_on_fast_path(&mut edits, &mut changing, &mut all, terms)
         {
-            all.push(Box::pin(self.change_rare(key, halfway, &mut changing, terms)).await);
+            all.push(Box::pin(self.change_on_slow_path(key, halfway, &mut changing, terms)).await);
             if all.len() == count {
                 break;
             }
@@ -178,12 +178,12 @@ impl Replica {
     }
 
     /// Computes changes, until an edit has to wait for the disk or for memory. Returns that edit.
-    fn change_usual<E: Edit>(
+    fn change_on_fast_path<E: Edit>(
         &self,
         edits: &mut impl Iterator<Item = (Place, E)>,
         changing: &mut Changing,
         all: &mut Vec<Result<Changed, E::Refused>>,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Option<(ChangingKey, Halfway<E>)> {
         let mut pass = Pass::begin(self, &changing.guard);
         for (place, edit) in edits {
@@ -235,7 +235,7 @@ impl Replica {
         self: &Arc<Self>,
         mut changing: Changing,
         all: &mut [Result<Changed, R>],
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Committing {
         if changing.batch.is_empty() {
             return self.already_there(&changing.changes, terms);
@@ -253,12 +253,12 @@ impl Replica {
     }
 
     /// Computes the change of a key that has left the loop, with its rows in indexes and in the list of changes.
-    async fn change_rare<E: Edit>(
+    async fn change_on_slow_path<E: Edit>(
         self: &Arc<Self>,
         key: ChangingKey,
         halfway: Halfway<E>,
         changing: &mut Changing,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Result<Changed, E::Refused> {
         let (place, layout) = (&key.place, self.layout.get().ok_or(Refusal::NotServing)?);
         let known = changing.known(place);
@@ -305,7 +305,7 @@ impl Replica {
     }
 
     /// Checks that the cluster state and the disk allow the change. Needs the key's lock.
-    fn admit_by(&self, terms: &ChangeTerms, held: &KeyGuard) -> Result<(), Refusal> {
+    fn admit_by(&self, terms: &ChangeOptions, held: &KeyGuard) -> Result<(), Refusal> {
         terms.check_generation()?;
         if let Some(at) = &terms.at {
             self.admit(at, held)?;
@@ -322,7 +322,7 @@ impl Replica {
         self: &Arc<Self>,
         place: &Place,
         cached: Option<Result<Cached, ReadError>>,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
         held: &KeyGuard,
     ) -> Result<Stored, Refusal> {
         if terms.verify {
@@ -519,7 +519,7 @@ impl Replica {
     /// Handles edits that changed nothing. The caller may report success only once the existing records are durable,
     /// and a record that was just received in a transition may not be fsynced yet. In that case, the returned future
     /// syncs the store.
-    fn already_there(self: &Arc<Self>, changes: &[Queued], terms: &ChangeTerms) -> Committing {
+    fn already_there(self: &Arc<Self>, changes: &[Queued], terms: &ChangeOptions) -> Committing {
         let is_unsynced =
             |Queued { place, .. }: &Queued| self.layout.is_received(place.vnode, &place.path);
         if terms.syncing == Syncing::Later || !changes.iter().any(is_unsynced) {

@@ -3,7 +3,7 @@
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::change::Queued;
-use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Health, Next, Stored};
 use crate::replica::locks::KeyGuard;
 use crate::replica::quarantine::{LostRecord, Quarantine};
 use crate::replica::sizes::SizeChange;
@@ -92,7 +92,7 @@ impl Replica {
     /// Takes a key out of quarantine. Returns false if its record was found damaged again, so that
     /// it stays.
     pub async fn release(self: &Arc<Self>, place: &Place) -> Result<bool, Refusal> {
-        let terms = ChangeTerms { syncing: Syncing::Always, ..ChangeTerms::verifying() };
+        let terms = ChangeOptions { syncing: Syncing::Always, ..ChangeOptions::verifying() };
         let (changed, done) = self.change(place, LeaveQuarantine, &terms).await?;
         done.await.map_err(|_| Refusal::StoreFailed)?;
         Ok(changed.health != Health::Damaged)

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 
 use crate::layout::{Layout, Place};
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
 use crate::replica::holds::HELD;
 use crate::replica::tree_entry::leaf_of;
 use crate::replica::vnodes::Retirement;
@@ -82,7 +82,7 @@ impl Disposal {
 
     /// Drops one record, whose index entries may be wrong.
     pub async fn drop_one(&self, layout: &Arc<Layout>, place: &Place) -> anyhow::Result<()> {
-        let terms = ChangeTerms { verify: true, ..ChangeTerms::at(layout.stamp) };
+        let terms = ChangeOptions { verify: true, ..ChangeOptions::at(layout.stamp) };
         self.drop_by(terms, std::slice::from_ref(place)).await
     }
 
@@ -90,11 +90,11 @@ impl Disposal {
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
         let keys = places.iter().map(|place| place.key().clone()).collect();
         self.replica.disk.store.warm(Space::Records, keys).await;
-        let drop_all = |layout: Arc<Layout>| self.drop_by(ChangeTerms::at(layout.stamp), places);
+        let drop_all = |layout: Arc<Layout>| self.drop_by(ChangeOptions::at(layout.stamp), places);
         self.replica.layout.in_ring_of(layout, drop_all).await
     }
 
-    async fn drop_by(&self, terms: ChangeTerms, places: &[Place]) -> anyhow::Result<()> {
+    async fn drop_by(&self, terms: ChangeOptions, places: &[Place]) -> anyhow::Result<()> {
         let replica = Arc::clone(&self.replica);
         let edits: Vec<(Place, Drop)> = places.iter().map(|place| (place.clone(), Drop)).collect();
         let dropping = async move {

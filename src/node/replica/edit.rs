@@ -62,7 +62,7 @@ pub struct Stored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Sound,
-    /// The indexes don't match the record: they contain this tree entry. Detected only with [`ChangeTerms::verify`].
+    /// The indexes don't match the record: they contain this tree entry. Detected only with [`ChangeOptions::verify`].
     WrongTreeEntry(TreeEntry),
     /// The record was damaged earlier, and no other replica's record has replaced it yet.
     Quarantined,
@@ -103,7 +103,7 @@ pub enum WhenFull {
 
 /// The conditions and options of a change.
 #[derive(Clone, Debug)]
-pub struct ChangeTerms {
+pub struct ChangeOptions {
     /// The change is refused in any other cluster state.
     pub at: Option<StateStamp>,
     /// The latest time to get the lock and, for a new version, to mint its dot.
@@ -118,7 +118,7 @@ pub struct ChangeTerms {
     pub syncing: Syncing,
 }
 
-impl Default for ChangeTerms {
+impl Default for ChangeOptions {
     fn default() -> Self {
         Self {
             at: None,
@@ -132,7 +132,7 @@ impl Default for ChangeTerms {
     }
 }
 
-impl ChangeTerms {
+impl ChangeOptions {
     /// For a change that checks the record against its indexes, in any cluster state.
     pub fn verifying() -> Self {
         Self { verify: true, ..Self::default() }

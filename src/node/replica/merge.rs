@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::layout::Place;
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
 use crate::replica::reading::warm;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Carried, Refusal, Reply};
@@ -138,7 +138,7 @@ impl Replica {
         let places = edits.iter().flat_map(|(_, edits)| edits).map(|(place, _)| place);
         warm(self, places).await;
         edits.iter().for_each(|(_, edits)| self.observe(edits, from));
-        let terms = ChangeTerms { syncing, ..ChangeTerms::for_clients(*at, deadline) };
+        let terms = ChangeOptions { syncing, ..ChangeOptions::for_clients(*at, deadline) };
         let replica = Arc::clone(self);
         // In the foreground, since clients may wait for the keys' locks.
         let merging = async move {
@@ -176,11 +176,15 @@ impl Replica {
         }
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm(self, edits.iter().map(|(place, _)| place)).await;
-        self.merge_together(edits, &ChangeTerms::for_clients(*at, deadline)).await
+        self.merge_together(edits, &ChangeOptions::for_clients(*at, deadline)).await
     }
 
     /// Merges records in chunks, so that clients' writes can take the locks in between.
-    async fn merge_by_turns(self: &Arc<Self>, edits: Vec<Arriving>, terms: &ChangeTerms) -> Merged {
+    async fn merge_by_turns(
+        self: &Arc<Self>,
+        edits: Vec<Arriving>,
+        terms: &ChangeOptions,
+    ) -> Merged {
         let mut merged = Merged::with_capacity(edits.len());
         let mut left = edits.into_iter().peekable();
         while left.peek().is_some() {
@@ -190,7 +194,11 @@ impl Replica {
         merged
     }
 
-    async fn merge_together(self: &Arc<Self>, edits: Vec<Arriving>, terms: &ChangeTerms) -> Merged {
+    async fn merge_together(
+        self: &Arc<Self>,
+        edits: Vec<Arriving>,
+        terms: &ChangeOptions,
+    ) -> Merged {
         let paths: Vec<KeyPath> = edits.iter().map(|(place, _)| place.path.clone()).collect();
         let (merged, done) = self.change_all(edits, terms).await;
         let stored = done.await.map_err(|_| Refusal::StoreFailed);

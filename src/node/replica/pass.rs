@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::layout::Layout;
 use crate::replica::Replica;
-use crate::replica::edit::ChangeTerms;
+use crate::replica::edit::ChangeOptions;
 use crate::replica::locks::KeyGuard;
 use crate::replica::vnodes::VnodesView;
 use starling_protocol::causality::Hlc;
@@ -42,7 +42,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The stamp for a new version; `None` after the deadline. `after_s` is the date of the key's last change.
-    pub fn next_stamp(&mut self, after_s: Option<u64>, terms: &ChangeTerms) -> Option<HlcStamp> {
+    pub fn next_stamp(&mut self, after_s: Option<u64>, terms: &ChangeOptions) -> Option<HlcStamp> {
         let runtime = &self.replica.runtime;
         let is_in_time =
             || terms.deadline.is_none_or(|at| !runtime.is_too_late(at, terms.suspended));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::layout::Place;
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Look};
+use crate::replica::edit::{ChangeOptions, Look};
 use crate::replica::tree_entry::TreeEntry;
 use crate::replica::vnodes::VnodesView;
 use crate::runtime::instruments::PlantedBug;
@@ -216,7 +216,7 @@ impl Replica {
 
     /// Puts a record that can't be read into quarantine.
     async fn drop_if_corrupt(self: &Arc<Self>, place: &Place) {
-        if let Err(refusal) = self.change(place, Look, &ChangeTerms::verifying()).await {
+        if let Err(refusal) = self.change(place, Look, &ChangeOptions::verifying()).await {
             tracing::error!(key = ?place.path, %refusal, "a corrupt record could not be dropped");
         }
     }

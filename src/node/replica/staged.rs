@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::layout::{Layout, Place};
 use crate::replica::Replica;
-use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored, WhenFull, Wrote};
+use crate::replica::edit::{ChangeOptions, Changed, Edit, Health, Next, Stored, WhenFull, Wrote};
 use crate::replica::index::ChangedRows;
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
@@ -128,7 +128,7 @@ impl Replica {
         &self,
         place: &Place,
         (stored, next): (Stored, Next),
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
         pass: &mut Pass<'_>,
     ) -> Result<Staged, Refusal> {
         let before = StoredBytes::of(&place.path.key, &stored.record);
@@ -148,7 +148,7 @@ impl Replica {
         &self,
         place: &Place,
         (stored, next): (Stored, Next),
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
         pass: &mut Pass<'_>,
     ) -> Result<Staged, Refusal> {
         match next {
@@ -270,7 +270,7 @@ fn stage_write(
     place: &Place,
     stored: Stored,
     (new, seen): (New, Context),
-    terms: &ChangeTerms,
+    terms: &ChangeOptions,
     pass: &mut Pass<'_>,
 ) -> Result<Staged, Refusal> {
     // `prepare` ensured an actor. If another key's failed batch has retired it since, no dot is minted.

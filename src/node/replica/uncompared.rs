@@ -19,7 +19,7 @@ use starling_storage::BoxFuture;
 use starling_types::{NodeId, VnodeId};
 
 /// How long a read waits for other replicas.
-const PATIENCE: Duration = Duration::from_millis(500);
+const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// List requests can't fetch single keys as reads do, so they wait for the comparisons instead. They do so only for
 /// this long after startup.
@@ -125,7 +125,7 @@ impl Replica {
             return;
         }
         let Some(fetcher) = self.uncompared.fetcher.get().and_then(Weak::upgrade) else { return };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + FETCH_TIMEOUT;
         // Spawn a task, so that cancelling the read does not interrupt a merge.
         let fetching = self.runtime.tasks.spawn(fetcher.fetch_key(place.clone(), from, deadline));
         drop(Box::pin(timeout_at(deadline, fetching)).await);
@@ -137,7 +137,7 @@ impl Replica {
         if uncompared.since.get().is_some_and(|since| since.elapsed() < LISTS_WAIT_FOR) {
             let are_compared =
                 |left: &_| vnodes.iter().all(|vnode| open_peers(left, layout, *vnode).is_empty());
-            drop(timeout(PATIENCE, uncompared.left.wait_for(are_compared)).await);
+            drop(timeout(FETCH_TIMEOUT, uncompared.left.wait_for(are_compared)).await);
         }
     }
 }

@@ -44,7 +44,7 @@ use crate::coordinator::Coordinator;
 use crate::layout::{Layout, Peer};
 use crate::links::Links;
 use crate::parts::CoreParts;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use crate::transfer::{Refill, Transfer};
 use starling_peer::messages::{Answer, Request, Status};
@@ -99,9 +99,9 @@ impl Sharing {
     }
 
     /// The epoch and deadline for calls that move records between this site's nodes.
-    fn record_terms(&self, layout: &Layout) -> CallTerms {
+    fn record_terms(&self, layout: &Layout) -> CallOptions {
         let deadline = Instant::now() + self.parts.runtime.time_for_records(LOCAL_TIMEOUT);
-        CallTerms { at: layout.stamp, deadline, request_id: None }
+        CallOptions { at: layout.stamp, deadline, request_id: None }
     }
 
     /// The statuses of those of these nodes that serve.

@@ -9,7 +9,7 @@ use super::topology::{assert_converged, assert_read_everywhere, write_all};
 use super::world::{World, path};
 use crate::layout::Place;
 use crate::operation::{BucketChange, BucketPatch, Service, TopologyError};
-use crate::replica::edit::{ChangeTerms, Look};
+use crate::replica::edit::{ChangeOptions, Look};
 use crate::view::BucketView;
 use starling_storage::Space;
 use starling_storage::schema::record_key;
@@ -158,7 +158,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
         let damaged = Bytes::from_static(b"no record");
         member.store.damage(Space::Records, place.key().clone(), damaged);
         // Imitate a scrub that finds the damage before the record is dropped.
-        let looked = member.node.replica.change(place, Look, &ChangeTerms::verifying()).await;
+        let looked = member.node.replica.change(place, Look, &ChangeOptions::verifying()).await;
         looked.expect("the store works");
     }
     world.settled(60).await;

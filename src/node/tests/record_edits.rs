@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::world::{World, id, path};
 use crate::layout::Place;
-use crate::replica::edit::{ChangeTerms, Edit, Look, Next, Stored};
+use crate::replica::edit::{ChangeOptions, Edit, Look, Next, Stored};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Content, Context, Record, Value};
 use starling_storage::{CommitFault, Space, Syncing};
@@ -51,7 +51,7 @@ async fn a_failed_batch_is_reported_and_leaves_a_correct_tree_for_any_edit() {
         world.put(1, &key, "v").ok().await;
         member.store.fail_next_commit(fault);
         let (_, done) =
-            node.replica.change(&place, Drop, &ChangeTerms::at(at)).await.expect("queued");
+            node.replica.change(&place, Drop, &ChangeOptions::at(at)).await.expect("queued");
         assert!(done.await.is_err());
         told += 1;
         assert_eq!(member.metrics.alarms("failed-batch"), told);
@@ -90,7 +90,7 @@ async fn verifying_a_record_corrects_wrong_indexes() {
     let place = Place::new(world.state(1).vnode_of(&key), key.clone());
     let digest = place.tree_key(member.node.layout.shape());
     member.store.damage(Space::Trees, digest, "something else".into());
-    let looked = member.node.replica.change(&place, Look, &ChangeTerms::verifying()).await;
+    let looked = member.node.replica.change(&place, Look, &ChangeOptions::verifying()).await;
     let (_, done) = looked.expect("it reads");
     done.await.expect("the store works");
     assert_eq!(member.metrics.alarms("wrong-tree"), 1);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::layout::{Layout, Place};
-use crate::replica::edit::{ChangeTerms, Look};
+use crate::replica::edit::{ChangeOptions, Look};
 use crate::replica::tree_entry::{Deleted, DeletedKind, decode_digest, leaf_of};
 use crate::runtime::instruments::{Instruments, PlantedBug};
 use crate::transfer::Source;
@@ -362,7 +362,7 @@ impl Source {
                 Err(_) => {
                     let place = Place::new(vnode, path);
                     if let Err(refusal) =
-                        self.replica.change(&place, Look, &ChangeTerms::verifying()).await
+                        self.replica.change(&place, Look, &ChangeOptions::verifying()).await
                     {
                         tracing::error!(key = ?place.path, %refusal, "a damaged record can't be dropped");
                     }

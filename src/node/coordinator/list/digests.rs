@@ -6,7 +6,7 @@ use super::MAX_PARTITIONS;
 use super::pages::PageJob;
 use crate::coordinator::Coordinator;
 use crate::layout::Layout;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
 use starling_protocol::causality::{Liveness, Summary};
@@ -26,7 +26,7 @@ impl Coordinator {
     pub async fn list_digests(
         &self,
         layout: &Layout,
-        terms: &CallTerms,
+        terms: &CallOptions,
         (bucket, level): (&Bucket, Level),
         mut at: CopyPoint,
         limit: usize,

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::Fetched;
 use crate::layout::ReplicaSet;
-use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::Question;
 use starling_peer::messages::{Answer, ListAsk, Part, Request};
 use starling_protocol::listing::ListedPage;
@@ -27,7 +27,7 @@ pub struct PageJob {
     pub part: Part,
     pub max_records: u32,
     pub max_bytes: u32,
-    pub terms: CallTerms,
+    pub terms: CallOptions,
 }
 
 /// The pages of a partition's replicas. They are compared key by key once there are enough.

@@ -9,14 +9,14 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::coordinator::freshness::{Demand, SessionRetries};
-use crate::coordinator::write::look::Look;
+use crate::coordinator::write::pre_read::PreRead;
 use crate::coordinator::write::queue::Ticket;
 use crate::coordinator::write::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
 use crate::memory::Growing;
 use crate::operation::Write;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
 use crate::runtime::generations::Generation;
@@ -41,7 +41,7 @@ pub(in crate::coordinator) struct WriteBundle {
     pub layout: Arc<Layout>,
     /// The generation in which the minters were chosen.
     pub generation: Arc<Generation>,
-    pub terms: CallTerms,
+    pub terms: CallOptions,
     /// The machine's total time in suspension when the deadline was set. Any later suspension counts against the
     /// deadline.
     pub suspended: Duration,
@@ -49,11 +49,11 @@ pub(in crate::coordinator) struct WriteBundle {
     pub is_gathered: bool,
     /// The writes have the same key, and come from several requests.
     pub is_round: bool,
-    pub(super) writes: Vec<Writing>,
+    pub(super) writes: Vec<PendingWrite>,
 }
 
 /// One write under way.
-pub(super) struct Writing {
+pub(super) struct PendingWrite {
     pub write: Write,
     /// The scope of its request.
     pub scope: Scope,
@@ -73,11 +73,11 @@ pub(super) struct Writing {
     pub turn: WriteTurn,
     /// The next round of the key waits until this is dropped.
     pub ticket: Option<Ticket<WriteRound>>,
-    pub look: Look,
+    pub pre_read: PreRead,
     pub own_record: OwnRecord,
     /// The memory that the write lacked in a gathered bundle. It waits for that memory alone.
     pub share: Growing,
-    pub setback: Option<Setback>,
+    pub exit: Option<ExitReason>,
     /// Set while the write is in a round that another write leads.
     pub joined: Option<RunningStep>,
     /// How many rounds this write has dropped out of without being minted.
@@ -85,7 +85,7 @@ pub(super) struct Writing {
     pub session_retries: SessionRetries,
 }
 
-/// The request's end of a [`Writing`].
+/// The request's end of a [`PendingWrite`].
 pub(super) struct AwaitedWrite {
     path: KeyPath,
     level: Level,
@@ -194,7 +194,7 @@ pub(super) enum OwnRecord {
 
 /// Why a write leaves its bundle before it is minted.
 #[derive(Debug)]
-pub(super) enum Setback {
+pub(super) enum ExitReason {
     /// The write has to wait for a turn, for memory or for a slow replica. It continues in its own bundle.
     MustWait,
     /// The write restarts in this epoch, perhaps with another minter.
@@ -213,7 +213,7 @@ pub(super) enum Setback {
     Failed(Box<OperationError>),
 }
 
-impl From<OperationError> for Setback {
+impl From<OperationError> for ExitReason {
     fn from(error: OperationError) -> Self {
         Self::Failed(Box::new(error))
     }
@@ -264,7 +264,7 @@ impl WriteBundle {
             waits_in_round: Arc::default(),
             outcome,
         };
-        self.writes.push(Writing {
+        self.writes.push(PendingWrite {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
             origin,
             scope: scope.clone().of_request(write.terms.request_id.clone()),
@@ -277,10 +277,10 @@ impl WriteBundle {
             search: MinterSearch::default(),
             turn: WriteTurn::None,
             ticket: None,
-            look: Look::default(),
+            pre_read: PreRead::default(),
             own_record: OwnRecord::NotCounted,
             share: Growing::default(),
-            setback: None,
+            exit: None,
             joined: None,
             left_rounds: 0,
             session_retries: SessionRetries::default(),
@@ -289,7 +289,7 @@ impl WriteBundle {
     }
 
     /// Creates another bundle in the same epoch. It has the earliest deadline of its own writes.
-    pub(super) fn with(&self, writes: Vec<Writing>) -> Self {
+    pub(super) fn with(&self, writes: Vec<PendingWrite>) -> Self {
         let mut terms = writes[0].write.terms.of_calls(self.terms.at);
         writes.iter().for_each(|it| terms.deadline = terms.deadline.min(it.write.terms.deadline));
         Self {
@@ -307,25 +307,25 @@ impl WriteBundle {
     /// Does `work` in a task, which logs and times it for the requests of the writes.
     pub fn spawn(self, work: impl FnOnce(Self) -> BoxFuture<'static, ()>) {
         let scope = match self.is_gathered {
-            true => Scope::shared(self.writes.iter().map(|writing| &writing.scope)),
+            true => Scope::shared(self.writes.iter().map(|pending| &pending.scope)),
             false => self.writes[0].scope.clone(),
         };
         Arc::clone(&self.coordinator.runtime).tasks.spawn_in(scope, work(self));
     }
 
     /// A request to a replica on behalf of a write.
-    pub(super) fn question(&self, writing: &Writing, ask: impl Into<Question>) -> Question {
-        let own = &writing.write.terms.request_id;
+    pub(super) fn question(&self, pending: &PendingWrite, ask: impl Into<Question>) -> Question {
+        let own = &pending.write.terms.request_id;
         ask.into()
             .of((self.is_gathered || Some(own) != self.terms.request_id.as_ref()).then_some(own))
     }
 
     /// Moves the bundle to the epoch of another layout.
     pub fn move_to(&mut self, layout: Arc<Layout>) {
-        for writing in &mut self.writes {
-            writing.set = layout.replica_set(writing.path());
-            writing.is_document = layout.state.features.has_documents(&writing.path().bucket);
-            writing.search = MinterSearch::default();
+        for pending in &mut self.writes {
+            pending.set = layout.replica_set(pending.path());
+            pending.is_document = layout.state.features.has_documents(&pending.path().bucket);
+            pending.search = MinterSearch::default();
         }
         self.terms.at = layout.stamp;
         self.layout = layout;
@@ -338,30 +338,30 @@ impl WriteBundle {
     }
 
     /// Whether a write has to be minted by the key's first live replica.
-    pub(super) fn needs_first_replica(&self, writing: &Writing) -> bool {
-        let write = &writing.write;
-        (!write.mutation.conditions.is_empty() || write.intent.is_some() || writing.is_document)
+    pub(super) fn needs_first_replica(&self, pending: &PendingWrite) -> bool {
+        let write = &pending.write;
+        (!write.mutation.conditions.is_empty() || write.intent.is_some() || pending.is_document)
             && self.writes_meet()
     }
 
     /// Whether a write needs a turn from the key's first live replica.
-    pub(super) fn needs_turn(&self, writing: &Writing) -> bool {
-        (self.writes_meet() && writing.write.mutation.seen == Seen::OwnRead)
-            || self.needs_first_replica(writing)
+    pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
+        (self.writes_meet() && pending.write.mutation.seen == Seen::OwnRead)
+            || self.needs_first_replica(pending)
     }
 
-    pub(super) fn demand_of(&self, writing: &Writing) -> Option<Demand> {
-        self.coordinator.demand_of(&writing.path().bucket, &writing.write.terms.freshness)
+    pub(super) fn demand_of(&self, pending: &PendingWrite) -> Option<Demand> {
+        self.coordinator.demand_of(&pending.path().bucket, &pending.write.terms.freshness)
     }
 
     /// The session token to return after a write. It covers the versions in `record`, and those that the read before
     /// the write found on other replicas.
-    pub(super) fn session_after(&self, writing: &Writing, record: &Record) -> Option<String> {
-        writing.write.terms.freshness.session.as_ref()?;
+    pub(super) fn session_after(&self, pending: &PendingWrite, record: &Record) -> Option<String> {
+        pending.write.terms.freshness.session.as_ref()?;
         let mut known = Summary::from(record);
-        writing.look.read.iter().for_each(|read| known.merge_in(read));
+        pending.pre_read.read.iter().for_each(|read| known.merge_in(read));
         let now_ms = self.coordinator.runtime.shared_ms();
-        Some(self.coordinator.session_token(&self.layout, writing.path(), &known, now_ms))
+        Some(self.coordinator.session_token(&self.layout, pending.path(), &known, now_ms))
     }
 
     /// Whether this bundle may block, which requires that it has only one write. Two larger bundles could deadlock,
@@ -371,7 +371,7 @@ impl WriteBundle {
     }
 }
 
-impl Writing {
+impl PendingWrite {
     pub fn path(&self) -> &KeyPath {
         &self.write.mutation.path
     }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::coordinator::fetched::{Fetched, ReadRecord};
-use crate::coordinator::write::bundle::{Setback, WriteBundle, Writing};
+use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle};
 use crate::coordinator::write::mint::{MintError, NewVersion, WriteEdit};
 use crate::memory::Growing;
 use crate::reach::Calls;
@@ -41,18 +41,18 @@ pub(super) struct DocumentOutcome {
 
 impl WriteBundle {
     /// Refuses a write that does not fit the kind of its bucket.
-    pub(super) fn check_kind(&self, writing: &Writing) -> Result<(), OperationError> {
-        let bucket = &writing.path().bucket;
-        if writing.is_document && (writing.is_sloppy || writing.level == Level::Any) {
+    pub(super) fn check_kind(&self, pending: &PendingWrite) -> Result<(), OperationError> {
+        let bucket = &pending.path().bucket;
+        if pending.is_document && (pending.is_sloppy || pending.level == Level::Any) {
             return Err(OperationError::Level(format!(
                 "bucket {bucket} holds documents, which only replicas can write; leave out sloppy, and use another level than any"
             )));
         }
-        match writing.write.kind {
+        match pending.write.kind {
             WriteKind::Yielding if self.layout.state.features.level() < YIELDING_SINCE => {
                 Err(OperationError::LevelTooLow("writes can yield".into()))
             }
-            _ if writing.is_document => Ok(()),
+            _ if pending.is_document => Ok(()),
             WriteKind::Whole | WriteKind::Yielding => Ok(()),
             _ if self.layout.state.features.level() < DOCUMENTS_SINCE => {
                 Err(OperationError::LevelTooLow("values can be edited".into()))
@@ -62,15 +62,15 @@ impl WriteBundle {
     }
 
     /// Reads the whole records of the bundle's only key at the write's level, and merges them into the local record.
-    pub(super) async fn fetch_lacking(&mut self) -> Result<(), Setback> {
-        let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
-        let (path, set) = (writing.path(), &writing.set);
-        let quorums = coordinator.read_quorums(set, writing.level);
+    pub(super) async fn fetch_lacking(&mut self) -> Result<(), ExitReason> {
+        let (coordinator, pending) = (&self.coordinator, &self.writes[0]);
+        let (path, set) = (pending.path(), &pending.set);
+        let quorums = coordinator.read_quorums(set, pending.level);
         let (asked, supplied) = (Cow::Borrowed(set), Places::default());
         let mut reading = coordinator.reading(path, asked, quorums, RepairMode::Off, supplied)?;
-        reading.demand(self.demand_of(writing));
+        reading.demand(self.demand_of(pending));
         let mut share = Growing::default();
-        let terms = if writing.has_demand() { self.read_terms() } else { self.terms.clone() };
+        let terms = if pending.has_demand() { self.read_terms() } else { self.terms.clone() };
         let found = coordinator.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await;
         let merged = found.map_err(OperationError::of_a_write)?.finished.merged;
         drop(reading);
@@ -82,10 +82,10 @@ impl WriteBundle {
             if !matches!(calls.next().await, Some(((), Ok(_)))) {
                 // The local replica may have rejected the record because a purge ran after the read.
                 tokio::time::sleep(PAUSE).await;
-                return Err(Setback::Again);
+                return Err(ExitReason::Again);
             }
         }
-        self.writes.iter_mut().for_each(|writing| writing.look.read = None);
+        self.writes.iter_mut().for_each(|pending| pending.pre_read.read = None);
         Ok(())
     }
 }
@@ -96,7 +96,7 @@ fn lacks(here: &Record, read: &Summary) -> bool {
     !read.versions().is_empty() && !here.context().covers(read.context())
 }
 
-impl Writing {
+impl PendingWrite {
     /// The memory for parsing and applying this write of a document.
     pub(super) fn memory_to_parse(&self) -> usize {
         let value = self.write.mutation.content.value().filter(|_| self.is_document);
@@ -107,14 +107,15 @@ impl Writing {
 impl WriteEdit<'_> {
     /// The memory that [`Self::next_document`] takes.
     pub(super) fn memory_for_document(&self, here: &Record) -> usize {
-        memory_for_record(here) + self.writings.iter().map(Writing::memory_to_parse).sum::<usize>()
+        memory_for_record(here)
+            + self.writes.iter().map(PendingWrite::memory_to_parse).sum::<usize>()
     }
 
     /// Merges the stored versions into one document, applies the writes to it, and records the outcome of each write.
     pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
         let (coordinator, here) = (&self.bundle.coordinator, &*now.record);
         let (runtime, mut seen) = (&coordinator.runtime, here.context().clone());
-        match &self.writing().look.read {
+        match &self.pending().pre_read.read {
             Some(read) if runtime.instruments.has(PlantedBug::UnjoinedVersionsReplaced) => {
                 seen.join(read.context());
             }
@@ -131,10 +132,10 @@ impl WriteEdit<'_> {
             actor =
                 ActorId::new(xxhash_rust::xxh3::xxh3_64(runtime.settings.id.as_str().as_bytes()));
         }
-        let ttl = coordinator.layout.ttl_of(&self.writing().path().bucket);
+        let ttl = coordinator.layout.ttl_of(&self.pending().path().bucket);
         let writer =
             DocumentWriter { actor, new_slot: runtime.random.u64(), now_ms: self.now_ms, ttl };
-        let new = self.draft(here, writer).map_err(|error| MintError::Setback(error.into()))?;
+        let new = self.draft(here, writer).map_err(|error| MintError::Exit(error.into()))?;
         let after_s = here.modified(self.now_ms).map(|modified| modified.dated_s);
         Ok(Next::Write { new: New { after_s, ..new }, seen })
     }
@@ -142,7 +143,7 @@ impl WriteEdit<'_> {
     /// Applies the writes to the document, and returns the new version. Fails if every write fails.
     fn draft(&mut self, here: &Record, writer: DocumentWriter) -> Result<New, OperationError> {
         let rules = JsonRules::at(self.bundle.layout.state.features.level());
-        let parse = |Writing { write, .. }: &Writing| {
+        let parse = |PendingWrite { write, .. }: &PendingWrite| {
             let parsed = DocumentWrite::parse_by(
                 self.kind_of(write),
                 &write.mutation.content,
@@ -152,7 +153,7 @@ impl WriteEdit<'_> {
             Ok(parsed.named(write.intent, write.sender))
         };
         let writes: Vec<Result<DocumentWrite, DocumentError>> =
-            self.writings.iter().map(parse).collect();
+            self.writes.iter().map(parse).collect();
         let mut draft = match DocumentDraft::open(here, writer) {
             Err(_) if writes[0].as_ref().is_ok_and(DocumentWrite::is_whole) => {
                 DocumentDraft::open(&Record::absent(), writer)
@@ -162,14 +163,14 @@ impl WriteEdit<'_> {
         // Look up replays first: the round's new receipts may evict the receipts that its later writes need.
         let look_up = |write: &Result<_, _>| draft.replay(write.as_ref().ok()?).ok()?;
         let replays: Vec<Option<Replay>> = writes.iter().map(look_up).collect();
-        let apply = |((writing, write), replay): ((_, Result<_, _>), Option<Replay>)| {
+        let apply = |((pending, write), replay): ((_, Result<_, _>), Option<Replay>)| {
             let write: DocumentWrite = write?;
             if let Some(Replay { counters, is_current }) =
                 replay.map_or_else(|| draft.replay(&write), |it| Ok(Some(it)))?
             {
                 return Ok(DocumentOutcome { counters, is_replay: true, is_current });
             }
-            self.check_document(writing, here)?;
+            self.check_document(pending, here)?;
             Ok(DocumentOutcome {
                 counters: draft.apply(&write)?,
                 is_replay: false,
@@ -177,7 +178,7 @@ impl WriteEdit<'_> {
             })
         };
         let mut outcomes: Vec<Result<DocumentOutcome, OperationError>> =
-            self.writings.iter().zip(writes).zip(replays).map(apply).collect();
+            self.writes.iter().zip(writes).zip(replays).map(apply).collect();
         if let (Err(first), false) = (&outcomes[0], outcomes.iter().any(Result::is_ok)) {
             return Err(first.clone());
         }
@@ -191,8 +192,8 @@ impl WriteEdit<'_> {
     }
 
     /// Checks a write's preconditions. In a document bucket, a context from the client is a precondition too.
-    fn check_document(&self, writing: &Writing, here: &Record) -> Result<(), OperationError> {
-        let mutation = &writing.write.mutation;
+    fn check_document(&self, pending: &PendingWrite, here: &Record) -> Result<(), OperationError> {
+        let mutation = &pending.write.mutation;
         if mutation.conditions.is_empty() && mutation.seen == Seen::OwnRead {
             return Ok(());
         }

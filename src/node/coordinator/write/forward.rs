@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::Reports;
 use crate::coordinator::write::bundle::{
-    Setback, WriteBundle, WriteOutcome, Writing, begun, unbegun,
+    ExitReason, PendingWrite, WriteBundle, WriteOutcome, begun, unbegun,
 };
 use crate::layout::Place;
 use crate::peers::calls::PeerFailure;
@@ -30,18 +30,18 @@ impl WriteBundle {
     /// The minter responds to all writes of a message at once. So the writes of different requests share one only if
     /// they wait for the same replicas. Otherwise a silent replica would hold up keys that don't need it.
     pub(super) fn split_off_forwarded(&mut self) -> Option<Self> {
-        let at = self.writes.iter().position(|writing| !writing.is_minted_here())?;
+        let at = self.writes.iter().position(|pending| !pending.is_minted_here())?;
         let mut writes = Vec::with_capacity(self.writes.len() - at);
         let first = self.writes.remove(at);
-        let goes_along = |writing: &mut Writing| {
+        let goes_along = |pending: &mut PendingWrite| {
             let is_shared = |peer| first.set.peers.iter().any(|it| Arc::ptr_eq(it, peer));
             let waits_alike = || {
-                (writing.level, writing.is_sloppy, writing.set.places())
+                (pending.level, pending.is_sloppy, pending.set.places())
                     == (first.level, first.is_sloppy, first.set.places())
-                    && writing.set.peers.iter().all(is_shared)
-                    && !(writing.has_demand() || first.has_demand())
+                    && pending.set.peers.iter().all(is_shared)
+                    && !(pending.has_demand() || first.has_demand())
             };
-            Arc::ptr_eq(writing.minter(), first.minter()) && (!self.is_gathered || waits_alike())
+            Arc::ptr_eq(pending.minter(), first.minter()) && (!self.is_gathered || waits_alike())
         };
         writes.extend(self.writes.extract_if(at.., goes_along));
         writes.insert(0, first);
@@ -51,21 +51,21 @@ impl WriteBundle {
     /// Forwards the writes to the minter. Responds to the client for each write that the minter has begun, or may have.
     pub(super) async fn forward(&mut self) {
         if self.generation.has_ended() {
-            for writing in &mut self.writes {
-                writing.setback = Some(Setback::Again);
+            for pending in &mut self.writes {
+                pending.exit = Some(ExitReason::Again);
             }
             return;
         }
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), self.writes.len());
         let is_too_late = self.coordinator.runtime.is_too_late(self.terms.deadline, self.suspended);
         for index in 0..self.writes.len() {
-            let writing = &self.writes[index];
+            let pending = &self.writes[index];
             match is_too_late {
                 true => self.take_forwarded(index, Err(PeerFailure::Refused(Refusal::TooLate))),
                 false => calls.ask(
-                    writing.minter(),
+                    pending.minter(),
                     index,
-                    self.question(writing, self.request_for(writing)),
+                    self.question(pending, self.request_for(pending)),
                 ),
             }
         }
@@ -74,23 +74,23 @@ impl WriteBundle {
         }
     }
 
-    fn request_for(&self, writing: &Writing) -> KeyAsk {
+    fn request_for(&self, pending: &PendingWrite) -> KeyAsk {
         let runtime = &self.coordinator.runtime;
         // Replicas refuse an operation id that they have seen, so each attempt has its own.
         let operation = OperationId::new(runtime.random.u128());
-        let (mutation, level) = (writing.write.mutation.clone(), writing.level);
-        let write = ForwardedWrite { operation, mutation, level, sloppy: writing.is_sloppy };
+        let (mutation, level) = (pending.write.mutation.clone(), pending.level);
+        let write = ForwardedWrite { operation, mutation, level, sloppy: pending.is_sloppy };
         // If the minter has rejected this write as too late, its clock is ahead. Compute the deadline from that clock.
-        let now_ms = writing.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
+        let now_ms = pending.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
         let left = self.terms.deadline.saturating_duration_since(Instant::now());
         let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
-        let (intent, lifespan) = (writing.write.intent, writing.write.lifespan);
+        let (intent, lifespan) = (pending.write.intent, pending.write.lifespan);
         let mint = Mint { write, intent, lifespan, deadline_ms };
-        let session = writing.write.terms.freshness.session.as_deref().cloned();
+        let session = pending.write.terms.freshness.session.as_deref().cloned();
         let (kind, sender) =
-            (writing.write.kind, writing.write.sender.filter(|_| writing.is_document));
+            (pending.write.kind, pending.write.sender.filter(|_| pending.is_document));
         let mint = Box::new(ExtendedMint { mint, kind, sender, session });
-        if writing.search.is_last_resort {
+        if pending.search.is_last_resort {
             KeyAsk::MintAsLastResort(mint)
         } else {
             KeyAsk::Mint(mint)
@@ -99,41 +99,41 @@ impl WriteBundle {
 
     fn take_forwarded(&mut self, index: usize, answer: Answered) {
         let goes_on = self.coordinator.runtime.instruments.has(PlantedBug::MintTwiceOnStartingOver);
-        let writing = &mut self.writes[index];
+        let pending = &mut self.writes[index];
         let outcome = match answer {
             Ok(Answer::Written(outcome)) => *outcome,
             Ok(Answer::Minted(minted)) => outcome_of(*minted, Counters::new(), None),
             Ok(Answer::MintedExtended(minted, counters, session)) => {
                 outcome_of(*minted, counters, session)
             }
-            Err(PeerFailure::Refused(Refusal::Unlearnt)) if !writing.search.was_taught => {
-                writing.search.was_taught = true;
-                return writing.setback = Some(Setback::Again);
+            Err(PeerFailure::Refused(Refusal::Unlearnt)) if !pending.search.was_taught => {
+                pending.search.was_taught = true;
+                return pending.exit = Some(ExitReason::Again);
             }
             Err(PeerFailure::Refused(Refusal::LateByClock(theirs_ms)))
-                if writing.search.clock_ms.is_none() =>
+                if pending.search.clock_ms.is_none() =>
             {
-                writing.search.clock_ms = Some(theirs_ms);
-                return writing.setback = Some(Setback::Again);
+                pending.search.clock_ms = Some(theirs_ms);
+                return pending.exit = Some(ExitReason::Again);
             }
             // A sick minter is not passed: it may return, or be the last resort.
             Err(PeerFailure::Refused(Refusal::Later | Refusal::Sick(_))) => {
-                return writing.setback = Some(Setback::MustWait);
+                return pending.exit = Some(ExitReason::MustWait);
             }
             Err(failure) if failure.is_out_of_reach() => {
-                return writing.pass_minter(ReplicaOutcome::Down, None);
+                return pending.pass_minter(ReplicaOutcome::Down, None);
             }
             Err(failure) if failure.is_unbegun() || goes_on => {
-                return writing.pass_minter(failure.outcome(), None);
+                return pending.pass_minter(failure.outcome(), None);
             }
-            Ok(_) | Err(_) => maybe_begun(writing),
+            Ok(_) | Err(_) => maybe_begun(pending),
         };
         match outcome {
             Err(failure) if failure.is_unbegun => match outcome_if_passed(&failure.error) {
-                Some(outcome) => writing.pass_minter(outcome, Some(failure.error)),
-                None => writing.setback = Some(Setback::Failed(failure.error)),
+                Some(outcome) => pending.pass_minter(outcome, Some(failure.error)),
+                None => pending.exit = Some(ExitReason::Failed(failure.error)),
             },
-            outcome => writing.answer(outcome),
+            outcome => pending.answer(outcome),
         }
     }
 
@@ -148,9 +148,9 @@ impl WriteBundle {
         self.writes[0].answer(outcome);
     }
 
-    async fn mint_as_hint(&self, writing: &Writing) -> WriteOutcome {
+    async fn mint_as_hint(&self, pending: &PendingWrite) -> WriteOutcome {
         let (coordinator, runtime) = (&self.coordinator, &self.coordinator.runtime);
-        let (Writing { write, set, .. }, path) = (writing, writing.path());
+        let (PendingWrite { write, set, .. }, path) = (pending, pending.path());
         debug_assert!(set.local.is_none(), "a replica mints with its own actor");
         let seen = write.mutation.seen.without_a_read();
         let mut record = Record::absent();
@@ -171,7 +171,7 @@ impl WriteBundle {
         let place = Place::new(set.vnode, path.clone());
         let (at, deadline) = (&self.terms.at, self.terms.deadline);
         let kept = coordinator.hint_store.keep(at, &place, None, carried, deadline).await;
-        let session = self.session_after(writing, &record);
+        let session = self.session_after(pending, &record);
         let room = runtime.instruments.token_room().beside_session(session.as_deref());
         let cover = token_cover_after_write(&record, &seen, &[], dot, room);
         let context =
@@ -231,9 +231,9 @@ fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
 }
 
 /// The error for a write whose minter did not respond, and may have minted it. So no further replica is tried.
-fn maybe_begun(writing: &Writing) -> WriteOutcome {
-    let (set, mut reports) = (&writing.set, writing.reports());
-    reports.set(writing.search.minter.expect("a minter is chosen first"), ReplicaOutcome::Timeout);
-    let reached = reports.reached(set, 0, writing.required());
+fn maybe_begun(pending: &PendingWrite) -> WriteOutcome {
+    let (set, mut reports) = (&pending.set, pending.reports());
+    reports.set(pending.search.minter.expect("a minter is chosen first"), ReplicaOutcome::Timeout);
+    let reached = reports.reached(set, 0, pending.required());
     Err(begun(OperationError::Timeout { reached, maybe_applied: true, context: None }))
 }

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use crate::coordinator::Reports;
-use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
+use crate::coordinator::write::bundle::{ExitReason, OwnRecord, PendingWrite, WriteBundle};
 use crate::coordinator::write::document::DocumentOutcome;
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
 use crate::memory::{Growing, OPERATION_BYTES, PATIENCE, SMALL_BYTES, Share};
 use crate::operation::{Write, WriteKind};
 use crate::peers::calls::PeerFailure;
-use crate::replica::edit::{ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote};
+use crate::replica::edit::{ChangeOptions, Changed, Committing, Edit, Health, Next, Stored, Wrote};
 use crate::replica::reading::warm;
 use crate::replica::sending::SendGuard;
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
@@ -54,7 +54,7 @@ pub(super) struct NewVersion {
 pub(super) struct WriteEdit<'a> {
     pub bundle: &'a WriteBundle,
     /// One write, or the edits of a document's round.
-    pub writings: &'a [Writing],
+    pub writes: &'a [PendingWrite],
     /// The time for expiry checks of values and receipts, in ms since 1970.
     pub now_ms: u64,
     pub reserved: &'a mut Reserved,
@@ -80,7 +80,7 @@ pub(super) enum MintError {
     NotWhole,
     /// Other replicas have versions of a document that have to be merged here first.
     Lacking,
-    Setback(Setback),
+    Exit(ExitReason),
 }
 
 impl From<Refusal> for MintError {
@@ -90,12 +90,12 @@ impl From<Refusal> for MintError {
 }
 
 impl WriteBundle {
-    /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
+    /// Mints the writes in one batch. Returns the new versions of the writes that have no exit reason, in their order.
     pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing, SendGuard) {
-        debug_assert!(self.writes.iter().all(Writing::is_minted_here), "others are forwarded");
-        debug_assert!(self.writes.iter().all(|it| it.setback.is_none()), "those have left");
+        debug_assert!(self.writes.iter().all(PendingWrite::is_minted_here), "others are forwarded");
+        debug_assert!(self.writes.iter().all(|it| it.exit.is_none()), "those have left");
         debug_assert_eq!(
-            self.writes.iter().map(Writing::path).collect::<BTreeSet<_>>().len(),
+            self.writes.iter().map(PendingWrite::path).collect::<BTreeSet<_>>().len(),
             if self.is_round { 1 } else { self.writes.len() },
             "a round has one key, and any other bundle has each key once"
         );
@@ -121,7 +121,7 @@ impl WriteBundle {
                 }
                 // The write is a retry that was already applied. Respond from its receipt instead of restarting it,
                 // because later writes may evict that receipt.
-                Err(done @ MintError::Setback(Setback::Done(_))) => {
+                Err(done @ MintError::Exit(ExitReason::Done(_))) => {
                     self.take_mint_error(index, done)
                 }
                 Err(error) if self.is_round => {
@@ -129,10 +129,10 @@ impl WriteBundle {
                     let is_cut_short =
                         matches!(error, MintError::Refused(Refusal::Later | Refusal::TooLate));
                     for at in index..index + together {
-                        self.writes[at].setback = Some(if is_cut_short {
-                            self.timeout_of(&self.writes[at]).unwrap_or(Setback::Again)
+                        self.writes[at].exit = Some(if is_cut_short {
+                            self.timeout_of(&self.writes[at]).unwrap_or(ExitReason::Again)
                         } else {
-                            Setback::LeftRound
+                            ExitReason::LeftRound
                         });
                     }
                 }
@@ -150,7 +150,7 @@ impl WriteBundle {
         if self.is_round {
             self.pass_turn();
         }
-        let is_minted = |it: &&Writing| it.setback.is_none() && !it.share.is_lacking();
+        let is_minted = |it: &&PendingWrite| it.exit.is_none() && !it.share.is_lacking();
         let sent = self.writes.iter().filter(is_minted).map(|it| it.path().clone());
         (minted, committing, self.coordinator.replica.sending.begin(sent.collect()))
     }
@@ -169,10 +169,10 @@ impl WriteBundle {
                 self.writes.iter().map(|it| it.write.terms.deadline).fold(deadline, Ord::min);
         }
         let stays = coordinator.runtime.instruments.has(PlantedBug::WaitingWritesStay);
-        let terms = ChangeTerms {
+        let terms = ChangeOptions {
             suspended: self.suspended,
             generation: (!stays).then(|| Arc::clone(&self.generation)),
-            ..ChangeTerms::for_clients(self.terms.at, deadline)
+            ..ChangeOptions::for_clients(self.terms.at, deadline)
         };
         let mut patience = None;
         loop {
@@ -188,9 +188,9 @@ impl WriteBundle {
             }
             let now_ms = coordinator.runtime.shared_ms();
             let edits =
-                self.writes.chunks(together).zip(&mut *reserved).map(|(writings, reserved)| {
-                    let place = Place::new(writings[0].set.vnode, writings[0].path().clone());
-                    (place, WriteEdit { bundle: self, writings, now_ms, reserved })
+                self.writes.chunks(together).zip(&mut *reserved).map(|(writes, reserved)| {
+                    let place = Place::new(writes[0].set.vnode, writes[0].path().clone());
+                    (place, WriteEdit { bundle: self, writes, now_ms, reserved })
                 });
             let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
             if !self.is_round {
@@ -203,8 +203,8 @@ impl WriteBundle {
             match changed[..] {
                 [Err(MintError::Lacking)] => {
                     let mut fetching = Box::pin(self.fetch_lacking());
-                    if let Ok(Err(setback)) = terms.in_generation(fetching.as_mut()).await {
-                        return (vec![Err(MintError::Setback(setback))], committing);
+                    if let Ok(Err(exit)) = terms.in_generation(fetching.as_mut()).await {
+                        return (vec![Err(MintError::Exit(exit))], committing);
                     }
                 }
                 [Err(MintError::NoRoom)] if reserved[0].share.is_lacking() => {}
@@ -227,7 +227,7 @@ impl WriteBundle {
         let last = outcomes.iter().rposition(Option::is_some);
         for (index, document) in outcomes.into_iter().enumerate() {
             if document.is_none() {
-                self.writes[first + index].setback = Some(Setback::LeftRound);
+                self.writes[first + index].exit = Some(ExitReason::LeftRound);
                 continue;
             }
             let reserved = if Some(index) == last {
@@ -240,18 +240,23 @@ impl WriteBundle {
         }
     }
 
-    fn reserved(&self, Writing { set, is_sloppy, .. }: &Writing) -> Reserved {
+    fn reserved(&self, PendingWrite { set, is_sloppy, .. }: &PendingWrite) -> Reserved {
         let kept_elsewhere = if *is_sloppy { self.layout.fallbacks(set).len() } else { 0 };
         let down = set.indices().filter(|replica| !set.is_up(*replica)).skip(kept_elsewhere);
         let hinted = down.map(|replica| set.peer(replica).id.clone()).collect();
         Reserved { hinted, ..Reserved::default() }
     }
 
-    fn new_version(&self, writing: &Writing, changed: Changed, reserved: Reserved) -> NewVersion {
+    fn new_version(
+        &self,
+        pending: &PendingWrite,
+        changed: Changed,
+        reserved: Reserved,
+    ) -> NewVersion {
         let Changed { record, carried, wrote, .. } = changed;
         let Wrote { dot, seen, mut replaced } = wrote.expect("the edit writes a version");
-        replaced.extend(writing.look.read.iter().flat_map(|read| seen.intersect(read.dots())));
-        let (request_id, path) = (&writing.write.terms.request_id, writing.path());
+        replaced.extend(pending.pre_read.read.iter().flat_map(|read| seen.intersect(read.dots())));
+        let (request_id, path) = (&pending.write.terms.request_id, pending.path());
         tracing::trace!(%request_id, %dot, "minted");
         self.coordinator.runtime.instruments.minted(|| MintedWrite {
             request_id: request_id.clone(),
@@ -262,7 +267,7 @@ impl WriteBundle {
         let Reserved { mut share, hinted, .. } = reserved;
         NewVersion {
             dot,
-            vnode: writing.set.vnode,
+            vnode: pending.set.vnode,
             record,
             stored: carried.expect("a version that was written is sent on"),
             replaced,
@@ -273,10 +278,10 @@ impl WriteBundle {
     }
 
     /// Fails a write that is not minted, if its own deadline has passed.
-    pub(super) fn timeout_of(&self, writing: &Writing) -> Option<Setback> {
-        self.coordinator.runtime.is_too_late(writing.write.terms.deadline, self.suspended).then(
+    pub(super) fn timeout_of(&self, pending: &PendingWrite) -> Option<ExitReason> {
+        self.coordinator.runtime.is_too_late(pending.write.terms.deadline, self.suspended).then(
             || {
-                let reached = only_here(writing, ReplicaOutcome::Timeout);
+                let reached = only_here(pending, ReplicaOutcome::Timeout);
                 OperationError::Timeout { reached, maybe_applied: false, context: None }.into()
             },
         )
@@ -284,26 +289,26 @@ impl WriteBundle {
 
     fn take_mint_error(&mut self, index: usize, error: MintError) {
         let (may_wait, coordinator) = (self.may_wait(), &self.coordinator);
-        let writing = &mut self.writes[index];
+        let pending = &mut self.writes[index];
         let (maybe_applied, context) = (false, None);
         let error = match error {
-            MintError::Setback(setback) => return writing.setback = Some(setback),
+            MintError::Exit(exit) => return pending.exit = Some(exit),
             MintError::NoRoom | MintError::Lacking if !may_wait => {
-                return writing.setback = Some(Setback::MustWait);
+                return pending.exit = Some(ExitReason::MustWait);
             }
             MintError::NoRoom => OperationError::Overloaded,
             MintError::Lacking | MintError::Refused(Refusal::Later) => {
-                return writing.setback = Some(Setback::Again);
+                return pending.exit = Some(ExitReason::Again);
             }
             MintError::NotWhole => {
-                writing.own_record = OwnRecord::Distrusted;
-                return writing.setback = Some(Setback::Again);
+                pending.own_record = OwnRecord::Distrusted;
+                return pending.exit = Some(ExitReason::Again);
             }
             // The other replicas may be enough for the level.
             MintError::Refused(Refusal::DiskFull) => {
                 let full =
                     OperationError::DiskFull { node: coordinator.runtime.settings.id.clone() };
-                return writing.pass_minter(ReplicaOutcome::DiskFull, Some(Box::new(full)));
+                return pending.pass_minter(ReplicaOutcome::DiskFull, Some(Box::new(full)));
             }
             MintError::Refused(Refusal::NotServing) => {
                 let why =
@@ -312,28 +317,28 @@ impl WriteBundle {
             }
             // The deadline that has passed may be another request's.
             MintError::Refused(Refusal::TooLate)
-                if writing.write.terms.deadline > self.terms.deadline =>
+                if pending.write.terms.deadline > self.terms.deadline =>
             {
-                return writing.setback = Some(Setback::MustWait);
+                return pending.exit = Some(ExitReason::MustWait);
             }
             MintError::Refused(Refusal::TooLate) => {
-                let reached = only_here(writing, ReplicaOutcome::Timeout);
+                let reached = only_here(pending, ReplicaOutcome::Timeout);
                 OperationError::Timeout { reached, maybe_applied, context }
             }
             MintError::Refused(other) => {
-                let reached = only_here(writing, PeerFailure::Refused(other).outcome());
+                let reached = only_here(pending, PeerFailure::Refused(other).outcome());
                 OperationError::LevelNotReached { reached, maybe_applied, context }
             }
         };
-        writing.setback = Some(error.into());
+        pending.exit = Some(error.into());
     }
 }
 
 /// The report of a write that was sent to no other replica.
-fn only_here(writing: &Writing, outcome: ReplicaOutcome) -> Reached {
-    let mut reports = Reports::new(&writing.set);
-    writing.set.local.into_iter().for_each(|own| reports.set(own, outcome));
-    reports.reached(&writing.set, 0, writing.required())
+fn only_here(pending: &PendingWrite, outcome: ReplicaOutcome) -> Reached {
+    let mut reports = Reports::new(&pending.set);
+    pending.set.local.into_iter().for_each(|own| reports.set(own, outcome));
+    reports.reached(&pending.set, 0, pending.required())
 }
 
 impl Edit for WriteEdit<'_> {
@@ -344,7 +349,7 @@ impl Edit for WriteEdit<'_> {
     }
 
     fn is_document(&self) -> bool {
-        self.writing().is_document
+        self.pending().is_document
     }
 
     fn memory_to_parse(&self, now: &Stored) -> usize {
@@ -352,24 +357,24 @@ impl Edit for WriteEdit<'_> {
     }
 
     fn next(mut self, now: &Stored) -> Result<Next, MintError> {
-        let write = &self.writing().write;
+        let write = &self.pending().write;
         let is_whole = now.is_whole && !matches!(now.health, Health::Quarantined | Health::Damaged);
-        if self.writing().own_record == OwnRecord::Counted && !is_whole {
+        if self.pending().own_record == OwnRecord::Counted && !is_whole {
             return Err(MintError::NotWhole);
         }
-        if self.writing().is_document {
+        if self.pending().is_document {
             return self.next_document(now);
         }
-        refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Setback)?;
-        self.check_conditions(&now.record).map_err(|error| MintError::Setback(error.into()))?;
+        refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Exit)?;
+        self.check_conditions(&now.record).map_err(|error| MintError::Exit(error.into()))?;
         let seen = self.seen(&now.record);
         let bytes = self.reserve_memory(&now.record)?;
         if !write.mutation.content.is_tombstone() {
             let checked = self.check_siblings(&now.record, &seen, bytes);
-            checked.map_err(|error| MintError::Setback(error.into()))?;
+            checked.map_err(|error| MintError::Exit(error.into()))?;
         }
         let replaced_receipts =
-            self.writing().look.read.as_ref().map(|it| it.receipts().within(&seen));
+            self.pending().pre_read.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
             content: write.mutation.content.clone(),
             origin: self.origin(),
@@ -385,13 +390,13 @@ impl Edit for WriteEdit<'_> {
 
 impl<'a> WriteEdit<'a> {
     /// The write, or the first write of a round of edits.
-    pub fn writing(&self) -> &'a Writing {
-        &self.writings[0]
+    pub fn pending(&self) -> &'a PendingWrite {
+        &self.writes[0]
     }
 
     /// Reserves the memory for the copies of a large record. Returns the length of the new values.
     pub fn reserve_memory(&mut self, here: &Record) -> Result<usize, MintError> {
-        let values = self.writings.iter().filter_map(|it| it.write.mutation.content.value());
+        let values = self.writes.iter().filter_map(|it| it.write.mutation.content.value());
         let bytes = values.clone().map(|value| value.body.len()).sum();
         let (held, room) = (
             here.memory_bytes() + values.map(Value::memory_bytes).sum::<usize>(),
@@ -399,9 +404,9 @@ impl<'a> WriteEdit<'a> {
         );
         // Each write of a round holds a copy of the record, so only the first write may proceed if the record is large.
         let is_later =
-            self.bundle.is_round && !std::ptr::eq(self.writing(), &self.bundle.writes[0]);
-        let needed = HELD_BY_WRITE * (held + self.writing().path().key.as_bytes().len());
-        let is_free = if self.writing().origin.is_of_batch {
+            self.bundle.is_round && !std::ptr::eq(self.pending(), &self.bundle.writes[0]);
+        let needed = HELD_BY_WRITE * (held + self.pending().path().key.as_bytes().len());
+        let is_free = if self.pending().origin.is_of_batch {
             needed <= OPERATION_BYTES
         } else {
             held <= SMALL_BYTES
@@ -416,7 +421,7 @@ impl<'a> WriteEdit<'a> {
     /// The local heads, merged with the result of the read before the write.
     fn known(&self, here: &Record) -> Summary {
         let mut known = Summary::from(here);
-        if let Some(read) = &self.writing().look.read {
+        if let Some(read) = &self.pending().pre_read.read {
             let _ = known.merge(read);
         }
         known
@@ -424,10 +429,10 @@ impl<'a> WriteEdit<'a> {
 
     /// The write's context.
     fn seen(&self, here: &Record) -> Context {
-        let mut seen = self.writing().write.mutation.seen.without_a_read();
-        if self.writing().write.mutation.seen == Seen::OwnRead {
+        let mut seen = self.pending().write.mutation.seen.without_a_read();
+        if self.pending().write.mutation.seen == Seen::OwnRead {
             seen.clone_from(here.context());
-            if let Some(read) = &self.writing().look.read {
+            if let Some(read) = &self.pending().pre_read.read {
                 seen.join(read.context());
             }
         }
@@ -437,10 +442,10 @@ impl<'a> WriteEdit<'a> {
     /// Records whether the client sent a condition, a context or neither. Reads use this to decide whether equal
     /// siblings can be shown as one value without hiding a lost update.
     fn origin(&self) -> Origin {
-        let mutation = &self.writing().write.mutation;
+        let mutation = &self.pending().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
             _ if !self.bundle.writes_meet() => Origin::Plain,
-            _ if self.kind_of(&self.writing().write) == WriteKind::Yielding
+            _ if self.kind_of(&self.pending().write) == WriteKind::Yielding
                 && self.resolve() == Resolve::Lww =>
             {
                 Origin::Yielding
@@ -461,13 +466,13 @@ impl<'a> WriteEdit<'a> {
 
     fn resolve(&self) -> Resolve {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
-        coordinator.layout.bucket_settings(layout, &self.writing().path().bucket).resolve
+        coordinator.layout.bucket_settings(layout, &self.pending().path().bucket).resolve
     }
 
     /// Whether a write with an `Idempotency-Key` provably replaces no earlier attempt of itself. That holds if this
     /// node has seen all versions that the write replaces, because it would have found the attempt's receipt.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
-        self.writing().write.intent.is_some()
+        self.pending().write.intent.is_some()
             && self.origin() != Origin::Plain
             && self.bundle.layout.state.features.level() >= ATTEMPTS_SINCE
             && self.known(here).context().covers(seen)
@@ -475,13 +480,14 @@ impl<'a> WriteEdit<'a> {
 
     /// The last modification time, from the local record and the read before the write.
     fn modified_s(&self, here: &Record) -> Option<u64> {
-        let read = self.writing().look.read.as_ref().and_then(|read| read.modified(self.now_ms));
+        let read =
+            self.pending().pre_read.read.as_ref().and_then(|read| read.modified(self.now_ms));
         here.modified(self.now_ms).into_iter().chain(read).map(|modified| modified.dated_s).max()
     }
 
     /// The new value's expiry, in ms since 1970; 0 means never.
     fn expires_ms(&self, here: &Record, seen: &Context) -> u64 {
-        let write = &self.writing().write;
+        let write = &self.pending().write;
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
         let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
         let ttl = self.bundle.coordinator.layout.ttl_of(&write.mutation.path.bucket);
@@ -491,7 +497,7 @@ impl<'a> WriteEdit<'a> {
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
         let layout = &self.bundle.layout;
-        let conditions = &self.writing().write.mutation.conditions;
+        let conditions = &self.pending().write.mutation.conditions;
         if conditions.is_empty() {
             return Ok(());
         }
@@ -534,6 +540,6 @@ impl<'a> WriteEdit<'a> {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);
-        (ContextToken::seal(&cover, self.writing().path(), key), self.writing().reached())
+        (ContextToken::seal(&cover, self.pending().path(), key), self.pending().reached())
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::coordinator::order::Fitness;
-use crate::coordinator::write::bundle::{Setback, WriteBundle, WriteRoute, Writing};
+use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, WriteRoute};
 use crate::coordinator::{Reports, refuse_unavailable};
 use crate::layout::Peer;
 use crate::runtime::instruments::PlantedBug;
@@ -19,7 +19,7 @@ struct ChosenMinter {
 }
 
 impl WriteBundle {
-    /// Chooses a minter for each write. A write that can't get one is marked with a `Setback`.
+    /// Chooses a minter for each write. A write that can't get one is marked with an `ExitReason`.
     pub(super) fn choose_minters(&mut self) {
         for index in 0..self.writes.len() {
             match self.minter_of(&self.writes[index]) {
@@ -32,39 +32,39 @@ impl WriteBundle {
                     }
                     search.is_last_resort = is_sick;
                 }
-                Err(setback) => self.writes[index].setback = Some(setback),
+                Err(exit) => self.writes[index].exit = Some(exit),
             }
         }
     }
 
-    fn minter_of(&self, writing: &Writing) -> Result<ChosenMinter, Setback> {
-        let Writing { set, level, .. } = writing;
-        if writing.origin.route == WriteRoute::Forwarded && self.layout.this().health.is_sick() {
-            return Err(Setback::SteppedAside);
+    fn minter_of(&self, pending: &PendingWrite) -> Result<ChosenMinter, ExitReason> {
+        let PendingWrite { set, level, .. } = pending;
+        if pending.origin.route == WriteRoute::Forwarded && self.layout.this().health.is_sick() {
+            return Err(ExitReason::SteppedAside);
         }
-        if !writing.origin.is_forwarded() {
-            self.admit(&writing.path().bucket)?;
+        if !pending.origin.is_forwarded() {
+            self.admit(&pending.path().bucket)?;
         }
-        self.check_kind(writing)?;
+        self.check_kind(pending)?;
         level.for_write(set.n()).map_err(OperationError::from)?;
         let available =
-            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_quorums(*level));
+            refuse_unavailable(&pending.counted_set(&self.layout), &set.write_quorums(*level));
         let minter =
-            available.and_then(|()| self.next_minter(writing).ok_or_else(|| unminted(writing)));
+            available.and_then(|()| self.next_minter(pending).ok_or_else(|| unminted(pending)));
         minter.map_err(|error| {
-            match !writing.origin.is_forwarded() && may_be_kept_as_hint(writing) {
-                true => Setback::NoMinter,
+            match !pending.origin.is_forwarded() && may_be_kept_as_hint(pending) {
+                true => ExitReason::NoMinter,
                 false => error.into(),
             }
         })
     }
 
     /// Checks that a bucket takes a client's write.
-    fn admit(&self, bucket: &Bucket) -> Result<(), Setback> {
+    fn admit(&self, bucket: &Bucket) -> Result<(), ExitReason> {
         let state = &self.layout.state;
         if state.features.is_closed(bucket) {
             self.layout.refuse_dropping(bucket)?;
-            return Err(Setback::Closed);
+            return Err(ExitReason::Closed);
         }
         if state.features.is_declared_only() && !state.has_properties(bucket) {
             if !self.coordinator.runtime.settings.buckets.contains_key(bucket) {
@@ -82,13 +82,13 @@ impl WriteBundle {
 
     /// The next replica to try as minter: the first of the key's order if the write requires it, otherwise preferably this
     /// node.
-    fn next_minter(&self, writing: &Writing) -> Option<ChosenMinter> {
+    fn next_minter(&self, pending: &PendingWrite) -> Option<ChosenMinter> {
         let coordinator = &self.coordinator;
-        let set = &writing.set;
+        let set = &pending.set;
         let is_untried =
-            |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
+            |replica: &ReplicaIndex| replica.0 < set.n() && !pending.search.passed.has(*replica);
         let own = set.local.filter(is_untried);
-        if writing.origin.is_forwarded() {
+        if pending.origin.is_forwarded() {
             // The sender tries the other replicas. If this node did, the write could go in a circle.
             own?;
         }
@@ -98,7 +98,7 @@ impl WriteBundle {
             return own.map(healthy);
         }
         // A sick node would hold another replica's turn for too long.
-        if self.needs_first_replica(writing) || (is_aside && self.needs_turn(writing)) {
+        if self.needs_first_replica(pending) || (is_aside && self.needs_turn(pending)) {
             let untried = || set.indices().filter(is_untried);
             let first = |fitness| untried().find(|it| coordinator.fitness(set, *it) == fitness);
             // To a node with slow links, healthy peers may look silent.
@@ -109,7 +109,7 @@ impl WriteBundle {
             if let Some(replica) = first(Fitness::Sick) {
                 return Some(ChosenMinter { replica, is_sick: true });
             }
-        } else if own.is_some() && (!is_aside || writing.origin.is_forwarded()) {
+        } else if own.is_some() && (!is_aside || pending.origin.is_forwarded()) {
             return own.map(healthy);
         }
         let replica = coordinator.candidates(set).into_iter().find(is_untried)?;
@@ -117,7 +117,7 @@ impl WriteBundle {
     }
 }
 
-impl Writing {
+impl PendingWrite {
     pub(super) fn minter(&self) -> &Arc<Peer> {
         self.set.peer(self.search.minter.expect("a minter is chosen first"))
     }
@@ -133,7 +133,7 @@ impl Writing {
         search.passed.insert(minter);
         search.reports.get_or_insert_with(|| Reports::new(&self.set)).set(minter, outcome);
         search.refusal = why.or(search.refusal.take());
-        self.setback = Some(Setback::Again);
+        self.exit = Some(ExitReason::Again);
     }
 
     pub(super) fn reports(&self) -> Reports {
@@ -142,11 +142,11 @@ impl Writing {
 }
 
 /// The error for a write that no replica has begun.
-fn unminted(writing: &Writing) -> OperationError {
-    if let Some(refusal) = &writing.search.refusal {
+fn unminted(pending: &PendingWrite) -> OperationError {
+    if let Some(refusal) = &pending.search.refusal {
         return (**refusal).clone();
     }
-    let reached = writing.reports().reached(&writing.set, 0, writing.required());
+    let reached = pending.reports().reached(&pending.set, 0, pending.required());
     match reached.replicas.iter().all(|report| report.outcome == ReplicaOutcome::Down) {
         // Fallbacks can keep a write, but only replicas can mint it.
         true => OperationError::Unavailable(reached),
@@ -156,7 +156,7 @@ fn unminted(writing: &Writing) -> OperationError {
 
 /// Whether this node may store a write as a hint when no replica can mint it. Not if the write depends on the stored
 /// record, through a condition, a session or keeping the old expiry.
-fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
+fn may_be_kept_as_hint(PendingWrite { write, level, set, .. }: &PendingWrite) -> bool {
     *level == Level::Any
         && set.local.is_none()
         && write.kind != WriteKind::Yielding

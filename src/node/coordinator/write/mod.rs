@@ -1,13 +1,13 @@
 //! The driver of quorum writes, for one key or many (correctness, sections 2 and 3).
 //!
 //! ```text
-//!                           ┌─ here ──────▶ queue ─▶ look ─▶ mint ─▶ replicate
+//!                           ┌─ here ──────▶ queue ─▶ pre-read ─▶ mint ─▶ replicate
 //! gather ─▶ choose minters ─┤
 //!                           └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
 //! Writes pass through these steps as a [`WriteBundle`], with one message for each node and one commit. A write that
-//! can't proceed gets a [`Setback`] and leaves its bundle, so that it blocks no other write. It then fails, or restarts
+//! can't proceed gets an [`ExitReason`] and leaves its bundle, so that it blocks no other write. It then fails, or restarts
 //! in a new bundle. A request begins as a bundle of its own, and simultaneous requests are gathered into one. Writes
 //! that have to wait for their key share a *round*.
 //!
@@ -17,9 +17,9 @@
 mod bundle;
 mod document;
 mod forward;
-mod look;
 mod mint;
 mod minter;
+mod pre_read;
 mod probe;
 mod queue;
 mod replicate;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::bundle::WriteBundle;
-use self::bundle::{Setback, WriteOrigin, Writing, unbegun};
+use self::bundle::{ExitReason, PendingWrite, WriteOrigin, unbegun};
 pub use self::bundle::{WriteOutcome, WriteRoute};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
@@ -41,7 +41,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::layout::Layout;
 use crate::operation::Write;
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use starling_peer::messages::Refusal;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::operation::{OperationError, WriteAnswer};
@@ -124,7 +124,7 @@ impl Coordinator {
             coordinator: Arc::clone(self),
             layout: Arc::clone(layout),
             generation: self.runtime.generations.current(),
-            terms: CallTerms { at: layout.stamp, deadline, request_id },
+            terms: CallOptions { at: layout.stamp, deadline, request_id },
             suspended: self.runtime.suspended(),
             is_gathered,
             is_round: false,
@@ -151,12 +151,12 @@ impl Coordinator {
 }
 
 impl Gathered for WriteBundle {
-    fn terms(&mut self) -> &mut CallTerms {
+    fn terms(&mut self) -> &mut CallOptions {
         &mut self.terms
     }
 
     fn bytes(&self) -> usize {
-        self.writes.iter().map(|writing| writing.value_bytes().max(KEY_BYTES)).sum()
+        self.writes.iter().map(|pending| pending.value_bytes().max(KEY_BYTES)).sum()
     }
 
     fn join(&mut self, mut other: Self) {
@@ -178,14 +178,14 @@ impl Gathered for WriteBundle {
             });
         }
         self.choose_minters();
-        self.part_with_setbacks();
+        self.handle_exits();
         while let Some(forwarded) = self.split_off_forwarded() {
             forwarded.spawn(|mut bundle| {
                 Box::pin(async move {
                     bundle.probe_minter().await;
-                    bundle.part_with_setbacks();
+                    bundle.handle_exits();
                     bundle.forward().await;
-                    bundle.part_with_setbacks();
+                    bundle.handle_exits();
                 })
             });
         }
@@ -201,8 +201,10 @@ impl WriteBundle {
     fn gather(self) {
         let coordinator = Arc::clone(&self.coordinator);
         let (inbox, runtime) = (&coordinator.writes, &coordinator.runtime);
-        let takes = |first: &Writing| inbox.takes(runtime, &self.layout, &first.scope);
-        match self.writes.first().is_some_and(takes) && !self.writes.iter().any(Writing::is_large) {
+        let takes = |first: &PendingWrite| inbox.takes(runtime, &self.layout, &first.scope);
+        match self.writes.first().is_some_and(takes)
+            && !self.writes.iter().any(PendingWrite::is_large)
+        {
             true => inbox.add(runtime, self),
             false => self.start(),
         }
@@ -213,7 +215,7 @@ impl WriteBundle {
             Box::pin(async move {
                 match bundle.writes[0].ticket.as_ref().is_some_and(Ticket::has_to_wait) {
                     true => Box::pin(bundle.begin_round()).await,
-                    false => bundle.look().await,
+                    false => bundle.pre_read().await,
                 }
                 bundle.store().await;
             })
@@ -222,10 +224,10 @@ impl WriteBundle {
 
     /// Stores writes that have their turns and heads, in a bundle of their own. It keeps the request id, to which the
     /// turns belong.
-    fn go_on_apart(&self, writes: Vec<Writing>) {
+    fn split_off(&self, writes: Vec<PendingWrite>) {
         Self { terms: self.terms.clone(), ..self.with(writes) }.spawn(|mut bundle| {
             Box::pin(async move {
-                bundle.end_look().await;
+                bundle.end_pre_read().await;
                 bundle.store().await;
             })
         });
@@ -235,47 +237,47 @@ impl WriteBundle {
         if !self.writes.is_empty() {
             let unfinished = self.generation.begin_mint();
             let (minted, committed, _sending) = self.mint().await;
-            let lacking: Vec<Writing> =
+            let lacking: Vec<PendingWrite> =
                 self.writes.extract_if(.., |it| it.share.is_lacking()).collect();
-            lacking.into_iter().for_each(|writing| self.go_on_apart(vec![writing]));
-            self.part_with_setbacks();
+            lacking.into_iter().for_each(|pending| self.split_off(vec![pending]));
+            self.handle_exits();
             self.replicate(minted, committed, unfinished).await;
         }
     }
 
-    /// Removes the writes with a setback from the bundle, and handles each setback. None of these writes was minted.
-    fn part_with_setbacks(&mut self) {
-        if self.writes.iter().all(|writing| writing.setback.is_none()) {
+    /// Removes the writes with an exit reason from the bundle, and handles each exit reason. None of these writes was minted.
+    fn handle_exits(&mut self) {
+        if self.writes.iter().all(|pending| pending.exit.is_none()) {
             return;
         }
-        let mut leaving: Vec<Writing> =
-            self.writes.extract_if(.., |writing| writing.setback.is_some()).collect();
+        let mut leaving: Vec<PendingWrite> =
+            self.writes.extract_if(.., |pending| pending.exit.is_some()).collect();
         self.end_turns(&mut leaving);
         // If the epoch has changed, restart the writes in the new one. Forwarded writes are restarted by their sender
         // instead.
         let may_start_over =
             self.coordinator.layout.is_past(&self.terms.at) && Instant::now() < self.terms.deadline;
         let (mut again, mut later) = (Vec::new(), Vec::new());
-        for mut writing in leaving {
-            writing.joined = None;
-            writing.set_waiting(false);
-            match writing.setback.take().expect("only writes with a setback were removed") {
-                Setback::Done(receipt) => {
-                    self.with(vec![writing]).spawn(|it| Box::pin(it.answer_retried(receipt)));
+        for mut pending in leaving {
+            pending.joined = None;
+            pending.set_waiting(false);
+            match pending.exit.take().expect("only writes with an exit reason were removed") {
+                ExitReason::Done(receipt) => {
+                    self.with(vec![pending]).spawn(|it| Box::pin(it.answer_retried(receipt)));
                 }
-                Setback::LeftRound => self.start_again(writing),
-                _ if may_start_over && !writing.origin.is_forwarded() => later.push(writing),
-                Setback::SteppedAside => writing.send_back(),
-                Setback::Closed => later.push(writing),
-                Setback::MustWait if writing.origin.has_companions => writing.send_back(),
-                Setback::MustWait => self.with(vec![writing]).start(),
+                ExitReason::LeftRound => self.start_again(pending),
+                _ if may_start_over && !pending.origin.is_forwarded() => later.push(pending),
+                ExitReason::SteppedAside => pending.send_back(),
+                ExitReason::Closed => later.push(pending),
+                ExitReason::MustWait if pending.origin.has_companions => pending.send_back(),
+                ExitReason::MustWait => self.with(vec![pending]).start(),
                 // The writes of a round may have any deadlines, so they form no bundle.
-                Setback::Again if self.is_round => self.with(vec![writing]).start(),
-                Setback::Again => again.push(writing),
-                Setback::NoMinter => {
-                    self.with(vec![writing]).spawn(|it| Box::pin(it.keep_as_hint()))
+                ExitReason::Again if self.is_round => self.with(vec![pending]).start(),
+                ExitReason::Again => again.push(pending),
+                ExitReason::NoMinter => {
+                    self.with(vec![pending]).spawn(|it| Box::pin(it.keep_as_hint()))
                 }
-                Setback::Failed(error) => self.fail_or_retry(writing, *error),
+                ExitReason::Failed(error) => self.fail_or_retry(pending, *error),
             }
         }
         if !again.is_empty() {
@@ -288,14 +290,14 @@ impl WriteBundle {
 
     /// Fails a write, or retries it after a pause if its session is ahead of the replicas. The write has released its
     /// turn, so the pause blocks no other write.
-    fn fail_or_retry(&self, mut writing: Writing, error: OperationError) {
-        let is_ahead = matches!(error, OperationError::SessionAhead(_)) && writing.is_minted_here();
+    fn fail_or_retry(&self, mut pending: PendingWrite, error: OperationError) {
+        let is_ahead = matches!(error, OperationError::SessionAhead(_)) && pending.is_minted_here();
         let Some(pause) =
-            writing.session_retries.next_pause(self.terms.deadline).filter(|_| is_ahead)
+            pending.session_retries.next_pause(self.terms.deadline).filter(|_| is_ahead)
         else {
-            return writing.answer(Err(unbegun(error)));
+            return pending.answer(Err(unbegun(error)));
         };
-        self.with(vec![writing]).spawn(|bundle| {
+        self.with(vec![pending]).spawn(|bundle| {
             Box::pin(async move {
                 sleep(pause).await;
                 bundle.start();
@@ -312,12 +314,12 @@ impl WriteBundle {
             return self.start();
         }
         let error = layout.ok().and_then(Result::err);
-        for writing in &mut self.writes {
-            let bucket = &writing.write.mutation.path.bucket;
+        for pending in &mut self.writes {
+            let bucket = &pending.write.mutation.path.bucket;
             let why =
                 format!("the properties of bucket {bucket} are being changed; retry in a moment");
             let error = error.clone().unwrap_or(OperationError::NotReady(why));
-            writing.answer(Err(unbegun(error)));
+            pending.answer(Err(unbegun(error)));
         }
     }
 }

@@ -27,21 +27,21 @@ impl WriteBundle {
     }
 
     async fn is_minter_silent(&self) -> bool {
-        let Some(writing) = self.writes.iter().find(|it| self.needs_first_replica(it)) else {
+        let Some(pending) = self.writes.iter().find(|it| self.needs_first_replica(it)) else {
             return false;
         };
-        let (set, minter) = (&writing.set, writing.minter());
+        let (set, minter) = (&pending.set, pending.minter());
         let is_live = || self.coordinator.peers.is_live(minter);
         // Don't probe a minter that is already known not to be live: it was chosen as a last resort.
         if minter.latency.has_responded_within(JUST_NOW) || !is_live() {
             return false;
         }
-        let (path, table) = (writing.path().clone(), set.vnode.table);
+        let (path, table) = (pending.path().clone(), set.vnode.table);
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
         calls.ask(
             minter,
             (),
-            self.question(writing, KeyAsk::Read { path, table, part: Part::Digest }),
+            self.question(pending, KeyAsk::Read { path, table, part: Part::Digest }),
         );
         // Keep a slow minter until it steps aside. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;

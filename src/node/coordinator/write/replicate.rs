@@ -10,7 +10,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::coordinator::write::bundle::{WriteBundle, WriteOutcome, WriteTurn, Writing, begun};
+use crate::coordinator::write::bundle::{
+    PendingWrite, WriteBundle, WriteOutcome, WriteTurn, begun,
+};
 use crate::coordinator::write::mint::NewVersion;
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
@@ -36,7 +38,7 @@ struct Sends<'a> {
     /// One entry for each write of the bundle, like `copies`.
     versions: &'a mut [NewVersion],
     /// The earlier writes of a round. The last write's record includes them, so they share its outcome.
-    earlier: &'a mut Vec<(Writing, NewVersion)>,
+    earlier: &'a mut Vec<(PendingWrite, NewVersion)>,
     copies: Vec<Copies>,
     calls: Calls<SendCall>,
     /// False when resending in a later epoch. On the first attempt, the mint's commit stores the local copy, so this
@@ -124,13 +126,13 @@ impl WriteBundle {
         };
         own.unfinished = None;
         let writes = self.writes.iter().zip(&versions).zip(&copies);
-        let untaken = writes.filter_map(|((writing, version), copies)| {
-            let set = &writing.set;
+        let untaken = writes.filter_map(|((pending, version), copies)| {
+            let set = &pending.set;
             let lacks =
                 |replica: &ReplicaIndex| !copies.put.has(*replica) && !set.is_here(*replica);
             let targets: Vec<NodeId> =
                 set.indices().filter(lacks).map(|replica| set.peer(replica).id.clone()).collect();
-            (!targets.is_empty()).then_some((writing.path(), version, targets))
+            (!targets.is_empty()).then_some((pending.path(), version, targets))
         });
         let untaken: Vec<_> = untaken.collect();
         if !untaken.is_empty() {
@@ -163,7 +165,7 @@ impl<'a> Sends<'a> {
     fn begin(
         bundle: &'a mut WriteBundle,
         versions: &'a mut [NewVersion],
-        earlier: &'a mut Vec<(Writing, NewVersion)>,
+        earlier: &'a mut Vec<(PendingWrite, NewVersion)>,
         is_first: bool,
     ) -> Self {
         let count = versions.len();
@@ -193,14 +195,14 @@ impl<'a> Sends<'a> {
 
     /// Sends a write to all replicas that are up, and to fallbacks for the others.
     fn send(&mut self, write: usize) {
-        let (writing, version) = (&self.bundle.writes[write], &mut self.versions[write]);
-        let set = &writing.set;
+        let (pending, version) = (&self.bundle.writes[write], &mut self.versions[write]);
+        let set = &pending.set;
         if set.vnode != version.vnode {
             // Purge numbers are per vnode. The replicas of the new vnode will report their own.
             version.stored.purge = PurgeNumber::default();
         }
         let mut fallbacks = VecDeque::new();
-        if writing.is_sloppy {
+        if pending.is_sloppy {
             fallbacks.extend(self.bundle.layout.fallbacks(set));
         }
         let (mut reports, mut hopeless) = (Reports::new(set), Places::default());
@@ -209,20 +211,20 @@ impl<'a> Sends<'a> {
             if set.is_up(replica) {
                 reports.set(replica, ReplicaOutcome::Timeout);
                 if !(self.is_first && set.local == Some(replica)) {
-                    let (path, record) = (writing.path().clone(), version.stored.clone());
+                    let (path, record) = (pending.path().clone(), version.stored.clone());
                     let merge = self
                         .bundle
-                        .question(writing, Question::merge((set, replica), path, record));
+                        .question(pending, Question::merge((set, replica), path, record));
                     self.calls.ask_replica((set, replica), call, merge);
                 }
             } else if let Some(fallback) = fallbacks.pop_front() {
-                let hint = hint_for(writing, replica, &version.stored);
-                self.calls.ask(&fallback, call, self.bundle.question(writing, hint));
+                let hint = hint_for(pending, replica, &version.stored);
+                self.calls.ask(&fallback, call, self.bundle.question(pending, hint));
             } else {
                 hopeless.insert(replica);
             }
         }
-        let mut quorums = set.write_quorums(writing.level);
+        let mut quorums = set.write_quorums(pending.level);
         let required = required_of(&quorums);
         let instruments = &self.bundle.coordinator.runtime.instruments;
         if instruments.has(PlantedBug::EarlyAcknowledgement) && required > 1 {
@@ -267,21 +269,21 @@ impl<'a> Sends<'a> {
         if !self.bundle.is_round {
             return None;
         }
-        let all = self.earlier.iter().map(|(writing, _)| writing).chain(&self.bundle.writes);
-        let waiting = all.filter(|writing| writing.client.is_some());
-        let next = waiting.map(|writing| writing.write.terms.deadline).min();
+        let all = self.earlier.iter().map(|(pending, _)| pending).chain(&self.bundle.writes);
+        let waiting = all.filter(|pending| pending.client.is_some());
+        let next = waiting.map(|pending| pending.write.terms.deadline).min();
         next.filter(|next| *next < self.bundle.terms.deadline)
     }
 
     /// Fails the writes that have the next deadline. The sends go on for the others.
     fn time_out_in_round(&mut self) {
         let next = self.next_deadline_in_round();
-        let is_late = |writing: &Writing| Some(writing.write.terms.deadline) == next;
+        let is_late = |pending: &PendingWrite| Some(pending.write.terms.deadline) == next;
         let end = WriteEnd { write: 0, is_reached: false, is_late: true };
-        let late: Vec<_> = self.earlier.extract_if(.., |(writing, _)| is_late(writing)).collect();
-        for (mut writing, version) in late {
-            let outcome = self.outcome(&writing, &version, end);
-            writing.answer(outcome);
+        let late: Vec<_> = self.earlier.extract_if(.., |(pending, _)| is_late(pending)).collect();
+        for (mut pending, version) in late {
+            let outcome = self.outcome(&pending, &version, end);
+            pending.answer(outcome);
         }
         if is_late(&self.bundle.writes[0]) {
             let outcome = self.outcome(&self.bundle.writes[0], &self.versions[0], end);
@@ -292,14 +294,14 @@ impl<'a> Sends<'a> {
 
     fn take_own_copy(&mut self, is_stored: bool) {
         let WriteBundle { coordinator, writes, .. } = &mut *self.bundle;
-        coordinator.replica.turns.end_own(writes.iter_mut().filter_map(|writing| {
-            let WriteTurn::Own(turn) = std::mem::take(&mut writing.turn) else { return None };
+        coordinator.replica.turns.end_own(writes.iter_mut().filter_map(|pending| {
+            let WriteTurn::Own(turn) = std::mem::take(&mut pending.turn) else { return None };
             Some(turn)
         }));
-        coordinator.queues.leave(writes.iter_mut().filter_map(|writing| writing.ticket.take()));
+        coordinator.queues.leave(writes.iter_mut().filter_map(|pending| pending.ticket.take()));
         for write in 0..self.copies.len() {
-            let writing = &self.bundle.writes[write];
-            if let Some(own) = writing.set.local.filter(|_| self.is_first) {
+            let pending = &self.bundle.writes[write];
+            if let Some(own) = pending.set.local.filter(|_| self.is_first) {
                 let failure = PeerFailure::Refused(Refusal::StoreFailed);
                 self.count(write, own, if is_stored { Ok(()) } else { Err(failure) });
             }
@@ -313,19 +315,19 @@ impl<'a> Sends<'a> {
             Ok(_) => PeerFailure::WrongAnswer,
             Err(failure) => failure,
         };
-        let writing = &self.bundle.writes[write];
+        let pending = &self.bundle.writes[write];
         let second = SendCall { is_second: true, ..call };
         if matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)))
             && !is_second
-            && writing.set.is_up(replica)
+            && pending.set.is_up(replica)
             && let Some(source) = self.source_after_purge(call)
         {
             return self.send_after_purge(second, source, failure);
         }
         match self.copies[write].fallbacks.pop_front() {
             Some(fallback) => {
-                let hint = hint_for(writing, replica, &self.versions[write].stored);
-                self.calls.ask(&fallback, second, self.bundle.question(writing, hint));
+                let hint = hint_for(pending, replica, &self.versions[write].stored);
+                self.calls.ask(&fallback, second, self.bundle.question(pending, hint));
             }
             None => self.count(write, replica, Err(failure)),
         }
@@ -350,10 +352,10 @@ impl<'a> Sends<'a> {
     }
 
     fn send_after_purge(&mut self, call: SendCall, source: RecordSource, refusal: PeerFailure) {
-        let (writing, version) = (&self.bundle.writes[call.write], &self.versions[call.write]);
+        let (pending, version) = (&self.bundle.writes[call.write], &self.versions[call.write]);
         let (peer, vnode) =
-            (Arc::clone(writing.set.peer(call.replica)), writing.set.vnode_at(call.replica));
-        let (records, dot) = (vec![(writing.path().clone(), version.stored.clone())], version.dot);
+            (Arc::clone(pending.set.peer(call.replica)), pending.set.vnode_at(call.replica));
+        let (records, dot) = (vec![(pending.path().clone(), version.stored.clone())], version.dot);
         let (reach, terms) = (self.bundle.coordinator.reach.clone(), self.bundle.terms.clone());
         self.calls.run(call, async move {
             let taken =
@@ -406,9 +408,9 @@ impl<'a> Sends<'a> {
             return;
         }
         let end = WriteEnd { write, is_reached, is_late };
-        for (mut writing, version) in std::mem::take(self.earlier) {
-            let outcome = self.outcome(&writing, &version, end);
-            writing.answer(outcome);
+        for (mut pending, version) in std::mem::take(self.earlier) {
+            let outcome = self.outcome(&pending, &version, end);
+            pending.answer(outcome);
         }
         let outcome = self.outcome(&self.bundle.writes[write], &self.versions[write], end);
         // Release all reserved memory except for the encoded record, which slower replicas still need.
@@ -418,13 +420,13 @@ impl<'a> Sends<'a> {
         self.unanswered -= 1;
     }
 
-    fn outcome(&self, writing: &Writing, version: &NewVersion, end: WriteEnd) -> WriteOutcome {
+    fn outcome(&self, pending: &PendingWrite, version: &NewVersion, end: WriteEnd) -> WriteOutcome {
         let WriteBundle { coordinator, layout, writes, .. } = &*self.bundle;
         let WriteEnd { write, is_reached, is_late } = end;
         let (set, Copies { put, required, reports, .. }) =
             (&writes[write].set, &self.copies[write]);
-        let session = self.bundle.session_after(writing, &version.record);
-        let context = self.context(writing, version, session.as_deref());
+        let session = self.bundle.session_after(pending, &version.record);
+        let context = self.context(pending, version, session.as_deref());
         if !is_reached {
             let reached = reports.reached(set, put.got(), *required);
             // Return a context, so that the client's retry replaces this attempt. Not for documents: there a context
@@ -436,7 +438,7 @@ impl<'a> Sends<'a> {
             }));
         }
         let record = version.record.at(coordinator.runtime.shared_ms());
-        let policy = coordinator.layout.bucket_settings(layout, &writing.path().bucket).resolve;
+        let policy = coordinator.layout.bucket_settings(layout, &pending.path().bucket).resolve;
         let siblings = record.shown(policy).sibling_count();
         coordinator.runtime.metrics.siblings_after_write(siblings);
         let document = version.document.as_ref();
@@ -457,11 +459,16 @@ impl<'a> Sends<'a> {
     }
 
     /// The token for the writer. It covers exactly this write and the versions that the writer has seen.
-    fn context(&self, writing: &Writing, version: &NewVersion, session: Option<&str>) -> String {
+    fn context(
+        &self,
+        pending: &PendingWrite,
+        version: &NewVersion,
+        session: Option<&str>,
+    ) -> String {
         let WriteBundle { coordinator, layout, .. } = &*self.bundle;
         let instruments = &coordinator.runtime.instruments;
         let nothing = Context::empty();
-        let (seen, replaced) = match &writing.write.mutation.seen {
+        let (seen, replaced) = match &pending.write.mutation.seen {
             _ if self.bundle.is_round && instruments.has(PlantedBug::RoundSharesContext) => {
                 (self.versions[0].record.context(), &[][..])
             }
@@ -474,12 +481,12 @@ impl<'a> Sends<'a> {
             Some(outcome) => version.document_cover(outcome, self.bundle, room),
             None => token_cover_after_write(&version.record, seen, replaced, version.dot, room),
         };
-        ContextToken::seal(&cover, writing.path(), coordinator.layout.token_key_of(layout))
+        ContextToken::seal(&cover, pending.path(), coordinator.layout.token_key_of(layout))
     }
 }
 
 /// Asks a fallback to keep a record for a replica.
-pub(super) fn hint_for(writing: &Writing, replica: ReplicaIndex, record: &Carried) -> Request {
-    let target = writing.set.peer(replica).id.clone();
-    Request::Hint { target, path: writing.path().clone(), record: record.clone() }
+pub(super) fn hint_for(pending: &PendingWrite, replica: ReplicaIndex, record: &Carried) -> Request {
+    let target = pending.set.peer(replica).id.clone();
+    Request::Hint { target, path: pending.path().clone(), record: record.clone() }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::coordinator::Reports;
 use crate::coordinator::fetched::{Fetched, ReadRecord};
 use crate::coordinator::read::Found;
-use crate::coordinator::write::bundle::{Setback, WriteBundle, Writing, begun};
+use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, begun};
 use crate::coordinator::write::replicate::hint_for;
 use crate::layout::ReplicaSet;
 use crate::memory::{Growing, PATIENCE};
@@ -35,10 +35,10 @@ pub(super) fn refuse_known<E: Entry>(
     record: &Survivors<E>,
     write: &Write,
     now_ms: impl FnOnce() -> u64,
-) -> Result<(), Setback> {
+) -> Result<(), ExitReason> {
     let Some(intent) = write.intent else { return Ok(()) };
     match record.receipts().find(intent.key, now_ms()) {
-        Some(receipt) if receipt.intent == intent => Err(Setback::Done(*receipt)),
+        Some(receipt) if receipt.intent == intent => Err(ExitReason::Done(*receipt)),
         Some(_) => Err(OperationError::KeyReused.into()),
         None => Ok(()),
     }
@@ -50,14 +50,14 @@ impl WriteBundle {
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
         // Drop the retry's value to free memory for the read. The first attempt has already stored it.
         self.writes[0].write.mutation.content = Content::Tombstone;
-        let writing = &self.writes[0];
-        let outcome = match self.read_written(writing, receipt).await {
-            Ok(found) => Ok(self.answer_of(writing, &found, receipt)),
+        let pending = &self.writes[0];
+        let outcome = match self.read_written(pending, receipt).await {
+            Ok(found) => Ok(self.answer_of(pending, &found, receipt)),
             Err(error) => Err(begun(match error.of_a_write() {
                 error if error.maybe_applied() => error,
                 _ => {
-                    let set = &writing.set;
-                    let reached = Reports::new(set).reached(set, 0, writing.required());
+                    let set = &pending.set;
+                    let reached = Reports::new(set).reached(set, 0, pending.required());
                     OperationError::LevelNotReached { reached, maybe_applied: true, context: None }
                 }
             })),
@@ -67,21 +67,21 @@ impl WriteBundle {
 
     fn answer_of(
         &self,
-        writing: &Writing,
+        pending: &PendingWrite,
         found: &Found<ReadRecord>,
         receipt: Receipt,
     ) -> WriteAnswer {
         let (current, runtime) = (&self.coordinator.layout, &self.coordinator.runtime);
         let record = &*found.finished.merged.record.at(runtime.shared_ms());
-        let session = self.session_after(writing, &found.finished.merged.record);
+        let session = self.session_after(pending, &found.finished.merged.record);
         let room = runtime.instruments.token_room().beside_session(session.as_deref());
         let cover = token_cover_after_write(record, &Context::empty(), &[], receipt.dot, room);
-        let policy = current.bucket_settings(&self.layout, &writing.path().bucket).resolve;
+        let policy = current.bucket_settings(&self.layout, &pending.path().bucket).resolve;
         WriteAnswer {
             version: receipt.dot,
             siblings: record.shown(policy).sibling_count(),
             set: record.dots().eq([receipt.dot]).then(|| EtagSet(record.etag_set())),
-            context: ContextToken::seal(&cover, writing.path(), current.token_key_of(&self.layout)),
+            context: ContextToken::seal(&cover, pending.path(), current.token_key_of(&self.layout)),
             acks: found.reached.acks,
             epoch: self.layout.state.epoch,
             is_replay: true,
@@ -95,20 +95,20 @@ impl WriteBundle {
     /// Reads until a replica returns the earlier attempt, then repairs replicas until the consistency level is met.
     async fn read_written(
         &self,
-        writing: &Writing,
+        pending: &PendingWrite,
         receipt: Receipt,
     ) -> Result<Found<ReadRecord>, OperationError> {
-        let (coordinator, set) = (&self.coordinator, &*writing.counted_set(&self.layout));
-        let mut quorums = coordinator.read_quorums(set, writing.level);
+        let (coordinator, set) = (&self.coordinator, &*pending.counted_set(&self.layout));
+        let mut quorums = coordinator.read_quorums(set, pending.level);
         // A blocking read repair does not write to fallbacks. So for a sloppy write, `give_to_lacking` does the repair
         // below.
-        let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
+        let repair = if pending.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         let mut share = Growing::default();
         let found = loop {
             let (asked, supplied) = (Cow::Borrowed(set), Places::default());
             let mut reading =
-                coordinator.reading(writing.path(), asked, quorums.clone(), repair, supplied)?;
-            reading.demand(self.demand_of(writing));
+                coordinator.reading(pending.path(), asked, quorums.clone(), repair, supplied)?;
+            reading.demand(self.demand_of(pending));
             let found =
                 coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
             let until = (Instant::now() + PATIENCE).min(self.terms.deadline);
@@ -129,8 +129,8 @@ impl WriteBundle {
         // A quorum read has made sure that a majority has the record. A higher level needs the other replicas too, and so
         // does a read that did not wait for repairs.
         let is_above_majority = |quorum: &Quorum| quorum.required > quorum.members.count() / 2 + 1;
-        let is_enough = !writing.is_sloppy && !quorums.iter().any(is_above_majority);
-        if is_enough || self.give_to_lacking(writing, set, &found).await {
+        let is_enough = !pending.is_sloppy && !quorums.iter().any(is_above_majority);
+        if is_enough || self.give_to_lacking(pending, set, &found).await {
             return Ok(found);
         }
         let (reached, maybe_applied, context) = (found.reached, true, None);
@@ -140,11 +140,11 @@ impl WriteBundle {
     /// Sends the record to all replicas that lack it, or to fallbacks for them. False if that fails for any replica.
     async fn give_to_lacking(
         &self,
-        writing: &Writing,
+        pending: &PendingWrite,
         set: &ReplicaSet,
         found: &Found<ReadRecord>,
     ) -> bool {
-        let Some((path, record)) = found.finished.merged.repair(writing.path()) else {
+        let Some((path, record)) = found.finished.merged.repair(pending.path()) else {
             return true;
         };
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
@@ -152,7 +152,7 @@ impl WriteBundle {
         let mut unasked = set.spares().iter().skip(found.replaced.len());
         for &replica in found.finished.stale.iter().chain(&found.finished.unrepaired) {
             if set.is_stand_in(replica) {
-                calls.ask(set.peer(replica), (replica, None), hint_for(writing, replica, &record));
+                calls.ask(set.peer(replica), (replica, None), hint_for(pending, replica, &record));
                 continue;
             }
             let fallback = match found.replaced.iter().rposition(|it| *it == replica) {
@@ -165,7 +165,7 @@ impl WriteBundle {
             match (answer, fallback) {
                 (Ok(Answer::Merged(_) | Answer::Kept), _) => {}
                 (_, Some(peer)) => {
-                    calls.ask(&peer, (replica, None), hint_for(writing, replica, &record))
+                    calls.ask(&peer, (replica, None), hint_for(pending, replica, &record))
                 }
                 (_, None) => return false,
             }

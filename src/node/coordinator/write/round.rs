@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::coordinator::inbox::Gathered;
-use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
+use crate::coordinator::write::bundle::{ExitReason, OwnRecord, PendingWrite, WriteBundle};
 use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
@@ -82,15 +82,15 @@ impl Round for WriteRound {
     }
 
     fn add(&mut self, mut bundle: WriteBundle) {
-        let writing = &mut bundle.writes[0];
-        writing.joined = writing.scope.step("round", None);
-        writing.set_waiting(true);
-        self.parsing_bytes += writing.memory_to_parse();
+        let pending = &mut bundle.writes[0];
+        pending.joined = pending.scope.step("round", None);
+        pending.set_waiting(true);
+        self.parsing_bytes += pending.memory_to_parse();
         self.followers.push(bundle);
     }
 }
 
-impl Writing {
+impl PendingWrite {
     pub(super) fn is_large(&self) -> bool {
         self.write.mutation.content.value().is_some_and(|value| value.body.len() > MAX_BODY_BYTES)
     }
@@ -120,18 +120,18 @@ impl WriteBundle {
     /// completes it, or goes on alone. A write with companions does neither, because they would wait with it.
     pub(super) fn enter_queues(&mut self) {
         let coordinator = Arc::clone(&self.coordinator);
-        let tickets = coordinator.queues.enter_free(self.writes.iter().map(Writing::path));
-        self.writes.iter_mut().zip(tickets).for_each(|(writing, ticket)| writing.ticket = ticket);
+        let tickets = coordinator.queues.enter_free(self.writes.iter().map(PendingWrite::path));
+        self.writes.iter_mut().zip(tickets).for_each(|(pending, ticket)| pending.ticket = ticket);
         let mut busy =
             Vec::with_capacity(self.writes.iter().filter(|it| it.ticket.is_none()).count());
         busy.extend(self.writes.extract_if(.., |it| it.ticket.is_none()));
-        for writing in busy {
-            if writing.origin.has_companions {
-                writing.send_back();
+        for pending in busy {
+            if pending.origin.has_companions {
+                pending.send_back();
                 continue;
             }
-            let (path, may_share) = (writing.path().clone(), writing.may_share_round());
-            let alone = self.with(vec![writing]);
+            let (path, may_share) = (pending.path().clone(), pending.may_share_round());
+            let alone = self.with(vec![pending]);
             if !may_share {
                 alone.write_here();
             } else if let Some((mut leader, ticket)) = coordinator.queues.clone().enter(path, alone)
@@ -143,15 +143,15 @@ impl WriteBundle {
     }
 
     fn round_kind(&self) -> RoundKind {
-        let writing = &self.writes[0];
+        let pending = &self.writes[0];
         RoundKind {
             at: self.terms.at,
-            level: writing.level,
-            is_sloppy: writing.is_sloppy,
+            level: pending.level,
+            is_sloppy: pending.is_sloppy,
             generation: Arc::as_ptr(&self.generation).addr(),
-            needs_first_replica: self.needs_first_replica(writing),
-            replaces_current: writing.write.mutation.seen == Seen::OwnRead,
-            needs_read: writing.needs_read(),
+            needs_first_replica: self.needs_first_replica(pending),
+            replaces_current: pending.write.mutation.seen == Seen::OwnRead,
+            needs_read: pending.needs_read(),
         }
     }
 
@@ -172,35 +172,35 @@ impl WriteBundle {
         let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
         if followers.is_empty() && !joins_late && self.writes[0].left_rounds == 0 {
             // Two overlapping batches leave many such writes, which can share a bundle again.
-            let mut writing = self.writes.remove(0);
-            (writing.ticket, writing.left_rounds) = (None, 1);
-            return self.with(vec![writing]).gather();
+            let mut pending = self.writes.remove(0);
+            (pending.ticket, pending.left_rounds) = (None, 1);
+            return self.with(vec![pending]).gather();
         }
         if generation.has_ended() {
             self.is_round = true;
             self.writes.extend(followers.into_iter().flat_map(|follower| follower.writes));
             for index in 0..self.writes.len() {
                 self.end_wait(index);
-                self.writes[index].setback.get_or_insert(Setback::Again);
+                self.writes[index].exit.get_or_insert(ExitReason::Again);
             }
-            return self.part_with_setbacks();
+            return self.handle_exits();
         }
         self.writes[0].set_waiting(!followers.is_empty());
         self.share_deadline(&followers);
-        self.look().await;
-        if joins_late && let Some(Writing { ticket: Some(ticket), .. }) = self.writes.first() {
+        self.pre_read().await;
+        if joins_late && let Some(PendingWrite { ticket: Some(ticket), .. }) = self.writes.first() {
             followers = followers_of(ticket);
             self.share_deadline(&followers);
         }
         self.writes.reserve(followers.len());
         for mut bundle in followers {
-            let mut writing = bundle.writes.pop().expect("a follower is one write");
+            let mut pending = bundle.writes.pop().expect("a follower is one write");
             match self.writes.first() {
                 Some(leader) => {
-                    self.pass_read(leader, &mut writing);
-                    self.writes.push(writing);
+                    self.pass_read(leader, &mut pending);
+                    self.writes.push(pending);
                 }
-                None => bundle.start_again(writing),
+                None => bundle.start_again(pending),
             }
         }
         debug_assert!(self.writes.len() <= MAX_WRITES, "the record must keep all receipts");
@@ -224,29 +224,29 @@ impl WriteBundle {
         drop(timeout_at(until, self.coordinator.replica.locks.lock(place.key())).await);
     }
 
-    /// Removes the writes whose own deadlines have passed, and those with another setback. The turn stays in the round.
+    /// Removes the writes whose own deadlines have passed, and those with another exit reason. The turn stays in the round.
     fn fail_late_writes(&mut self) {
         for index in 0..self.writes.len() {
             self.end_wait(index);
         }
-        if let Some(first) = self.writes.iter().position(|it| it.setback.is_none()) {
+        if let Some(first) = self.writes.iter().position(|it| it.exit.is_none()) {
             self.pass_turn_to(first);
         }
-        self.part_with_setbacks();
+        self.handle_exits();
         self.use_latest_deadline();
     }
 
     fn end_wait(&mut self, index: usize) {
         self.writes[index].set_waiting(false);
         let is_planted = self.coordinator.runtime.instruments.has(PlantedBug::DeadlinesBundled);
-        if self.writes[index].setback.is_none() && !is_planted {
-            self.writes[index].setback = self.timeout_of(&self.writes[index]);
+        if self.writes[index].exit.is_none() && !is_planted {
+            self.writes[index].exit = self.timeout_of(&self.writes[index]);
         }
     }
 
     /// Lets the calls of a round run for as long as one of its clients waits.
     pub(super) fn use_latest_deadline(&mut self) {
-        let deadlines = self.writes.iter().map(|writing| writing.write.terms.deadline);
+        let deadlines = self.writes.iter().map(|pending| pending.write.terms.deadline);
         self.terms.deadline = deadlines.max().unwrap_or(self.terms.deadline);
     }
 
@@ -259,20 +259,20 @@ impl WriteBundle {
 
     /// Gives a follower the result of the leader's read. The follower leaves the round if the read shows that its
     /// `Idempotency-Key` was already used.
-    fn pass_read(&self, leader: &Writing, follower: &mut Writing) {
+    fn pass_read(&self, leader: &PendingWrite, follower: &mut PendingWrite) {
         let now_ms = || self.coordinator.runtime.shared_ms();
         let known = |read| refuse_known(read, &follower.write, now_ms).err();
-        follower.setback = leader.look.read.as_ref().and_then(known).map(|setback| match setback {
-            Setback::Done(_) => setback,
-            _ => Setback::LeftRound,
+        follower.exit = leader.pre_read.read.as_ref().and_then(known).map(|exit| match exit {
+            ExitReason::Done(_) => exit,
+            _ => ExitReason::LeftRound,
         });
-        follower.look.clone_from(&leader.look);
+        follower.pre_read.clone_from(&leader.pre_read);
         follower.own_record = leader.own_record;
     }
 
     /// Moves the round's turn and ticket to the last minted write, because only that write's record is sent to the replicas.
     pub(super) fn pass_turn(&mut self) {
-        let last = self.writes.iter().rposition(|writing| writing.setback.is_none());
+        let last = self.writes.iter().rposition(|pending| pending.exit.is_none());
         self.pass_turn_to(last.unwrap_or(0));
     }
 
@@ -286,11 +286,11 @@ impl WriteBundle {
     }
 
     /// Restarts a write that has left a round.
-    pub(super) fn start_again(&self, mut writing: Writing) {
-        writing.left_rounds += 1;
-        writing.joined = None;
-        writing.set_waiting(false);
-        self.with(vec![writing]).start();
+    pub(super) fn start_again(&self, mut pending: PendingWrite) {
+        pending.left_rounds += 1;
+        pending.joined = None;
+        pending.set_waiting(false);
+        self.with(vec![pending]).start();
     }
 }
 

@@ -9,7 +9,7 @@ use super::rows::IndexedKey;
 use super::upkeep::IndexWork;
 use super::{FORMAT, RowBudget};
 use crate::layout::Place;
-use crate::replica::edit::ChangeTerms;
+use crate::replica::edit::ChangeOptions;
 use crate::replica::holdings::resumed;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{DecodeError, Record};
@@ -42,7 +42,7 @@ impl IndexWork<'_> {
         let second = if is_planted { first.clone() } else { scan().await? };
         let (mut batch, mut bytes, mut budget) =
             (Batch::default(), 0, RowBudget::new(AT_ONCE.entries));
-        let terms = ChangeTerms::default();
+        let terms = ChangeOptions::default();
         let mut next = first.next.into_iter().chain(second.next).min();
         for (key, stored) in second.entries.into_iter().filter(|(key, _)| keys.contains(key)) {
             if budget.is_spent() {

@@ -7,7 +7,7 @@ use super::FORMAT;
 use crate::layout::{Layout, Place};
 use crate::memory::{SMALL_BYTES, Share};
 use crate::replica::Replica;
-use crate::replica::edit::ChangeTerms;
+use crate::replica::edit::ChangeOptions;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::Record;
@@ -66,7 +66,7 @@ impl Replica {
         place: &Place,
         [before, after]: [&Record; 2],
         budget: &mut RowBudget,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Result<ChangedRows, Refusal> {
         let Some(layout) = self.layout.get() else { return Ok(ChangedRows::default()) };
         let indexes = layout.state.features.indexes(&place.path.bucket);
@@ -109,7 +109,7 @@ impl IndexedKey<'_> {
         &self,
         [old, new]: [Vec<IndexedValue>; 2],
         budget: &mut RowBudget,
-        terms: &ChangeTerms,
+        terms: &ChangeOptions,
     ) -> Result<ChangedRows, Refusal> {
         let mut found = [self.terms_of(&old), self.terms_of(&new)];
         if found[1].is_none() {

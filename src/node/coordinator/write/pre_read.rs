@@ -15,10 +15,12 @@ use tokio::time::Instant;
 
 use crate::coordinator::fetched::summary_of;
 use crate::coordinator::read::Found;
-use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, WriteTurn, Writing};
+use crate::coordinator::write::bundle::{
+    ExitReason, OwnRecord, PendingWrite, WriteBundle, WriteTurn,
+};
 use crate::coordinator::write::retried::refuse_known;
 use crate::coordinator::{FAIL_OVER_AFTER, Reports};
-use crate::peers::calls::CallTerms;
+use crate::peers::calls::CallOptions;
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, KeyAsk, Part};
@@ -38,7 +40,7 @@ const READY_WAIT: Duration = Duration::from_millis(5);
 
 /// The read before a write.
 #[derive(Clone, Default)]
-pub(super) struct Look {
+pub(super) struct PreRead {
     /// Names the write in the calls of its bundle. The numbers rise within a bundle.
     number: usize,
     /// The heads that were found on other replicas.
@@ -54,7 +56,7 @@ pub(super) struct Look {
 }
 
 /// The requests that are under way, each tagged with the write's number and the replica asked.
-struct LookCalls {
+struct PreReadCalls {
     calls: Calls<(usize, ReplicaIndex)>,
     /// The time within which the replicas that were asked usually respond.
     usual: Duration,
@@ -62,18 +64,18 @@ struct LookCalls {
 
 impl WriteBundle {
     /// Call options whose deadline is half of the remaining time, which leaves the other half to later steps.
-    pub(super) fn half_time(&self) -> CallTerms {
+    pub(super) fn half_time(&self) -> CallOptions {
         let now = Instant::now();
         let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
-        CallTerms { deadline, ..self.terms.clone() }
+        CallOptions { deadline, ..self.terms.clone() }
     }
 
     /// The call options for the read driver. With a session, the read times out slightly early, so that its error
     /// reaches the forwarding node in time. Otherwise that node would tell the client that the write may have been
     /// applied.
-    pub(super) fn read_terms(&self) -> CallTerms {
+    pub(super) fn read_terms(&self) -> CallOptions {
         let mut terms = self.terms.clone();
-        if self.writes.iter().any(Writing::has_demand) {
+        if self.writes.iter().any(PendingWrite::has_demand) {
             terms.deadline -= (self.time_left() / 10).min(REFUSAL_TIME);
         }
         terms
@@ -81,22 +83,23 @@ impl WriteBundle {
 
     /// Gets each write its turn and its heads. A write whose turn has not come within half of its time goes on without
     /// one. If a replica is slow, the writes that don't wait for it go on in a bundle of their own.
-    pub(super) async fn look(&mut self) {
+    pub(super) async fn pre_read(&mut self) {
         let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
         let new_calls = |it: &Self| {
             // Calls about one key may wait.
             let keys = if it.may_wait() { 1 } else { it.writes.len().max(2) };
             Calls::new(&coordinator.peers, it.half_time(), keys)
         };
-        let mut open = LookCalls { calls: new_calls(self), usual: Duration::ZERO };
+        let mut open = PreReadCalls { calls: new_calls(self), usual: Duration::ZERO };
         let vnodes = coordinator.replica.vnodes.view();
         for index in 0..self.writes.len() {
             let needs_own_turn = self.needs_first_replica(&self.writes[index]);
             let needs_turn = self.needs_turn(&self.writes[index]);
-            let writing = &mut self.writes[index];
-            writing.begin_look(index, coordinator.replica.is_whole_in(&vnodes, writing.set.vnode));
+            let pending = &mut self.writes[index];
+            pending
+                .begin_pre_read(index, coordinator.replica.is_whole_in(&vnodes, pending.set.vnode));
             if needs_own_turn {
-                writing.turn = WriteTurn::Due;
+                pending.turn = WriteTurn::Due;
             } else if needs_turn {
                 self.ask_next_giver(index, &mut open);
             }
@@ -109,10 +112,10 @@ impl WriteBundle {
                 open.calls = new_calls(self);
             }
             (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
-            let ready = self.writes.iter().filter(|writing| !writing.look.is_waiting).count();
+            let ready = self.writes.iter().filter(|pending| !pending.pre_read.is_waiting).count();
             let is_planted = coordinator.runtime.instruments.has(PlantedBug::BundleSharesRead);
             if is_planted && self.is_gathered && ready > 0 {
-                return self.part_with_setbacks();
+                return self.handle_exits();
             }
             if ready == self.writes.len() {
                 break;
@@ -127,50 +130,53 @@ impl WriteBundle {
                 self.check_silent(&mut open, checked.is_none());
                 checked = Some(Instant::now());
             } else if next.is_none() {
-                let ready: Vec<_> = self.writes.extract_if(.., |it| !it.look.is_waiting).collect();
+                let ready: Vec<_> =
+                    self.writes.extract_if(.., |it| !it.pre_read.is_waiting).collect();
                 if !ready.is_empty() {
-                    self.go_on_apart(ready);
+                    self.split_off(ready);
                 }
             }
             debug_assert!(
-                self.writes.is_sorted_by_key(|it| it.look.number),
+                self.writes.is_sorted_by_key(|it| it.pre_read.number),
                 "the search needs that"
             );
             while let Some(((number, replica), answer)) = next {
-                if let Ok(index) = self.writes.binary_search_by_key(&number, |it| it.look.number) {
-                    self.take_look(index, replica, answer, &mut open);
+                if let Ok(index) =
+                    self.writes.binary_search_by_key(&number, |it| it.pre_read.number)
+                {
+                    self.take_pre_read(index, replica, answer, &mut open);
                 }
                 next = open.calls.next_of_message();
             }
         }
-        self.end_look().await;
+        self.end_pre_read().await;
     }
 
     /// Requests a write's turn from the next healthy replica. Only replicas that precede this node in the replica set are
     /// asked. After them, this node grants the turn itself.
-    fn ask_next_giver(&mut self, index: usize, open: &mut LookCalls) {
-        let writing = &self.writes[index];
-        let after = if let WriteTurn::Asked(replica) = writing.turn { Some(replica) } else { None };
-        let set = &writing.set;
+    fn ask_next_giver(&mut self, index: usize, open: &mut PreReadCalls) {
+        let pending = &self.writes[index];
+        let after = if let WriteTurn::Asked(replica) = pending.turn { Some(replica) } else { None };
+        let set = &pending.set;
         debug_assert!(set.local.is_some(), "only a replica mints");
         let mut earlier = set.indices().take_while(|next| Some(*next) < set.local);
         let giver =
             earlier.find(|next| Some(*next) > after && self.coordinator.is_healthy(set, *next));
         if let Some(giver) = giver {
-            open.ask(writing, giver, self.question(writing, turn_request(writing, false)));
+            open.ask(pending, giver, self.question(pending, turn_request(pending, false)));
         }
         self.writes[index].turn = giver.map_or(WriteTurn::Due, WriteTurn::Asked);
     }
 
     /// Takes the turns that this node grants. True if it had to wait.
     async fn take_own_turns(&mut self) -> bool {
-        let is_due = |writing: &Writing| matches!(writing.turn, WriteTurn::Due);
+        let is_due = |pending: &PendingWrite| matches!(pending.turn, WriteTurn::Due);
         if !self.writes.iter().any(is_due) {
             return false;
         }
         let (turns, writer) =
             (&self.coordinator.replica.turns, &self.writes[0].write.terms.request_id);
-        let due = self.writes.iter().filter(|it| is_due(it)).map(Writing::path);
+        let due = self.writes.iter().filter(|it| is_due(it)).map(PendingWrite::path);
         let mut taken = turns.take_own_free(due, writer);
         let has_to_wait = self.may_wait() && taken[0].is_none();
         let mut may_go_on = has_to_wait;
@@ -181,33 +187,35 @@ impl WriteBundle {
                 None => may_go_on = false,
             }
         }
-        for (writing, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
-            writing.setback = (turn.is_none() && !may_go_on).then_some(Setback::MustWait);
-            writing.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
+        for (pending, turn) in self.writes.iter_mut().filter(|it| is_due(it)).zip(taken) {
+            pending.exit = (turn.is_none() && !may_go_on).then_some(ExitReason::MustWait);
+            pending.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
         }
         has_to_wait
     }
 
     /// Once a write has its turn, asks as many replicas for their heads as its level still needs. `distrusts_open`
     /// leaves the replicas that have yet to respond out of that count. Fallbacks are left to the read driver.
-    fn ask_for_heads(&mut self, index: usize, open: &mut LookCalls, distrusts_open: bool) {
-        let writing = &self.writes[index];
-        let Writing { set, look, turn, setback, .. } = writing;
+    fn ask_for_heads(&mut self, index: usize, open: &mut PreReadCalls, distrusts_open: bool) {
+        let pending = &self.writes[index];
+        let PendingWrite { set, pre_read, turn, exit, .. } = pending;
         let awaits_turn = matches!(turn, WriteTurn::Asked(_) | WriteTurn::Due);
-        let (mut asked, mut is_waiting) = (look.asked, awaits_turn);
-        let has_stand_ins = writing.is_sloppy && set.indices().any(|replica| !set.is_up(replica));
+        let (mut asked, mut is_waiting) = (pre_read.asked, awaits_turn);
+        let has_stand_ins = pending.is_sloppy && set.indices().any(|replica| !set.is_up(replica));
         if !awaits_turn
             && !has_stand_ins
-            && setback.is_none()
-            && !self.has_read(writing, look.heard)
+            && exit.is_none()
+            && !self.has_read(pending, pre_read.heard)
         {
-            let pending = |it: &ReplicaIndex| look.asked.has(*it) && !look.ended.has(*it);
-            let mut expected = look.heard;
+            let is_open = |it: &ReplicaIndex| pre_read.asked.has(*it) && !pre_read.ended.has(*it);
+            let mut expected = pre_read.heard;
             set.indices()
-                .filter(|it| !distrusts_open && pending(it))
+                .filter(|it| !distrusts_open && is_open(it))
                 .for_each(|it| expected.insert(it));
             let mut untried = self.coordinator.candidates(set);
-            untried.retain(|it| !look.asked.and(look.heard).has(*it) && self.counts(writing, *it));
+            untried.retain(|it| {
+                !pre_read.asked.and(pre_read.heard).has(*it) && self.counts(pending, *it)
+            });
             if let [first, second, ..] = untried[..]
                 && !open.calls.has_unsent(set.peer(first))
                 && open.calls.has_unsent(set.peer(second))
@@ -216,84 +224,91 @@ impl WriteBundle {
                 untried.swap(0, 1);
             }
             for replica in untried {
-                if self.has_read(writing, expected) {
+                if self.has_read(pending, expected) {
                     break;
                 }
-                let (path, table) = (writing.path().clone(), set.vnode_at(replica).table);
+                let (path, table) = (pending.path().clone(), set.vnode_at(replica).table);
                 open.ask(
-                    writing,
+                    pending,
                     replica,
-                    self.question(writing, KeyAsk::Read { path, table, part: Part::Heads }),
+                    self.question(pending, KeyAsk::Read { path, table, part: Part::Heads }),
                 );
                 expected.insert(replica);
                 asked.insert(replica);
             }
-            is_waiting |= asked != look.ended;
+            is_waiting |= asked != pre_read.ended;
         }
-        let look = &mut self.writes[index].look;
-        (look.asked, look.is_waiting) = (asked, is_waiting);
+        let pre_read = &mut self.writes[index].pre_read;
+        (pre_read.asked, pre_read.is_waiting) = (asked, is_waiting);
     }
 
     /// Whether the heads of these replicas are enough for a write.
-    fn has_read(&self, writing: &Writing, heard: Places) -> bool {
+    fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
         let is_met = |quorum: &Quorum| quorum.members.among(heard).count() >= quorum.required;
-        !writing.needs_read()
-            || self.coordinator.read_quorums(&writing.set, writing.level).iter().all(is_met)
+        !pending.needs_read()
+            || self.coordinator.read_quorums(&pending.set, pending.level).iter().all(is_met)
     }
 
-    fn counts(&self, Writing { set, level, .. }: &Writing, replica: ReplicaIndex) -> bool {
+    fn counts(
+        &self,
+        PendingWrite { set, level, .. }: &PendingWrite,
+        replica: ReplicaIndex,
+    ) -> bool {
         replica.0 < set.n()
             || self.coordinator.read_quorums(set, *level).iter().any(|it| it.members.has(replica))
     }
 
-    fn take_look(
+    fn take_pre_read(
         &mut self,
         index: usize,
         replica: ReplicaIndex,
         answer: Answered,
-        open: &mut LookCalls,
+        open: &mut PreReadCalls,
     ) {
-        let writing = &mut self.writes[index];
-        let is_giver = matches!(writing.turn, WriteTurn::Asked(asked) if asked == replica);
+        let pending = &mut self.writes[index];
+        let is_giver = matches!(pending.turn, WriteTurn::Asked(asked) if asked == replica);
         let heads = match answer {
             Ok(Answer::Heads(heads)) => {
-                writing.look.ended.insert(replica);
+                pending.pre_read.ended.insert(replica);
                 summary_of(heads)
             }
             Ok(Answer::Turn(Some(heads))) if is_giver => {
-                writing.turn = WriteTurn::Given(replica);
+                pending.turn = WriteTurn::Given(replica);
                 heads.ok().and_then(summary_of)
             }
             Ok(Answer::Turn(None)) if is_giver => {
-                (writing.turn, writing.setback) = (WriteTurn::None, Some(Setback::MustWait));
+                (pending.turn, pending.exit) = (WriteTurn::None, Some(ExitReason::MustWait));
                 None
             }
             _ if is_giver => return self.ask_next_giver(index, open),
-            _ if writing.look.asked.has(replica) => return writing.look.ended.insert(replica),
+            _ if pending.pre_read.asked.has(replica) => {
+                return pending.pre_read.ended.insert(replica);
+            }
             _ => None,
         };
         if let Some(heads) = heads {
-            writing.look.heard.insert(replica);
-            writing.look.add(heads);
+            pending.pre_read.heard.insert(replica);
+            pending.pre_read.add(heads);
         }
     }
 
     /// Turns from silent replicas to others. A read does so after the usual time if the hedging budget allows it, and
     /// later in any case. A turn is asked of the next replica only once the silent one is sick or no longer live.
-    fn check_silent(&mut self, open: &mut LookCalls, is_hedge: bool) {
+    fn check_silent(&mut self, open: &mut PreReadCalls, is_hedge: bool) {
         let coordinator = self.coordinator.clone();
-        let is_reading = |it: &Writing| it.look.is_waiting && it.look.asked != it.look.ended;
+        let is_reading =
+            |it: &PendingWrite| it.pre_read.is_waiting && it.pre_read.asked != it.pre_read.ended;
         let asks_more =
             self.writes.iter().any(is_reading) && (!is_hedge || coordinator.hedging.spend());
         for index in 0..self.writes.len() {
-            let Writing { turn, set, look, .. } = &self.writes[index];
-            let asked = look.asked;
+            let PendingWrite { turn, set, pre_read, .. } = &self.writes[index];
+            let asked = pre_read.asked;
             if matches!(turn, WriteTurn::Asked(giver) if !coordinator.is_healthy(set, *giver)) {
                 self.ask_next_giver(index, open);
             } else if asks_more {
                 self.ask_for_heads(index, open, true);
             }
-            if self.writes[index].look.asked != asked {
+            if self.writes[index].pre_read.asked != asked {
                 coordinator.count_extra_read(is_hedge);
             }
         }
@@ -301,82 +316,83 @@ impl WriteBundle {
 
     /// Checks what each write has read. If that is not enough, the write goes alone, and the read driver takes over:
     /// it knows fallbacks and sessions, and says why a read fails.
-    pub(super) async fn end_look(&mut self) {
+    pub(super) async fn end_pre_read(&mut self) {
         for index in 0..self.writes.len() {
-            let writing = &self.writes[index];
-            let covers = |demand| writing.look.read.as_ref().is_some_and(|it| it.covers(&demand));
-            let is_read = self.has_read(writing, writing.look.heard)
-                && self.demand_of(writing).is_none_or(|demand| covers(demand.dots));
+            let pending = &self.writes[index];
+            let covers =
+                |demand| pending.pre_read.read.as_ref().is_some_and(|it| it.covers(&demand));
+            let is_read = self.has_read(pending, pending.pre_read.heard)
+                && self.demand_of(pending).is_none_or(|demand| covers(demand.dots));
             let outcome = match () {
-                () if writing.setback.is_some() => continue,
+                () if pending.exit.is_some() => continue,
                 () if is_read => Ok(()),
                 () if self.may_wait() => {
                     Box::pin(self.read_alone()).await.map_err(|it| it.of_a_write().into())
                 }
-                () => Err(Setback::MustWait),
+                () => Err(ExitReason::MustWait),
             };
-            let writing = &mut self.writes[index];
+            let pending = &mut self.writes[index];
             let now_ms = || self.coordinator.runtime.shared_ms();
-            let refuse = |read| refuse_known(read, &writing.write, now_ms);
-            writing.setback =
-                outcome.and_then(|()| writing.look.read.as_ref().map_or(Ok(()), refuse)).err();
+            let refuse = |read| refuse_known(read, &pending.write, now_ms);
+            pending.exit =
+                outcome.and_then(|()| pending.pre_read.read.as_ref().map_or(Ok(()), refuse)).err();
         }
-        self.part_with_setbacks();
+        self.handle_exits();
     }
 
     /// Reads the heads of the bundle's only key with the read driver. A write with a demand reads all of them again,
     /// because the driver itself must see the records to check the demand.
     async fn read_alone(&mut self) -> Result<(), OperationError> {
-        let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
-        let demand = self.demand_of(writing);
-        let supplied = if demand.is_some() { Places::default() } else { writing.look.heard };
+        let (coordinator, pending) = (&self.coordinator, &self.writes[0]);
+        let demand = self.demand_of(pending);
+        let supplied = if demand.is_some() { Places::default() } else { pending.pre_read.heard };
         let (set, quorums) = (
-            writing.counted_set(&self.layout),
-            coordinator.read_quorums(&writing.set, writing.level),
+            pending.counted_set(&self.layout),
+            coordinator.read_quorums(&pending.set, pending.level),
         );
         let mut reading =
-            coordinator.reading(writing.path(), set, quorums, RepairMode::Off, supplied)?;
+            coordinator.reading(pending.path(), set, quorums, RepairMode::Off, supplied)?;
         reading.demand(demand);
         coordinator.read(&self.read_terms(), std::slice::from_mut(&mut reading)).await;
         let Found::<Summary> { finished, reached, .. } = reading.take_outcome()?;
         drop(reading);
-        let writing = &mut self.writes[0];
-        if writing.has_demand() && writing.own_record == OwnRecord::Counted {
-            writing.own_record = OwnRecord::NotCounted;
+        let pending = &mut self.writes[0];
+        if pending.has_demand() && pending.own_record == OwnRecord::Counted {
+            pending.own_record = OwnRecord::NotCounted;
         }
-        writing.look.add(finished.merged);
-        writing.look.reached = Some(Box::new(reached));
+        pending.pre_read.add(finished.merged);
+        pending.pre_read.reached = Some(Box::new(reached));
         Ok(())
     }
 
     /// Ends the turns of writes that leave the bundle, and discards their read results.
-    pub(super) fn end_turns(&self, leaving: &mut [Writing]) {
-        let terms = CallTerms { deadline: Instant::now() + END_TIMEOUT, ..self.terms.clone() };
+    pub(super) fn end_turns(&self, leaving: &mut [PendingWrite]) {
+        let terms = CallOptions { deadline: Instant::now() + END_TIMEOUT, ..self.terms.clone() };
         let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
-        for writing in leaving {
-            if let WriteTurn::Given(giver) = std::mem::take(&mut writing.turn) {
+        for pending in leaving {
+            if let WriteTurn::Given(giver) = std::mem::take(&mut pending.turn) {
                 calls.ask(
-                    writing.set.peer(giver),
+                    pending.set.peer(giver),
                     (),
-                    self.question(writing, turn_request(writing, true)),
+                    self.question(pending, turn_request(pending, true)),
                 );
             }
-            (writing.look, writing.ticket) = (Look::default(), None);
+            (pending.pre_read, pending.ticket) = (PreRead::default(), None);
         }
         // If a call fails, its turn ends by itself.
         calls.finish_elsewhere(|(), _| {});
     }
 }
 
-impl LookCalls {
-    fn ask(&mut self, writing: &Writing, replica: ReplicaIndex, question: Question) {
-        let peer = writing.set.peer(replica);
+impl PreReadCalls {
+    fn ask(&mut self, pending: &PendingWrite, replica: ReplicaIndex, question: Question) {
+        let peer = pending.set.peer(replica);
         self.usual = self.usual.max(peer.latency.hedge_after()).min(FAIL_OVER_AFTER);
-        self.calls.ask(peer, (writing.look.number, replica), question);
+        self.calls.ask(peer, (pending.pre_read.number, replica), question);
     }
 }
 
-impl Look {
+impl PreRead {
     fn add(&mut self, heads: Summary) {
         match &mut self.read {
             Some(read) => read.merge_in(&heads),
@@ -385,7 +401,7 @@ impl Look {
     }
 }
 
-impl Writing {
+impl PendingWrite {
     /// Whether the write has no context, or depends on the stored state.
     pub(super) fn needs_read(&self) -> bool {
         let write = &self.write;
@@ -397,23 +413,23 @@ impl Writing {
             || write.lifespan == Lifespan::Kept
     }
 
-    fn begin_look(&mut self, number: usize, is_whole: bool) {
-        self.look.number = number;
+    fn begin_pre_read(&mut self, number: usize, is_whole: bool) {
+        self.pre_read.number = number;
         if self.own_record != OwnRecord::Distrusted {
             let counts = is_whole && self.needs_read();
             self.own_record = if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
         }
         if let (Some(own), OwnRecord::Counted) = (self.set.local, self.own_record) {
-            self.look.heard.insert(own);
+            self.pre_read.heard.insert(own);
         }
     }
 
     /// The replicas that responded to the read before the write.
     pub(super) fn reached(&self) -> Reached {
-        if let Some(reached) = &self.look.reached {
+        if let Some(reached) = &self.pre_read.reached {
             return (**reached).clone();
         }
-        let (mut reports, mut heard) = (Reports::new(&self.set), self.look.heard);
+        let (mut reports, mut heard) = (Reports::new(&self.set), self.pre_read.heard);
         self.set.local.into_iter().for_each(|own| heard.insert(own));
         self.set
             .indices()
@@ -428,6 +444,6 @@ impl Writing {
 }
 
 /// Builds the request that asks a current replica for a write's turn. With `is_over`, the request ends the turn.
-fn turn_request(writing: &Writing, is_over: bool) -> KeyAsk {
-    KeyAsk::Turn { path: writing.path().clone(), table: writing.set.vnode.table, is_over }
+fn turn_request(pending: &PendingWrite, is_over: bool) -> KeyAsk {
+    KeyAsk::Turn { path: pending.path().clone(), table: pending.set.vnode.table, is_over }
 }
