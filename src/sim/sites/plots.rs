@@ -22,6 +22,7 @@ use super::network::Leg::{Request, Response};
 use super::network::Question::{Changes, MayFence, MayStrip, Records};
 use super::stage::{PURGE_TIME, ROUND_TIME, SiteStage};
 use crate::history::ValueId;
+use crate::phases::repaired;
 use crate::run::{Options, RunOutcome};
 use crate::scenario::sites::calm_site;
 use crate::scenario::{KeyKind, KeyPlan, PLOTS_FROM, Scenario};
@@ -240,6 +241,8 @@ async fn hide(stage: &SiteStage<'_>, write_x: impl Future<Output = Checked>) -> 
     stage.delete(B, y).await?;
     sleep(PURGE_TIME).await;
     drop(changes);
+    // A lone write may reach A's last replica only by anti-entropy, which this plot has made rare. That has its own limit.
+    repaired(&stage.sites.worlds[A]).await?;
     stage.ends_with(&[]).await
 }
 
