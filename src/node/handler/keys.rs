@@ -175,6 +175,10 @@ impl Node {
         replies: &mut [KeyReply],
     ) {
         let (Some(writer), turns) = (&terms.request_id, &self.replica.turns) else { return };
+        // The writers have long asked another replica, so each of these turns would block its key until it expires.
+        if self.runtime.was_paused() {
+            return;
+        }
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
         if let ([(at, place)], [false], true) = (&asked[..], &given[..], may_wait) {
             if let Err(refusal) = Box::pin(self.wait_for_turn(place, writer, terms.deadline)).await

@@ -21,9 +21,16 @@ const LEAST: Duration = Duration::from_millis(1);
 /// The recent p95 of one peer's read latency, and the time of its last response.
 #[derive(Debug)]
 pub struct Latency {
-    responded: Mutex<Option<Instant>>,
+    contact: Mutex<LastContact>,
     window: Mutex<Window>,
     p95_us: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct LastContact {
+    responded: Option<Instant>,
+    /// The first call since the last response.
+    called: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -36,19 +43,29 @@ impl Default for Latency {
     fn default() -> Self {
         let window = Window { samples_us: [0; WINDOW], count: 0 };
         let p95_us = AtomicU64::new(INITIAL.as_micros() as u64);
-        Self { responded: Mutex::default(), window: Mutex::new(window), p95_us }
+        Self { contact: Mutex::default(), window: Mutex::new(window), p95_us }
     }
 }
 
 impl Latency {
     /// Records a response to a call of any kind.
     pub fn note_response(&self, at: Instant) {
-        *self.responded.lock() = Some(at);
+        *self.contact.lock() = LastContact { responded: Some(at), called: None };
+    }
+
+    pub fn note_call(&self, at: Instant) {
+        self.contact.lock().called.get_or_insert(at);
+    }
+
+    /// Whether the peer was called, and has been silent since for much longer than a read usually takes.
+    pub fn is_overdue(&self) -> bool {
+        let called = self.contact.lock().called;
+        called.is_some_and(|at| at.elapsed() > INITIAL.max(2 * self.hedge_after()))
     }
 
     /// Whether the peer's last response is at most this old.
     pub fn has_responded_within(&self, age: Duration) -> bool {
-        let responded = *self.responded.lock();
+        let responded = self.contact.lock().responded;
         responded.is_some_and(|at| at.elapsed() <= age)
     }
 

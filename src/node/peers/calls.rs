@@ -193,6 +193,7 @@ impl Peers {
         }
         let (name, lane) = request.kind();
         let begun = Instant::now();
+        peer.latency.note_call(begun);
         let to = Some(peer.incarnation);
         let may_repeat = !request.may_forward();
         // A wait for a turn says nothing about the peer's speed.

@@ -317,7 +317,7 @@ pub enum PlantedBug {
     SickWithoutComparison,
     /// A sick node goes on minting the writes of its own clients.
     SickNodeMints,
-    /// Writes that wait for a key's lock stay there when the node steps aside.
+    /// Writes that wait for their key stay at their minter when the node steps aside.
     WaitingWritesStay,
     /// The new minter begins before the old one's writes have their outcomes.
     HandoverNotAwaited,

@@ -147,6 +147,20 @@ async fn one_slow_link_makes_neither_end_sick_and_two_sick_nodes_do_not_hide_eac
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_first_plain_write_is_sent_to_a_replica_that_has_fallen_silent() {
+    let world = World::new(4).started().await;
+    world.settle().await;
+    let (key, replicas) = hot_key(&world);
+    let outsider = (1..=4).find(|i| !replicas.contains(i)).unwrap();
+    world.network.isolate(&address(replicas[0]));
+    let put = async |number: u32| {
+        sleep(number * Duration::from_millis(50)).await;
+        world.put(outsider, &key, "v").send().await.is_ok()
+    };
+    assert_eq!(join_all((0..10).map(put)).await[1..], [true; 9]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_node_steps_aside_until_all_are_upgraded() {
     let mut world = World::new(3).running(Release::FIFTH).started().await;
     world = world.running(Release::THIS);

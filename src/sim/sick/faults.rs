@@ -73,7 +73,7 @@ impl Sickness {
                     stage.world.common.network.delay(
                         &address(from),
                         &address(to),
-                        took * 3 / 4..=took,
+                        took.min(ms(20))..=took,
                     );
                 }
             }

@@ -58,6 +58,8 @@ pub struct TimedRequest {
     pub begun: Instant,
     pub took: Duration,
     pub error: Option<OperationError>,
+    /// A plain write through a node that may have no copy. Such a node forwards it without a probe.
+    pub may_be_unprobed: bool,
 }
 
 /// The sick node is the first replica of the busy keys, and leads the exact bucket.
@@ -115,7 +117,9 @@ impl OpenLoad {
             sent.push(tokio::spawn(async move {
                 let begun = Instant::now();
                 let error = load.send(kind, node, name).await.err();
-                TimedRequest { kind, node, begun, took: begun.elapsed(), error }
+                let is_plain = matches!(kind, RequestKind::Put | RequestKind::BusyPut);
+                let may_be_unprobed = is_plain && load.healthy.len() > 2;
+                TimedRequest { kind, node, begun, took: begun.elapsed(), error, may_be_unprobed }
             }));
             sleep(REQUEST_EVERY).await;
         }
@@ -163,9 +167,13 @@ impl OpenLoad {
         let mut random = StdRng::seed_from_u64(seed);
         let mut races = Vec::new();
         for key in keys_of(&self.ordinary, self.sick, "race").take_while(|_| Instant::now() < end) {
+            // The sick node's write may be minted long after it began.
+            let spread_ms = if random.random_bool(0.5) { 5 } else { 200 };
             let mut healthy = || self.healthy[random.random_range(0..self.healthy.len())];
             let racers = [self.sick, healthy(), healthy()].map(|node| {
-                let after = Duration::from_millis(random.random_range(0..5));
+                let after = Duration::from_millis(
+                    random.random_range(0..if node == self.sick { 5 } else { spread_ms }),
+                );
                 let name = random.random();
                 let write = self.creation(&key);
                 let load = Arc::clone(self);

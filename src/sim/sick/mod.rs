@@ -107,11 +107,9 @@ async fn play(
 }
 
 fn check(request: &TimedRequest, sickness: Sickness, onset: Instant) -> Option<Violation> {
-    let TimedRequest { kind, node, begun, took, error } = request;
-    if sickness.silences()
-        && kind.is_write()
-        && (onset - IN_FLIGHT..onset + IN_FLIGHT).contains(begun)
-    {
+    let TimedRequest { kind, node, begun, took, error, may_be_unprobed } = request;
+    let noticed = onset + if *may_be_unprobed { ONSET } else { IN_FLIGHT };
+    if sickness.silences() && kind.is_write() && (onset - IN_FLIGHT..noticed).contains(begun) {
         return None;
     }
     let limit = if *begun < onset + ONSET {

@@ -168,10 +168,9 @@ impl WriteBundle {
             deadline =
                 self.writes.iter().map(|it| it.write.terms.deadline).fold(deadline, Ord::min);
         }
-        let stays = coordinator.runtime.instruments.has(PlantedBug::WaitingWritesStay);
         let terms = ChangeOptions {
             suspended: self.suspended,
-            generation: (!stays).then(|| Arc::clone(&self.generation)),
+            generation: Some(Arc::clone(&self.generation)),
             ..ChangeOptions::for_clients(self.terms.at, deadline)
         };
         let mut patience = None;

@@ -42,6 +42,7 @@ use crate::coordinator::inbox::{Gathered, KEY_BYTES};
 use crate::layout::Layout;
 use crate::operation::Write;
 use crate::peers::calls::CallOptions;
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::operation::{OperationError, WriteAnswer};
@@ -176,6 +177,9 @@ impl Gathered for WriteBundle {
                     bundle.start();
                 })
             });
+        }
+        if self.coordinator.runtime.instruments.has(PlantedBug::WaitingWritesStay) {
+            self.generation = Arc::default();
         }
         self.choose_minters();
         self.handle_exits();

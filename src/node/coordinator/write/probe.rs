@@ -27,7 +27,11 @@ impl WriteBundle {
     }
 
     async fn is_minter_silent(&self) -> bool {
-        let Some(pending) = self.writes.iter().find(|it| self.needs_first_replica(it)) else {
+        // A plain write saves this round trip, unless the minter may just have frozen.
+        let if_overdue = || self.writes.first().filter(|it| it.minter().latency.is_overdue());
+        let Some(pending) =
+            self.writes.iter().find(|it| self.needs_first_replica(it)).or_else(if_overdue)
+        else {
             return false;
         };
         let (set, minter) = (&pending.set, pending.minter());
