@@ -715,6 +715,22 @@ tests:
               description: Look for a slow disk or a dead link in `starling cluster status`.
               runbook_url: docs/alerts.md#starlingleaderschanging
 
+  - name: One node steps aside for a moment, and another one keeps relapsing
+    interval: 1m
+    input_series:
+      - {series: 'starling_sick{job="starling",instance="node-1:7070",reason="disk-writes"}', values: 0 1 0x10}
+      - {series: 'starling_sick{job="starling",instance="node-2:7070",reason="network"}', values: 0 1 1 0 1 1 0 1x5}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: StarlingNodeSick, exp_alerts: []}
+      - eval_time: 7m
+        alertname: StarlingNodeSick
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-2:7070", reason: network}
+            exp_annotations:
+              summary: "node-2:7070 has stepped aside, because of its slow network"
+              description: Run `starling cluster status`, and remove the cause on that machine.
+              runbook_url: docs/alerts.md#starlingnodesick
+
   - name: Backups stop in one cluster, and another one has never had any
     interval: 4m
     input_series:

@@ -109,6 +109,17 @@ groups:
           description: Look for a slow disk or a dead link in `starling cluster status`.
           runbook_url: docs/alerts.md#starlingleaderschanging
 
+      # A node that keeps relapsing is back for moments.
+      - alert: StarlingNodeSick
+        expr: max_over_time(starling_sick[2m]) == 1
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} has stepped aside, because of its slow {{ $labels.reason }}"
+          description: Run `starling cluster status`, and remove the cause on that machine.
+          runbook_url: docs/alerts.md#starlingnodesick
+
   - name: starling-data
     rules:
       # Other replicas replace damaged records within a minute.

@@ -153,14 +153,22 @@ async fn a_disk_that_hangs_holds_up_no_request() {
         );
         let target = format!("/v1/kv/b/{written}?timeout=2s");
         cluster.ask(0, Request::put(&target, "v")).await.expect(204);
+        // The key stays locked at the hanging node, which is the first replica of every third key.
+        let again = Request::put(format!("/v1/kv/b/{written}?timeout=60s"), "again");
+        cluster.ask(1, again.header("Idempotency-Key", written.to_string())).await.expect(204);
         let through = format!("/v1/kv/b/through-{written}?timeout=500ms");
         let answer = cluster.ask(2, Request::put(&through, "v")).await;
         assert!(matches!(answer.status, 204 | 503 | 504), "{answer:?}");
         cluster.ask(2, Request::get("/v1/kv/b/before")).await.expect(200);
         written += 1;
     }
-    let refused = cluster.ask(2, Request::put("/v1/kv/b/refused", "v")).await;
-    assert!(refused.expect_problem(503, "not-ready").text().contains("disk"));
+    assert!(cluster.ask(2, Request::get("/readyz")).await.text().contains("disk"));
+    eventually("it steps aside", Duration::from_secs(60), || async {
+        let view = cluster.ask(0, Request::get("/v1/cluster")).await.json();
+        view["nodes"][2]["status"]["sick"] == "disk-writes"
+    })
+    .await;
+    cluster.ask(2, Request::put("/v1/kv/b/forwarded", "v")).await.expect(204);
     fs::remove_file(&hangs).expect("there");
     eventually("it goes on", Duration::from_secs(60), || async {
         let request = Request::put("/v1/kv/b/after?consistency=all", "v");
