@@ -37,26 +37,28 @@ impl Coordinator {
     /// it its own links or processor. Ties keep the order of the set. That order differs by partition, which spreads
     /// reads over all nodes.
     pub(super) fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
-        let mut all = SmallVec::new();
-        // Where the entries of this node, the healthy replicas and the sick ones end.
-        let mut ends = [0; 3];
+        let mut best = SmallVec::new();
+        let mut ailing: Vec<(Fitness, ReplicaIndex)> = Vec::new();
+        let mut own = 0;
+        let is_planted = self.runtime.instruments.has(PlantedBug::SickReplicaRead);
         for replica in set.indices().filter(|replica| set.is_up(*replica)) {
-            let has_slow_disk = || set.peer(replica).health.slow().is_some_and(Resource::is_disk);
-            let group = match self.fitness(set, replica) {
-                _ if set.is_here(replica) && !has_slow_disk() => 0,
-                Fitness::Healthy => 1,
-                Fitness::Sick if self.runtime.instruments.has(PlantedBug::SickReplicaRead) => 1,
-                Fitness::Sick => 2,
-                Fitness::Silent => {
-                    all.push(replica);
-                    continue;
-                }
-            };
-            all.insert(ends[group], replica);
-            for end in &mut ends[group..] {
-                *end += 1;
+            if set.is_here(replica)
+                && !set.peer(replica).health.slow().is_some_and(Resource::is_disk)
+            {
+                best.insert(own, replica);
+                own += 1;
+                continue;
+            }
+            match self.fitness(set, replica) {
+                Fitness::Healthy => best.push(replica),
+                Fitness::Sick if is_planted => best.push(replica),
+                worse => ailing.push((worse, replica)),
             }
         }
-        all
+        ailing.sort_unstable();
+        for (_, replica) in ailing {
+            best.push(replica);
+        }
+        best
     }
 }

@@ -475,7 +475,13 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let is_hedge = std::mem::take(&mut self.is_hedge);
         for index in 0..self.readings.len() {
             let reading = &mut self.readings[index];
-            if reading.is_done || (is_hedge && !self.coordinator.hedging.spend()) {
+            // A sick replica may respond first with a stale record, and the read would then wait for its repair.
+            let set = &reading.set;
+            let healthy = set.indices().filter(|it| set.is_up(*it) && !set.is_sick(*it));
+            let has_healthy_spare = healthy.count() > usize::from(reading.required);
+            if reading.is_done
+                || (is_hedge && !(has_healthy_spare && self.coordinator.hedging.spend()))
+            {
                 continue;
             }
             let commands = reading.core.hedge();

@@ -134,7 +134,11 @@ impl NodeHealth {
         if self.runtime.instruments.has(PlantedBug::SickWithoutComparison) {
             return Some(Duration::ZERO);
         }
-        let mut peers = compared_peers(&*self.peers.layout.get()?);
+        let layout = self.peers.layout.get()?;
+        let mut peers = compared_peers(&layout);
+        if peers.iter().any(|peer| !peer.health.is_sick()) {
+            peers.retain(|peer| !peer.health.is_sick());
+        }
         // Behind very slow links, no peer counts as live.
         if peers.iter().any(|peer| self.peers.is_live(peer)) {
             peers.retain(|peer| self.peers.is_live(peer));
@@ -143,7 +147,10 @@ impl NodeHealth {
             join_all(peers.iter().map(|it| self.call(it, HealthAsk::Delay(resource)))).await;
         let mut delays: Vec<Duration> = answers.into_iter().filter_map(|it| it?.delay).collect();
         delays.sort_unstable();
-        if delays.len() >= ENOUGH_TO_IGNORE_ONE {
+        if layout.this().health.slow() == Some(resource) {
+            // A second slow node is no reason to return.
+            delays.truncate(delays.len().div_ceil(2));
+        } else if delays.len() >= ENOUGH_TO_IGNORE_ONE {
             delays.pop();
         }
         delays.pop()

@@ -144,8 +144,12 @@ impl HealthWatch {
         }
         let health = Arc::clone(&self.health);
         let result = Arc::clone(&self.round_trip);
+        let is_known = self.notice.slow == Some(Resource::Network);
         self.health.runtime.tasks.spawn_untracked(async move {
-            if let Some(took) = health.round_trip(&peers).await {
+            let begun = Instant::now();
+            let took = health.round_trip(&peers).await;
+            // Slow links have not recovered if their pings now time out.
+            if let Some(took) = took.or_else(|| is_known.then(|| begun.elapsed())) {
                 *result.lock() = Some(took);
             }
         });

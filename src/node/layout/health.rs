@@ -14,11 +14,13 @@ pub struct StatedHealth {
 }
 
 impl StatedHealth {
+    #[inline]
     pub fn is_sick(&self) -> bool {
         self.is_sick.load(Ordering::SeqCst)
     }
 
     /// The resource that makes the node sick.
+    #[inline]
     pub fn slow(&self) -> Option<Resource> {
         if self.is_sick() { self.notice().slow } else { None }
     }

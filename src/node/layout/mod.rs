@@ -141,6 +141,11 @@ impl Peer {
         PeerAddress::clone(&self.address.load())
     }
 
+    /// Like [`Self::address`], without a copy.
+    pub fn with_address<T>(&self, read: impl FnOnce(&PeerAddress) -> T) -> T {
+        read(&self.address.load())
+    }
+
     /// Sends all further requests to another address.
     pub fn move_to(&self, address: PeerAddress) {
         self.address.store(Arc::new(address));
@@ -478,8 +483,9 @@ impl ReplicaSet {
     }
 
     /// The node at this replica index.
+    #[inline]
     pub fn peer(&self, replica: ReplicaIndex) -> &Arc<Peer> {
-        &self.peers[replica.index()]
+        &self.peers.as_slice()[replica.index()]
     }
 
     /// The vnode in which this replica stores the key.

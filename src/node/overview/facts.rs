@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use super::copies::Copies;
 use super::groups::ReportedGroup;
-use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, UnreadyIndex};
+use super::verdict::{
+    Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, SickNode, UnreadyIndex,
+};
 use super::{Overview, ReportedStatus, clocks};
 use crate::buckets::REMOVAL_TASK;
 use crate::exact::COPY_TASK;
@@ -16,7 +18,7 @@ use crate::repair::REPAIR_TASK;
 use crate::replica::trees::TREE_TASK;
 use crate::transfer::REFILL_TASK;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView, TaskState};
-use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Symptom, Task};
+use starling_peer::messages::{BuildReport, Refusal, StartStage, Status, Task};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
 use starling_types::{Bucket, LOST_SOURCES_SINCE, NodeId, Weight};
@@ -301,8 +303,19 @@ impl Look<'_> {
         )
     }
 
-    fn sick_nodes(&self) -> Vec<(NodeId, Symptom)> {
-        self.statuses().filter_map(|(id, status)| Some((id.clone(), status.symptom?))).collect()
+    /// A node with a hanging disk can't adopt a new epoch, and then sends no status. Its notices still arrive.
+    fn sick_nodes(&self) -> Vec<SickNode> {
+        let sick = |peer: &Arc<Peer>| {
+            let reported = self.reported.get(&peer.id).filter(|it| it.at.elapsed() < FRESH);
+            let (resource, delays) = match reported {
+                Some(fresh) => {
+                    fresh.status.symptom.map(|it| (it.resource, Some((it.own, it.others))))?
+                }
+                None => (peer.health.slow()?, None),
+            };
+            Some(SickNode { node: peer.id.clone(), resource, delays })
+        };
+        self.layout.peers.iter().filter(|peer| self.layout.is_up(peer)).filter_map(sick).collect()
     }
 
     fn slow_disks(&self) -> Vec<(NodeId, u64)> {

@@ -94,7 +94,7 @@ impl Peers {
 
     /// Whether a peer is up, reachable and responsive.
     pub fn is_live(&self, peer: &Peer) -> bool {
-        peer.is_up() && self.transport.condition(&peer.address()) == Condition::Good
+        peer.is_up() && peer.with_address(|it| self.transport.condition(it)) == Condition::Good
     }
 
     /// Takes a notice that the peer itself has sent.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::replica::merge::Received;
@@ -150,7 +151,11 @@ impl ChangeOptions {
 
     /// Waits for a lock or for memory until the deadline.
     pub(super) async fn in_time<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Refusal> {
-        let waiting = std::pin::pin!(waiting);
+        let mut waiting = std::pin::pin!(waiting);
+        // Most locks are free, and need no timer.
+        if let Some(ready) = waiting.as_mut().now_or_never() {
+            return Ok(ready);
+        }
         let waiting = self.in_generation(waiting);
         match self.deadline {
             Some(deadline) => timeout_at(deadline, waiting).await.map_err(|_| Refusal::TooLate)?,

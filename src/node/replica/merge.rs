@@ -4,8 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use foldhash::HashMap;
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 
 use crate::layout::Place;
 use crate::replica::Replica;
@@ -30,6 +33,9 @@ pub type Merged = Vec<(KeyPath, Result<Option<Carried>, Refusal>)>;
 
 /// A received record and its place, or why it is refused.
 type Arriving = (Place, Result<Received, Refusal>);
+
+/// For each key, the latest record that waits for the key's lock on a sick node, and the epoch of its request.
+pub(super) type WaitingMerges = Mutex<HashMap<Bytes, (StateStamp, Carried)>>;
 
 /// Another replica's record.
 #[derive(Debug)]
@@ -177,6 +183,30 @@ impl Replica {
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm(self, edits.iter().map(|(place, _)| place)).await;
         self.merge_together(edits, &ChangeOptions::for_clients(*at, deadline)).await
+    }
+
+    /// Waits until the keys are free. Then appends, for each key, the latest record that has arrived meanwhile. The merges
+    /// in between find nothing left to store. With one fsync for each of them, a slow disk would fall behind on a busy key.
+    pub async fn add_waiting_records(
+        &self,
+        at: &StateStamp,
+        records: &mut Vec<(Place, Carried)>,
+        deadline: Instant,
+    ) {
+        for (place, carried) in &*records {
+            self.waiting_merges.lock().insert(place.key().clone(), (*at, carried.clone()));
+        }
+        let keys: Vec<&[u8]> = records.iter().map(|(place, _)| &place.key()[..]).collect();
+        drop(timeout_at(deadline, self.locks.lock_all(keys.into_iter())).await);
+        for index in 0..records.len() {
+            let (place, own) = &records[index];
+            let waiting = self.waiting_merges.lock().remove(place.key());
+            if let Some((_, latest)) =
+                waiting.filter(|(epoch, latest)| epoch == at && latest != own)
+            {
+                records.push((place.clone(), latest));
+            }
+        }
     }
 
     /// Merges records in chunks, so that clients' writes can take the locks in between.

@@ -92,6 +92,7 @@ pub struct Replica {
     /// Orders the writes that have no context.
     pub turns: Turns,
     pub locks: KeyLocks,
+    waiting_merges: merge::WaitingMerges,
     pub past_roots: PastRoots,
     pub uncompared: Arc<Uncompared>,
     /// An actor was retired in memory only, so this run must not be recorded as a clean shutdown.
@@ -123,6 +124,7 @@ impl Replica {
             holds: holds::Holds::default(),
             sending: Sending::default(),
             turns: Turns::default(),
+            waiting_merges: Mutex::default(),
             locks: KeyLocks::default(),
             past_roots: PastRoots::default(),
             uncompared: Arc::default(),

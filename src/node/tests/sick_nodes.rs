@@ -161,6 +161,61 @@ async fn only_the_first_plain_write_is_sent_to_a_replica_that_has_fallen_silent(
 }
 
 #[tokio::test(start_paused = true)]
+async fn conditional_writes_meet_although_the_sick_node_finds_its_peers_silent() {
+    let (world, key, replicas) = with_sick_replica(3).await;
+    let first = world.member(replicas[1]).node.write(named_write(&key, 0)).await.unwrap();
+    for slow in [3 * SLOW, 4 * SLOW, 7 * SLOW] {
+        delay_links(&world, replicas[0], slow);
+        for _ in 0..5 {
+            sleep(Duration::from_millis(1_300)).await;
+            let put = world.put(replicas[0], &key, "v").only_if(Condition::SomethingLive);
+            assert_eq!(put.ok().await.version.actor(), first.version.actor());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_node_that_is_cut_off_takes_writes_at_one() {
+    let (world, key, replicas) = with_sick_replica(3).await;
+    world.network.isolate(&address(replicas[0]));
+    for _ in 0..10 {
+        world.put(replicas[0], &key, "v").level(Level::One).ok().await;
+        sleep(3 * SLOW).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_stays_aside_and_is_named_when_it_gets_too_slow_to_send_its_status() {
+    let world = World::new(3).configure(|it| it.membership.suspicion = Duration::from_secs(60));
+    let world = world.started().await;
+    delay_links(&world, 1, SLOW);
+    world.settle().await;
+    delay_links(&world, 1, 17 * SLOW);
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(sick_for(&world, 1), [1]);
+    let verdict = world.member(2).node.overview().await.unwrap().verdict;
+    assert!(format!("{verdict:?}").contains("The network of node-1 is slow"), "{verdict:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_slow_node_does_not_make_the_first_one_return() {
+    let (world, _, replicas) = with_sick_replica(4).await;
+    delay_links(&world, replicas[1], SLOW);
+    sleep(Duration::from_secs(20)).await;
+    assert!(sick_for(&world, replicas[2]).contains(&replicas[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slightly_late_response_sends_no_hedged_read_to_a_sick_replica() {
+    let (world, key, replicas) = with_sick_replica(3).await;
+    delay_link(&world, replicas[1], replicas[2], Duration::from_millis(15));
+    for _ in 0..60 {
+        world.get(replicas[1], &key).await;
+    }
+    assert_eq!(world.metric(replicas[1], "starling_hedged_reads_total"), 0.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_node_steps_aside_until_all_are_upgraded() {
     let mut world = World::new(3).running(Release::FIFTH).started().await;
     world = world.running(Release::THIS);

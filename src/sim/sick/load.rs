@@ -32,10 +32,12 @@ pub enum RequestKind {
     BusyIncrement,
     Create,
     ExactPut,
+    /// Needs the sick node, and must not delay the key's other writes.
+    BusyPutAtAll,
 }
 
 impl RequestKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Get,
         Self::BusyGet,
         Self::Put,
@@ -45,6 +47,7 @@ impl RequestKind {
         Self::BusyIncrement,
         Self::Create,
         Self::ExactPut,
+        Self::BusyPutAtAll,
     ];
 
     pub const fn is_write(self) -> bool {
@@ -105,12 +108,20 @@ impl OpenLoad {
         }))
     }
 
-    /// Sends all kinds of request through the healthy nodes.
-    pub async fn send_until(self: &Arc<Self>, end: Instant, seed: u64) -> Vec<TimedRequest> {
+    /// Sends all kinds of request through the healthy nodes. The level `all` is used only from `all_from` on.
+    pub async fn send_until(
+        self: &Arc<Self>,
+        end: Instant,
+        all_from: Instant,
+        seed: u64,
+    ) -> Vec<TimedRequest> {
         let mut random = StdRng::seed_from_u64(seed);
         let mut sent = Vec::new();
         while Instant::now() < end {
             let kind = RequestKind::ALL[random.random_range(0..RequestKind::ALL.len())];
+            if kind == RequestKind::BusyPutAtAll && Instant::now() < all_from {
+                continue;
+            }
             let node = self.healthy[random.random_range(0..self.healthy.len())];
             let name = random.random();
             let load = Arc::clone(self);
@@ -140,6 +151,11 @@ impl OpenLoad {
             RequestKind::BusyNamedPut => Write { intent, ..put(&self.busy_named) },
             RequestKind::Create => self.creation(&fresh),
             RequestKind::ExactPut => self.exact.write_of(&fresh, &fresh),
+            RequestKind::BusyPutAtAll => {
+                let mut write = put(&self.busy);
+                write.terms.level = Some(Level::All);
+                write
+            }
             RequestKind::BusyIncrement => {
                 let mut write = self.documents.write_of(&self.counter, "");
                 let body = r#"{"increment": {"/n": 1}}"#.into();

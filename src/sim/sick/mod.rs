@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::faults::Sickness;
-use self::load::{OpenLoad, TimedRequest};
+use self::load::{OpenLoad, RequestKind, TimedRequest};
 use crate::evidence::Violation;
 use crate::exact::{Stage, scenario};
 use crate::run::{Options, RunOutcome, guarded, in_world};
@@ -46,6 +46,9 @@ const SETTLED_LATENCY: Duration = Duration::from_millis(150);
 
 /// The longest latency of a request that meets a dead or frozen node, or a cluster that is slow as a whole.
 const SLOW_LATENCY: Duration = Duration::from_secs(1);
+
+/// The longest latency of a write that needs the sick node: five of its slowest fsyncs.
+const ALL_LATENCY: Duration = Duration::from_millis(2_500);
 
 /// A write that began this close to the moment when its minter froze or died may have been sent there.
 const IN_FLIGHT: Duration = Duration::from_millis(50);
@@ -87,7 +90,9 @@ async fn play(
 
     let onset = Instant::now() + Duration::from_millis(random.random_range(500..1_000));
     let end = onset + FAULT_LASTS + RECOVERY;
-    let requests = load.send_until(end, random.random());
+    let stores_all = matches!(sickness, Sickness::SlowSyncs | Sickness::SlowLinks);
+    let all_from = if stores_all { onset + ONSET } else { end };
+    let requests = load.send_until(end, all_from, random.random());
     let races = load.race_until(end, random.random());
     let fault = async {
         sleep_until(onset).await;
@@ -112,7 +117,9 @@ fn check(request: &TimedRequest, sickness: Sickness, onset: Instant) -> Option<V
     if sickness.silences() && kind.is_write() && (onset - IN_FLIGHT..noticed).contains(begun) {
         return None;
     }
-    let limit = if *begun < onset + ONSET {
+    let limit = if *kind == RequestKind::BusyPutAtAll {
+        ALL_LATENCY
+    } else if *begun < onset + ONSET {
         ONSET
     } else if sickness.silences() || sickness.is_shared() {
         SLOW_LATENCY

@@ -27,7 +27,8 @@ use starling_protocol::causality::{Content, Shown, Value};
 /// The backoff after losing a race with another write. It is multiplied by the number of attempts so far.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// After this many attempts, suspect a stale replica, and read from all replicas.
+/// After this many attempts on the same versions, suspect a stale replica, and read from all replicas. A key that is only
+/// busy needs no such read, which would wait for a sick replica.
 const TRIES_AT_LEVEL: u32 = 3;
 
 /// Sets a new expiry, and keeps the value with its type and metadata.
@@ -62,9 +63,13 @@ pub async fn touch(
         apply_unmodified_since(app, &head.headers, &mut write).await?;
         return touch_document(app, call, write).await.map(done);
     }
+    let mut last_set = None;
+    let mut same_reads = 0;
     for tries in 1.. {
-        let wanted = if tries > TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
+        let wanted = if same_reads >= TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
         let found = before::read(app, &write, wanted).await?;
+        same_reads = if last_set == Some(found.set) { same_reads + 1 } else { 1 };
+        last_set = Some(found.set);
         if let Some(wrote) = write_again(app, call, write.clone(), date_s, found).await? {
             return Ok(done(wrote));
         }

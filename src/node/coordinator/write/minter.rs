@@ -101,8 +101,9 @@ impl WriteBundle {
         if self.needs_first_replica(pending) || (is_aside && self.needs_turn(pending)) {
             let untried = || set.indices().filter(is_untried);
             let first = |fitness| untried().find(|it| coordinator.fitness(set, *it) == fitness);
-            // To a node with slow links, healthy peers may look silent.
-            let first_up = || untried().find(|it| is_aside && set.is_up(*it) && !set.is_sick(*it));
+            let is_patient = is_aside && pending.needs_healthy_minter();
+            let first_up =
+                || untried().find(|it| is_patient && set.is_up(*it) && !set.is_sick(*it));
             if let Some(replica) = first(Fitness::Healthy).or_else(first_up) {
                 return Some(healthy(replica));
             }
@@ -118,6 +119,15 @@ impl WriteBundle {
 }
 
 impl PendingWrite {
+    /// Whether a sick node has to wait for a healthy replica that seems silent, as all do behind very slow links. It may
+    /// also be cut off, so it mints the other writes itself.
+    pub(super) fn needs_healthy_minter(&self) -> bool {
+        let mutation = &self.write.mutation;
+        let is_conditional =
+            !mutation.conditions.is_empty() || (self.is_document && mutation.seen.is_told());
+        is_conditional || self.required() > 1
+    }
+
     pub(super) fn minter(&self) -> &Arc<Peer> {
         self.set.peer(self.search.minter.expect("a minter is chosen first"))
     }

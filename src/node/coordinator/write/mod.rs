@@ -193,6 +193,7 @@ impl Gathered for WriteBundle {
                 })
             });
         }
+        self.split_off_slow_reads();
         self.enter_queues();
         if !self.writes.is_empty() {
             self.write_here();
@@ -211,6 +212,27 @@ impl WriteBundle {
         {
             true => inbox.add(runtime, self),
             false => self.start(),
+        }
+    }
+
+    /// Lets each write that has to read a sick replica do so before it takes its turn, or all writes of its key would
+    /// wait for that replica. Such a write leads no round, because later writes can't share its read.
+    fn split_off_slow_reads(&mut self) {
+        if !self.writes.iter().any(PendingWrite::has_slow_read) {
+            return;
+        }
+        let slow: Vec<PendingWrite> = self.writes.extract_if(.., |it| it.has_slow_read()).collect();
+        for pending in slow {
+            if pending.origin.has_companions {
+                pending.send_back();
+                continue;
+            }
+            self.with(vec![pending]).spawn(|mut bundle| {
+                Box::pin(async move {
+                    bundle.read_sick_replicas().await;
+                    bundle.write_here();
+                })
+            });
         }
     }
 

@@ -20,10 +20,11 @@ use crate::coordinator::write::bundle::{
 };
 use crate::coordinator::write::retried::refuse_known;
 use crate::coordinator::{FAIL_OVER_AFTER, Reports};
+use crate::layout::ReplicaSet;
 use crate::peers::calls::CallOptions;
 use crate::reach::{Answered, Calls, Question};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, KeyAsk, Part};
+use starling_peer::messages::{Answer, KeyAsk, Part, Resource};
 use starling_protocol::causality::Summary;
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
@@ -150,6 +151,26 @@ impl WriteBundle {
             }
         }
         self.end_pre_read().await;
+    }
+
+    /// Reads the heads of the only write's sick replicas. [`Self::pre_read`] asks again if one does not respond.
+    pub(super) async fn read_sick_replicas(&mut self) {
+        let pending = &self.writes[0];
+        let set = &pending.set;
+        let mut calls = Calls::new(&self.coordinator.peers, self.half_time(), 1);
+        for replica in set.indices().filter(|it| reads_slowly(set, *it)) {
+            let table = set.vnode_at(replica).table;
+            let ask = KeyAsk::Read { path: pending.path().clone(), table, part: Part::Heads };
+            calls.ask(set.peer(replica), replica, self.question(pending, ask));
+        }
+        while let Some((replica, answer)) = calls.next().await {
+            if let Ok(Answer::Heads(heads)) = answer
+                && let Some(heads) = summary_of(heads)
+            {
+                self.writes[0].pre_read.heard.insert(replica);
+                self.writes[0].pre_read.add(heads);
+            }
+        }
     }
 
     /// Requests a write's turn from the next healthy replica. Only replicas that precede this node in the replica set are
@@ -413,6 +434,15 @@ impl PendingWrite {
             || write.lifespan == Lifespan::Kept
     }
 
+    /// Whether the level of this single write needs the heads of a replica that is slow to send them.
+    pub(super) fn has_slow_read(&self) -> bool {
+        let slow = self.set.indices().filter(|it| reads_slowly(&self.set, *it)).count() as u8;
+        slow > 0
+            && self.set.n() - slow < self.required()
+            && self.needs_read()
+            && !self.origin.is_of_batch
+    }
+
     fn begin_pre_read(&mut self, number: usize, is_whole: bool) {
         self.pre_read.number = number;
         if self.own_record != OwnRecord::Distrusted {
@@ -441,6 +471,14 @@ impl PendingWrite {
             self.required(),
         )
     }
+}
+
+/// Whether another current replica has a sickness that delays its reads.
+fn reads_slowly(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
+    set.peer(replica).health.slow().is_some_and(|slow| slow != Resource::DiskWrites)
+        && replica.0 < set.n()
+        && set.is_up(replica)
+        && !set.is_here(replica)
 }
 
 /// Builds the request that asks a current replica for a write's turn. With `is_over`, the request ends the turn.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::coordinator::write::bundle::WriteBundle;
+use crate::coordinator::write::bundle::{PendingWrite, WriteBundle};
 use crate::reach::Calls;
 use starling_peer::messages::{KeyAsk, Part};
 use starling_protocol::operation::ReplicaOutcome;
@@ -27,17 +27,21 @@ impl WriteBundle {
     }
 
     async fn is_minter_silent(&self) -> bool {
-        // A plain write saves this round trip, unless the minter may just have frozen.
-        let if_overdue = || self.writes.first().filter(|it| it.minter().latency.is_overdue());
+        // A plain write saves this round trip, unless the minter may just have frozen. It also takes it if this node
+        // forwards only because it is sick, and could mint the write itself.
+        let is_aside = self.layout.this().health.is_sick();
+        let if_in_doubt =
+            || self.writes.first().filter(|it| is_aside || it.minter().latency.is_overdue());
         let Some(pending) =
-            self.writes.iter().find(|it| self.needs_first_replica(it)).or_else(if_overdue)
+            self.writes.iter().find(|it| self.needs_first_replica(it)).or_else(if_in_doubt)
         else {
             return false;
         };
         let (set, minter) = (&pending.set, pending.minter());
         let is_live = || self.coordinator.peers.is_live(minter);
+        let is_patient = is_aside && self.writes.iter().any(PendingWrite::needs_healthy_minter);
         // Don't probe a minter that is already known not to be live: it was chosen as a last resort.
-        if minter.latency.has_responded_within(JUST_NOW) || !is_live() {
+        if minter.latency.has_responded_within(JUST_NOW) || !(is_live() || is_patient) {
             return false;
         }
         let (path, table) = (pending.path().clone(), set.vnode.table);
@@ -50,10 +54,11 @@ impl WriteBundle {
         // Keep a slow minter until it steps aside. Otherwise two conditional writes could be checked on different replicas.
         let until = self.half_time().deadline;
         while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {
-            if !is_live() {
+            let is_over = Instant::now() >= until;
+            if !is_live() && (is_over || !is_patient || !minter.is_up()) {
                 return true;
             }
-            if Instant::now() >= until || self.generation.has_ended() {
+            if is_over || self.generation.has_ended() {
                 break;
             }
         }

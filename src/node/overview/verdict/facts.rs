@@ -1,6 +1,6 @@
 //! The inputs of a verdict.
 
-use starling_peer::messages::{ExactTrouble, StartStage, Symptom};
+use starling_peer::messages::{ExactTrouble, Resource, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_protocol::pull::{LinkNote, PullNote};
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
@@ -83,7 +83,7 @@ pub struct Facts {
     /// Nodes whose disks are slow, and how long a sync takes, in ms.
     pub slow_disks: Vec<(NodeId, u64)>,
     /// The nodes that have stepped aside.
-    pub sick: Vec<(NodeId, Symptom)>,
+    pub sick: Vec<SickNode>,
     /// The unsettled states that nodes report for exact buckets.
     pub exact: Vec<(Bucket, ExactTrouble)>,
     /// All exact buckets.
@@ -215,4 +215,13 @@ pub struct Change {
     pub partitions_total: u32,
     pub bytes_moved: u64,
     pub eta_seconds: Option<u64>,
+}
+
+/// A node that has stepped aside.
+#[derive(Clone, Debug)]
+pub struct SickNode {
+    pub node: NodeId,
+    pub resource: Resource,
+    /// Its own delay and that of the others, if it has sent its status.
+    pub delays: Option<(std::time::Duration, std::time::Duration)>,
 }

@@ -156,7 +156,7 @@ pub fn disks_full(facts: &Facts) -> Option<Finding> {
     let text = if facts.failing.is_empty() {
         "Make room on them, or add a node: then each holds less."
     } else {
-        "The nodes' logs have the error. Check the free space, and the owner of the data directory (`chown -R`)."
+        "The nodes' logs have the error. Start any node that is down. Unless a disk hangs, check the free space, and the owner of the data directory (`chown -R`)."
     };
     Some(finding.because(why).advise("The disks", text, None))
 }

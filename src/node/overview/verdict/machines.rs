@@ -1,9 +1,9 @@
 //! Findings about one machine: a starting or sick node, a slow disk, a wrong clock, a dead link, differing limits.
 
 use super::words::{are, list, milliseconds};
-use super::{DifferingLimit, Facts, Finding, UNREACHED};
+use super::{DifferingLimit, Facts, Finding, SickNode, UNREACHED};
 use crate::view::Severity;
-use starling_peer::messages::{Resource, StartStage, Symptom};
+use starling_peer::messages::{Resource, StartStage};
 use starling_types::NodeId;
 
 fn starting(facts: &Facts) -> Option<Finding> {
@@ -48,20 +48,24 @@ const CHECK_NETWORK: &str = "Look for delays or packet loss between that machine
 const CHECK_PROCESSOR: &str = "On that machine, see whether another program uses the processor, whether a container's CPU limit is reached, or whether it swaps.";
 
 /// Names a sick node and its slow resource.
-fn symptom_of((id, Symptom { resource, own, others }): &(NodeId, Symptom)) -> String {
+fn symptom_of(SickNode { node, resource, delays }: &SickNode) -> String {
+    let (part, unit) = match resource {
+        Resource::DiskWrites => ("disk", "a sync"),
+        Resource::DiskReads => ("disk", "a read"),
+        Resource::Network => ("network", "a round trip"),
+        Resource::Processor => ("processor", "a stall"),
+    };
+    let Some((own, others)) = delays else {
+        return format!("The {part} of {node} is slow or hangs.");
+    };
     let own = milliseconds(own.as_millis() as u64);
     let others = milliseconds(others.as_millis().max(1) as u64);
-    let slow = match resource {
-        Resource::DiskWrites => format!("The disk of {id} is slow: {own} a sync"),
-        Resource::DiskReads => format!("The disk of {id} is slow: {own} a read"),
-        Resource::Network => format!("The network of {id} is slow: {own} a round trip"),
-        Resource::Processor => format!("The processor of {id} is slow: work waits for {own}"),
-    };
-    format!("{slow}, against {others} on other nodes.")
+    format!("The {part} of {node} is slow: {own} {unit}, against {others} on other nodes.")
 }
 
 pub fn sick_node(facts: &Facts) -> Option<Finding> {
-    let (_, first) = facts.sick.first()?;
+    let first = facts.sick.first()?;
+    let nodes: Vec<NodeId> = facts.sick.iter().map(|sick| sick.node.clone()).collect();
     let (code, label, check) = match first.resource {
         Resource::DiskWrites | Resource::DiskReads => ("disk-slow", "The disk", CHECK_DISK),
         Resource::Network => ("network-slow", "The network", CHECK_NETWORK),
@@ -70,16 +74,22 @@ pub fn sick_node(facts: &Facts) -> Option<Finding> {
     let symptoms: Vec<String> = facts.sick.iter().take(3).map(symptom_of).collect();
     let why = format!(
         "Requests go around {}, unless their consistency level needs that copy. A node returns by itself, within a minute after it has recovered.",
-        list(&nodes_of(&facts.sick), "and")
+        list(&nodes, "and")
     );
     let finding = Finding::new(Severity::Warn, code, facts.data(), symptoms.join(" "));
-    Some(finding.because(why).advise(label, check, None))
+    let finding = finding.because(why).advise(label, check, None);
+    if !first.resource.is_disk() {
+        return Some(finding);
+    }
+    let stop =
+        "If it hangs, stop the node before you replace it. Transitions wait for a running node.";
+    Some(finding.advise("Otherwise", stop, None))
 }
 
 /// Reports the slow disks of nodes that have not stepped aside.
 pub fn slow_disk(facts: &Facts) -> Option<Finding> {
     let mut slow = facts.slow_disks.clone();
-    slow.retain(|(id, _)| facts.sick.iter().all(|(sick, _)| sick != id));
+    slow.retain(|(id, _)| facts.sick.iter().all(|sick| sick.node != *id));
     let (_, ms) = slow.iter().max_by_key(|(_, ms)| *ms)?;
     let took = milliseconds(*ms);
     let act = match &nodes_of(&slow)[..] {

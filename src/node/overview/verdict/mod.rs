@@ -20,7 +20,7 @@ mod words;
 
 pub use facts::{
     Away, Change, CopiesLeft, DifferingLimit, ExpiringToken, Facts, GroupFacts, OfferedCopy,
-    PullFacts, UnreadyIndex,
+    PullFacts, SickNode, UnreadyIndex,
 };
 
 use crate::view::{AdviceView, Severity, VerdictView};
