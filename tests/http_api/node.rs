@@ -42,6 +42,8 @@ type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The scripted outcome of one operation.
 pub enum Step {
     Found(Shown, usize),
+    /// One value with this ETag.
+    FoundSet(EtagSet),
     Wrote(WriteAnswer),
     Fails(OperationError),
     Panics,
@@ -281,6 +283,10 @@ impl Service for Script {
         self.gets.lock().expect("no panic").push(get);
         Box::pin(async move {
             match self.next() {
+                Step::FoundSet(set) => Ok(GetAnswer {
+                    set,
+                    ..found(Shown::One(version(1, Content::Value(value("v")))), 1)
+                }),
                 Step::Found(shown, siblings) if with_bodies => Ok(found(shown, siblings)),
                 Step::Found(shown, siblings) => Ok(without_body(found(shown, siblings))),
                 Step::Fails(error) => Err(error),

@@ -2,7 +2,7 @@
 
 use starling_node::operation::{Condition, EtagSet, OperationError, Seen};
 use starling_protocol::causality::{Content, Shown, Text, Value};
-use starling_types::{Epoch, Lifespan};
+use starling_types::{Epoch, Level, Lifespan};
 
 use crate::node::{SET, Server, Step, answered, one, siblings, value, version, wrote};
 
@@ -64,6 +64,22 @@ async fn a_touch_retries_after_a_concurrent_write_but_not_if_its_own_condition_f
     let reply = client.ask("PATCH", "/v1/kv/b/k?ttl=30m&timeout=4ms", &[]).await;
     assert_eq!((reply.status, reply.problem().as_str()), (504, "timeout"));
     assert_eq!(reply.json()["maybe_applied"], false);
+}
+
+#[tokio::test]
+async fn a_touch_reads_all_replicas_only_if_its_reads_stay_behind() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for (sets, reads_all) in [([1, 2, 3], false), ([1, 1, 1], true)] {
+        for set in sets {
+            server.script.then(Step::FoundSet(EtagSet(set)));
+            server.script.then(holds(0xcd));
+        }
+        server.script.then(one("v"));
+        server.script.then(wrote());
+        assert_eq!(client.ask("PATCH", KEY, &[]).await.status, 204);
+        assert_eq!(server.script.last_get().terms.level == Some(Level::All), reads_all);
+    }
 }
 
 #[tokio::test]

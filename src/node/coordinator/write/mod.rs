@@ -297,8 +297,6 @@ impl WriteBundle {
                 ExitReason::Closed => later.push(pending),
                 ExitReason::MustWait if pending.origin.has_companions => pending.send_back(),
                 ExitReason::MustWait => self.with(vec![pending]).start(),
-                // The writes of a round may have any deadlines, so they form no bundle.
-                ExitReason::Again if self.is_round => self.with(vec![pending]).start(),
                 ExitReason::Again => again.push(pending),
                 ExitReason::NoMinter => {
                     self.with(vec![pending]).spawn(|it| Box::pin(it.keep_as_hint()))
@@ -306,11 +304,20 @@ impl WriteBundle {
                 ExitReason::Failed(error) => self.fail_or_retry(pending, *error),
             }
         }
-        if !again.is_empty() {
-            self.with(again).start();
+        for bundle in self.regroup(again) {
+            bundle.start();
         }
-        if !later.is_empty() {
-            self.with(later).spawn(|it| Box::pin(it.start_in_next_epoch()));
+        for bundle in self.regroup(later) {
+            bundle.spawn(|it| Box::pin(it.start_in_next_epoch()));
+        }
+    }
+
+    /// Bundles writes that have left. Those of a round may have any deadlines, so each gets a bundle of its own.
+    fn regroup(&self, writes: Vec<PendingWrite>) -> Vec<Self> {
+        if self.is_round || writes.is_empty() {
+            writes.into_iter().map(|pending| self.with(vec![pending])).collect()
+        } else {
+            vec![self.with(writes)]
         }
     }
 
