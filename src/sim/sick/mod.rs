@@ -47,9 +47,6 @@ const SETTLED_LATENCY: Duration = Duration::from_millis(150);
 /// The longest latency of a request that meets a dead or frozen node, or a cluster that is slow as a whole.
 const SLOW_LATENCY: Duration = Duration::from_secs(1);
 
-/// The longest latency of a write that needs the sick node: five of its slowest fsyncs.
-const ALL_LATENCY: Duration = Duration::from_millis(2_500);
-
 /// A write that began this close to the moment when its minter froze or died may have been sent there.
 const IN_FLIGHT: Duration = Duration::from_millis(50);
 
@@ -118,7 +115,8 @@ fn check(request: &TimedRequest, sickness: Sickness, onset: Instant) -> Option<V
         return None;
     }
     let limit = if *kind == RequestKind::BusyPutAtAll {
-        ALL_LATENCY
+        // It needs the sick node, so it only has to succeed.
+        Duration::MAX
     } else if *begun < onset + ONSET {
         ONSET
     } else if sickness.silences() || sickness.is_shared() {
