@@ -6,7 +6,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::rounds::{hot_key, named_write};
-use super::world::{World, address, id};
+use super::world::{World, address, id, keys, needs_rule};
+use crate::PlantedBug;
 use crate::operation::Service;
 use starling_protocol::operation::{Condition, OperationError};
 use starling_types::{KeyPath, Level, Release};
@@ -213,6 +214,33 @@ async fn a_slightly_late_response_sends_no_hedged_read_to_a_sick_replica() {
         world.get(replicas[1], &key).await;
     }
     assert_eq!(world.metric(replicas[1], "starling_hedged_reads_total"), 0.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_minter_sees_the_writes_that_were_on_their_way_when_a_node_stepped_aside() {
+    needs_rule(PlantedBug::HandoverNotAwaited, async |world| {
+        let mut keys = keys(3_000);
+        keys.retain(|key| world.member(1).node.place_of(key).unwrap().1[0] == id(1));
+        // The notice can overtake the records.
+        for to in [2, 3] {
+            world.network.delay(&address(1), &address(to), SLOW / 4..=SLOW * 14 / 5);
+        }
+        let create_at_old = async |(number, key): (u32, &KeyPath)| {
+            sleep(number * Duration::from_millis(3)).await;
+            winners(&world, key, &[1]).await
+        };
+        let create_at_next = async |node: usize| {
+            while sick_for(&world, node).is_empty() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let through = [node];
+            join_all(keys.iter().map(|key| winners(&world, key, &through))).await
+        };
+        let old = join_all((0..).zip(&keys).map(create_at_old));
+        let (old, second, third) = tokio::join!(biased; old, create_at_next(2), create_at_next(3));
+        (0..keys.len()).all(|key| old[key] + second[key] + third[key] == 1)
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
