@@ -28,6 +28,10 @@ const ALARM: &str = "no false alarm";
 /// The bug whose only harm is false alarms.
 const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 
+/// A scenario in which a bucket moves to other vnodes and back, so that a kept actor repeats a dot. Hardly any other
+/// scenario does that, so the search varies only the timing of this one.
+const THERE_AND_BACK: u64 = 646;
+
 /// The seeds to try for a bug. At least one of them must reveal it.
 fn seeds_for(bug: PlantedBug) -> Range<u64> {
     if PlantedBug::OF_CHANGES.contains(&bug) {
@@ -43,9 +47,6 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
         SESSIONS_FROM..SESSIONS_FROM + 200
     } else if PlantedBug::OF_SICK_NODES.contains(&bug) {
         SICK_FROM..SICK_FROM + 200
-    } else if bug == PlantedBug::ActorKeptOnReacquisition {
-        // Most seeds that reach it only raise an alarm.
-        0..1_000
     } else {
         0..200
     }
@@ -100,6 +101,9 @@ fn finds(seed: u64, bug: PlantedBug) -> bool {
             let sound = run(outage(seed), &Options::default());
             assert!(sound.violations.is_empty(), "seed {seed}: {:?}", sound.violations);
             run(outage(seed), &options)
+        }
+        false if bug == PlantedBug::ActorKeptOnReacquisition => {
+            run(Scenario { seed, ..Scenario::from_seed(THERE_AND_BACK) }, &options)
         }
         false => run(Scenario::from_seed(seed), &options),
     };
