@@ -175,8 +175,14 @@ lint() {
 run_pages() {
     local page wrong=()
     for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,patterns,alerts}.md; do
-        python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
-            wrong+=("$page")
+        # The page before may have just ended a fault, and a node may still take another one for down.
+        "$CLUSTER_BINARY" cluster wait --node "$NODE" >/dev/null
+        python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" 2>&1 |
+            tee "$WORK/${page##*/}" || wrong+=("$page")
+    done
+    for page in "${wrong[@]}"; do
+        heading "the end of $page"
+        tail -n 20 "$WORK/${page##*/}"
     done
     [[ ${#wrong[@]} -eq 0 ]] || die "commands of these pages have failed: ${wrong[*]}"
 }
