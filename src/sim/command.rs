@@ -135,7 +135,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .into_iter()
             .chain(PlantedBug::OF_CHANGES)
             .chain(PlantedBug::OF_DOCUMENTS)
-            .chain([PlantedBug::UndoNeverYields])
+            .chain([PlantedBug::UndoNeverYields, PlantedBug::HandoverNotAwaited])
             .chain(PlantedBug::OF_INDEXES)
             .chain(PlantedBug::OF_SESSIONS)
             .chain(PlantedBug::OF_EXACT_SESSIONS)

@@ -122,7 +122,7 @@ fn search(bug: PlantedBug, last_seeds: &str) -> Option<u64> {
 #[test]
 fn every_planted_bug_is_found() {
     let last_seeds = fs::read_to_string(LAST_SEEDS).expect("it is in the repository");
-    let mut all = [
+    let all = [
         &PlantedBug::ALL[..],
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
@@ -134,8 +134,6 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_SICK_NODES,
     ]
     .concat();
-    // Its moment is too short for a random run. `node/tests/sick_nodes.rs` finds it.
-    all.retain(|bug| *bug != PlantedBug::HandoverNotAwaited);
     let next = AtomicUsize::new(0);
     let work = || {
         let bugs = std::iter::from_fn(|| all.get(next.fetch_add(1, Ordering::Relaxed)));

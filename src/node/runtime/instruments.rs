@@ -319,7 +319,8 @@ pub enum PlantedBug {
     SickNodeMints,
     /// Writes that wait for their key stay at their minter when the node steps aside.
     WaitingWritesStay,
-    /// The new minter begins before the old one's writes have their outcomes.
+    /// The new minter begins before the old one's writes have their outcomes. The moment is too short for random runs, so
+    /// `tests/sick_nodes.rs` aims at it.
     HandoverNotAwaited,
     /// Reads ask a sick replica as early as a healthy one.
     SickReplicaRead,
@@ -327,11 +328,10 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// The bugs that runs with a sick node trigger.
-    pub const OF_SICK_NODES: [Self; 5] = [
+    pub const OF_SICK_NODES: [Self; 4] = [
         Self::SickWithoutComparison,
         Self::SickNodeMints,
         Self::WaitingWritesStay,
-        Self::HandoverNotAwaited,
         Self::SickReplicaRead,
     ];
 
