@@ -63,11 +63,7 @@ pub(super) struct Monitor {
     folder: DataFolder,
     opened: Instant,
     free_bytes: AtomicU64,
-    /// When the write in progress began, by [`Monitor::now`]; 0 if there is none.
-    writing_since: AtomicU64,
-    /// The same for a write to a value file.
-    appending_since: AtomicU64,
-    /// When the monitor's own disk access in progress began; 0 if there is none.
+    /// When the monitor's own disk access in progress began, by [`Monitor::now`]; 0 if there is none.
     trying_since: AtomicU64,
     state: Mutex<MonitorState>,
     stopped: Condvar,
@@ -112,8 +108,6 @@ impl Monitor {
             folder: folder.clone(),
             opened: Instant::now(),
             free_bytes: AtomicU64::new(free_bytes(folder.held())?),
-            writing_since: AtomicU64::new(0),
-            appending_since: AtomicU64::new(0),
             trying_since: AtomicU64::new(0),
             state: Mutex::new(state),
             stopped: Condvar::new(),
@@ -154,11 +148,8 @@ impl Monitor {
 
     /// Runs a write to a value file. A failure counts as that of a probe, so it holds until the next probe.
     pub(super) fn append<T>(&self, append: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        self.appending_since.store(self.now(), Ordering::Relaxed);
         let _lap = self.times.writes.start();
-        let appended = append();
-        self.appending_since.store(0, Ordering::Relaxed);
-        appended.inspect_err(|error| self.note_trial(Err(error)))
+        append().inspect_err(|error| self.note_trial(Err(error)))
     }
 
     /// Fsyncs the log, and records a failure. If the last write failed, skips the fsync and returns that write's error.
@@ -175,10 +166,9 @@ impl Monitor {
         database: &Database,
         work: impl FnOnce(&DB) -> Result<(), rocksdb::Error>,
     ) -> Result<(), EngineError> {
-        self.writing_since.store(self.now(), Ordering::Relaxed);
-        let _lap = self.times.writes.start();
+        let lap = self.times.writes.start();
         let done = work(database.db());
-        self.writing_since.store(0, Ordering::Relaxed);
+        drop(lap);
         done.map_err(|error| {
             tracing::error!(%error, "writing to the store failed");
             let cause = EngineError::new(&error);
@@ -199,10 +189,10 @@ impl Monitor {
 
     /// Whether the store takes writes.
     pub(super) fn health(&self) -> Health {
-        let begun = [&self.writing_since, &self.appending_since, &self.trying_since]
-            .map(|at| at.load(Ordering::Relaxed));
-        let limit = self.now().saturating_sub(HANGS_AFTER.as_millis() as u64);
-        if begun.into_iter().any(|begun| begun > 0 && begun < limit) {
+        let trying_since = self.trying_since.load(Ordering::Relaxed);
+        let is_trial_hanging =
+            trying_since > 0 && self.now() > trying_since + HANGS_AFTER.as_millis() as u64;
+        if is_trial_hanging || self.times.writes.longest_running() > HANGS_AFTER {
             return Health::Hanging;
         }
         let state = self.state.lock();

@@ -39,12 +39,16 @@ impl Stopwatch {
         Lap { stopwatch: self, begun }
     }
 
+    /// The age of the oldest operation that has not ended; zero if there is none.
+    pub fn longest_running(&self) -> Duration {
+        self.0.lock().running.iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
     /// Returns the longest time of the operations that have ended since the last call, and of those that have been
     /// running for more than `overdue`. A younger one may still turn out slow.
     pub fn take_longest(&self, overdue: Duration) -> Option<Duration> {
-        let mut laps = self.0.lock();
-        let running = laps.running.iter().min().map(Instant::elapsed);
-        laps.longest_ended.take().max(running.filter(|age| *age > overdue))
+        let running = Some(self.longest_running()).filter(|age| *age > overdue);
+        self.0.lock().longest_ended.take().max(running)
     }
 }
 
