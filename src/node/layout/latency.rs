@@ -18,6 +18,9 @@ const REFRESH: usize = 32;
 const INITIAL: Duration = Duration::from_millis(20);
 const LEAST: Duration = Duration::from_millis(1);
 
+/// How long a peer counts as reachable after a look at its connections. Each key of a request needs that fact.
+const REACHABLE_FOR: Duration = Duration::from_millis(10);
+
 /// The recent p95 of one peer's read latency, and the time of its last response.
 #[derive(Debug)]
 pub struct Latency {
@@ -31,6 +34,7 @@ struct LastContact {
     responded: Option<Instant>,
     /// The first call since the last response.
     called: Option<Instant>,
+    reachable_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -50,7 +54,9 @@ impl Default for Latency {
 impl Latency {
     /// Records a response to a call of any kind.
     pub fn note_response(&self, at: Instant) {
-        *self.contact.lock() = LastContact { responded: Some(at), called: None };
+        let mut contact = self.contact.lock();
+        contact.responded = Some(at);
+        contact.called = None;
     }
 
     pub fn note_call(&self, at: Instant) {
@@ -61,6 +67,17 @@ impl Latency {
     pub fn is_overdue(&self) -> bool {
         let called = self.contact.lock().called;
         called.is_some_and(|at| at.elapsed() > INITIAL.max(2 * self.hedge_after()))
+    }
+
+    /// Calls `look` to find out whether the peer is reachable, unless it was a moment ago.
+    pub fn is_reachable(&self, look: impl FnOnce() -> bool) -> bool {
+        let now = Instant::now();
+        if self.contact.lock().reachable_until.is_some_and(|until| now < until) {
+            return true;
+        }
+        let is_reachable = look();
+        self.contact.lock().reachable_until = is_reachable.then(|| now + REACHABLE_FOR);
+        is_reachable
     }
 
     /// Whether the peer's last response is at most this old.

@@ -94,7 +94,8 @@ impl Peers {
 
     /// Whether a peer is up, reachable and responsive.
     pub fn is_live(&self, peer: &Peer) -> bool {
-        peer.is_up() && peer.with_address(|it| self.transport.condition(it)) == Condition::Good
+        let is_good = || peer.with_address(|it| self.transport.condition(it)) == Condition::Good;
+        peer.is_up() && peer.latency.is_reachable(is_good)
     }
 
     /// Takes a notice that the peer itself has sent.

@@ -147,7 +147,9 @@ pub fn read<'a>(
 }
 
 fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
-    let mut from = serde_json::Deserializer::from_slice(body);
+    // One check of the whole body is cheaper than the parser's check of each string.
+    let text = str::from_utf8(body).map_err(|error| unreadable(&error.to_string()))?;
+    let mut from = serde_json::Deserializer::from_str(text);
     let batch = read_object::<Batch<'_>, _>(&mut from).and_then(|batch| from.end().map(|()| batch));
     batch.map_err(|error| match error.to_string() {
         // Drop the position, which is useless for this error.
