@@ -5,6 +5,7 @@ use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use starling::storage::Space;
 use tokio::time::Instant;
@@ -169,6 +170,16 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     })
     .await;
     cluster.ask(2, Request::put("/v1/kv/b/forwarded", "v")).await.expect(204);
+    // Attempts that share a round find a receipt that no replica has stored yet.
+    for round in 0..10 {
+        let attempts = (0..8).map(|i| {
+            let put = Request::put("/v1/kv/b/busy?timeout=20s", "v");
+            cluster.ask(0, put.header("Idempotency-Key", format!("{round}-{}", i / 2)))
+        });
+        for response in join_all(attempts).await {
+            response.expect(204);
+        }
+    }
     fs::remove_file(&hangs).expect("there");
     eventually("it goes on", Duration::from_secs(60), || async {
         let request = Request::put("/v1/kv/b/after?consistency=all", "v");

@@ -7,14 +7,14 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::coordinator::Reports;
 use crate::coordinator::fetched::{Fetched, ReadRecord};
 use crate::coordinator::read::Found;
 use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, begun};
 use crate::coordinator::write::replicate::hint_for;
-use crate::layout::ReplicaSet;
+use crate::layout::{Place, ReplicaSet};
 use crate::memory::{Growing, PATIENCE};
 use crate::operation::Write;
 use crate::reach::Calls;
@@ -25,7 +25,7 @@ use starling_protocol::causality::{
 };
 use starling_protocol::document::Counters;
 use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
-use starling_protocol::quorum::{Places, Quorum, RepairMode};
+use starling_protocol::quorum::{Places, Quorum, RepairMode, ReplicaIndex};
 
 /// The pause before reading again, if none of the responding replicas has the first attempt.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -103,7 +103,12 @@ impl WriteBundle {
         // A blocking read repair does not write to fallbacks. So for a sloppy write, `give_to_lacking` does the repair
         // below.
         let repair = if pending.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
+        // A quorum read makes sure that a majority has the record. A higher level needs the other replicas too, and so
+        // does a read that does not wait for repairs.
+        let is_above_majority = |quorum: &Quorum| quorum.required > quorum.members.count() / 2 + 1;
+        let is_read_enough = !pending.is_sloppy && !quorums.iter().any(is_above_majority);
         let mut share = Growing::default();
+        let mut has_missed = false;
         let found = loop {
             let (asked, supplied) = (Cow::Borrowed(set), Places::default());
             let mut reading =
@@ -119,18 +124,22 @@ impl WriteBundle {
             if found.finished.merged.record.context().contains(receipt.dot) {
                 break found;
             }
-            // The responding replicas all lack the write. Ask every live replica next time.
+            // The responding replicas all lack the write. Usually its batch is still on its way to this node's disk.
+            let place = Place::new(pending.set.vnode, pending.path().clone());
+            drop(
+                timeout_at(self.half_time().deadline, coordinator.replica.locks.lock(place.key()))
+                    .await,
+            );
             tokio::time::sleep(PAUSE).await;
+            // Ask all healthy replicas next, and after that the sick ones too.
+            let is_asked = |at: &ReplicaIndex| set.is_up(*at) && (has_missed || !set.is_sick(*at));
             for quorum in &mut quorums {
-                let up = set.indices().filter(|at| quorum.members.has(*at) && set.is_up(*at));
-                quorum.required = quorum.required.max(up.count() as u8);
+                let asked = set.indices().filter(|at| quorum.members.has(*at) && is_asked(at));
+                quorum.required = quorum.required.max(asked.count() as u8);
             }
+            has_missed = true;
         };
-        // A quorum read has made sure that a majority has the record. A higher level needs the other replicas too, and so
-        // does a read that did not wait for repairs.
-        let is_above_majority = |quorum: &Quorum| quorum.required > quorum.members.count() / 2 + 1;
-        let is_enough = !pending.is_sloppy && !quorums.iter().any(is_above_majority);
-        if is_enough || self.give_to_lacking(pending, set, &found).await {
+        if is_read_enough || self.give_to_lacking(pending, set, &found).await {
             return Ok(found);
         }
         let (reached, maybe_applied, context) = (found.reached, true, None);
