@@ -84,8 +84,7 @@ impl Node {
             self.answer_reads(reads, may_wait, terms, &mut replies).await;
         }
         if !merges.is_empty() {
-            let is_sick = layout.this().health.is_sick();
-            Box::pin(self.answer_merges(merges, is_sick, from, terms, &mut replies)).await;
+            Box::pin(self.answer_merges(merges, from, terms, &mut replies)).await;
         }
         if !writes.is_empty() {
             let (positions, writes): (Vec<usize>, Vec<Write>) = writes.into_iter().unzip();
@@ -229,16 +228,11 @@ impl Node {
     async fn answer_merges(
         &self,
         merges: OfKind<(Place, Carried)>,
-        is_sick: bool,
         from: &NodeId,
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
-        let (positions, mut records): (Vec<usize>, Vec<_>) = merges.into_iter().unzip();
-        if is_sick && self.disk.failure().is_none() {
-            Box::pin(self.replica.add_waiting_records(&terms.at, &mut records, terms.deadline))
-                .await;
-        }
+        let (positions, records): (Vec<usize>, Vec<_>) = merges.into_iter().unzip();
         let merged = self.replica.merge_many(&terms.at, records, from, terms.deadline).await;
         self.replica.turns.end(merged.iter().map(|(path, _)| path), terms.request_id.as_ref());
         for (at, (_, merged)) in positions.into_iter().zip(merged) {

@@ -77,6 +77,12 @@ impl KeyLocks {
         KeyGuard { held, _gate: Arc::clone(&self.gate).read_owned().await }
     }
 
+    /// Whether [`Self::lock_all`] would have to wait for one of these keys.
+    pub fn is_any_locked<'a>(&self, mut record_keys: impl Iterator<Item = &'a [u8]>) -> bool {
+        let table = self.table.lock();
+        !table.is_empty() && record_keys.any(|key| table.contains_key(&xxh3_64(key)))
+    }
+
     /// Waits until no record is being changed, and blocks changes until the result is dropped.
     pub async fn close_gate(&self) -> ClosedGate {
         ClosedGate { _gate: Arc::clone(&self.gate).write_owned().await }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::layout::Place;
 use crate::replica::Replica;
@@ -28,14 +28,15 @@ const MERGED_TOGETHER: usize = 512;
 /// Records of one vnode, as they are sent.
 pub type Records = Vec<(KeyPath, Carried)>;
 
-/// The result for each received record: the merged record, if it differs from the received one.
-pub type Merged = Vec<(KeyPath, Result<Option<Carried>, Refusal>)>;
+/// The result for a received record: the merged record, if it differs from the received one.
+type MergedKey = (KeyPath, Result<Option<Carried>, Refusal>);
+pub type Merged = Vec<MergedKey>;
 
 /// A received record and its place, or why it is refused.
 type Arriving = (Place, Result<Received, Refusal>);
 
-/// For each key, the latest record that waits for the key's lock on a sick node, and the epoch of its request.
-pub(super) type WaitingMerges = Mutex<HashMap<Bytes, (StateStamp, Carried)>>;
+/// For each key, the latest record that waits for the key's lock, and the epoch of its request.
+pub(super) type WaitingMerges = Mutex<HashMap<Bytes, (Option<StateStamp>, Carried)>>;
 
 /// Another replica's record.
 #[derive(Debug)]
@@ -157,7 +158,7 @@ impl Replica {
         self.runtime.tasks.in_foreground(merging).await
     }
 
-    /// Merges records in one batch, for clients that wait. Their places are those of the epoch `at`.
+    /// Merges records for clients that wait, as a rule in one batch. Their places are those of the epoch `at`.
     pub async fn merge_many(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -182,31 +183,60 @@ impl Replica {
         }
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm(self, edits.iter().map(|(place, _)| place)).await;
-        self.merge_together(edits, &ChangeOptions::for_clients(*at, deadline)).await
+        let terms = ChangeOptions::for_clients(*at, deadline);
+        let keys = edits.iter().map(|(place, _)| &place.key()[..]);
+        // A hanging disk may never release the locks.
+        if self.locks.is_any_locked(keys) && self.disk.failure().is_none() {
+            return Box::pin(self.merge_around_locks(edits, &terms)).await;
+        }
+        self.merge_together(edits, &terms).await
     }
 
-    /// Waits until the keys are free. Then appends, for each key, the latest record that has arrived meanwhile. The merges
-    /// in between find nothing left to store. With one fsync for each of them, a slow disk would fall behind on a busy key.
-    pub async fn add_waiting_records(
-        &self,
-        at: &StateStamp,
-        records: &mut Vec<(Place, Carried)>,
-        deadline: Instant,
-    ) {
-        for (place, carried) in &*records {
-            self.waiting_merges.lock().insert(place.key().clone(), (*at, carried.clone()));
-        }
-        let keys: Vec<&[u8]> = records.iter().map(|(place, _)| &place.key()[..]).collect();
-        drop(timeout_at(deadline, self.locks.lock_all(keys.into_iter())).await);
-        for index in 0..records.len() {
-            let (place, own) = &records[index];
-            let waiting = self.waiting_merges.lock().remove(place.key());
-            if let Some((_, latest)) =
-                waiting.filter(|(epoch, latest)| epoch == at && latest != own)
-            {
-                records.push((place.clone(), latest));
+    /// Merges the free keys at once, and each locked key on its own. Otherwise all batches that share a busy key would
+    /// wait for each other's fsyncs.
+    async fn merge_around_locks(
+        self: &Arc<Self>,
+        edits: Vec<Arriving>,
+        terms: &ChangeOptions,
+    ) -> Merged {
+        let (mut free, mut locked, mut positions) = (Vec::new(), Vec::new(), Vec::new());
+        for (position, edit) in edits.into_iter().enumerate() {
+            if self.locks.is_any_locked(std::iter::once(&edit.0.key()[..])) {
+                locked.push(self.merge_with_latest(edit, terms));
+                positions.push(position);
+            } else {
+                free.push(edit);
             }
         }
+        let (mut merged, later) = join(self.merge_together(free, terms), join_all(locked)).await;
+        for (position, outcome) in positions.into_iter().zip(later) {
+            merged.insert(position, outcome);
+        }
+        merged
+    }
+
+    /// Waits until a key is free, and merges its record together with the latest one that has arrived meanwhile. The
+    /// merges in between find nothing left to store. With one fsync for each of them, a disk that is slower than the
+    /// minter's would fall ever further behind on a busy key.
+    async fn merge_with_latest(
+        self: &Arc<Self>,
+        (place, received): Arriving,
+        terms: &ChangeOptions,
+    ) -> MergedKey {
+        let own = received.as_ref().ok().map(|it| it.carried.clone());
+        if let Some(own) = &own {
+            self.waiting_merges.lock().insert(place.key().clone(), (terms.at, own.clone()));
+        }
+        drop(terms.in_time(self.locks.lock(place.key())).await);
+        let latest = self.waiting_merges.lock().remove(place.key());
+        let mut edits = vec![(place.clone(), received)];
+        if let Some((at, latest)) = latest
+            && at == terms.at
+            && Some(&latest) != own.as_ref()
+        {
+            edits.push((place, self.received(latest)));
+        }
+        self.merge_together(edits, terms).await.swap_remove(0)
     }
 
     /// Merges records in chunks, so that clients' writes can take the locks in between.

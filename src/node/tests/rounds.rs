@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::world::{World, address, id, path, terms};
+use super::world::{World, address, id, keys, path, terms};
 use crate::PlantedBug;
+use crate::layout::Place;
 use crate::operation::{Service, Write};
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
@@ -17,7 +18,7 @@ use starling_types::{KeyPath, Level};
 const HOP: Duration = Duration::from_millis(2);
 
 /// Starts nodes with network latency, so that writes have to wait for one another.
-async fn started(world: World, size: usize) -> World {
+pub(super) async fn started(world: World, size: usize) -> World {
     let world = world.started().await;
     world.settle().await;
     for (from, to) in (1..=size).flat_map(|from| (1..=size).map(move |to| (from, to))) {
@@ -34,7 +35,7 @@ pub(super) fn hot_key(world: &World) -> (KeyPath, Vec<usize>) {
     (key.clone(), numbers.collect())
 }
 
-fn commits(world: &World, i: usize) -> u64 {
+pub(super) fn commits(world: &World, i: usize) -> u64 {
     world.member(i).store.statistics().batches
 }
 
@@ -275,6 +276,28 @@ async fn each_write_of_a_round_ends_at_its_own_deadline_and_none_is_minted_later
         );
         assert_eq!(world.values(1, &key).await == ["v250"], bug.is_none());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_slower_than_the_minter_stores_many_rounds_with_one_commit() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let slow = &world.member(replicas[2]).node;
+    let place = Place::new(slow.layout.get().unwrap().replica_set(&key).vnode, key.clone());
+    let slow_commit = slow.replica.locks.lock(place.key()).await;
+    for (name, other) in (0..).zip(keys(20)) {
+        let batch =
+            [&key, &other].map(|it| Write { intent: None, ..named_write(it, name) }).to_vec();
+        let written = world.member(replicas[0]).node.write_all(batch).await;
+        assert!(written.iter().all(Result::is_ok));
+        sleep(HOP).await;
+        assert!(world.is_everywhere(&other), "only the busy key waits");
+    }
+    let before = commits(&world, replicas[2]);
+    drop(slow_commit);
+    sleep(HOP).await;
+    assert!(world.is_everywhere(&key));
+    assert_eq!(commits(&world, replicas[2]) - before, 1);
 }
 
 #[tokio::test(start_paused = true)]
