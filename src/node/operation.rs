@@ -173,6 +173,11 @@ impl Write {
         Self { mutation, kind, intent: None, sender: None, lifespan, terms }
     }
 
+    /// Whether the key's versions can make the write fail. A touch needs a value.
+    pub(super) fn is_conditional(&self) -> bool {
+        !self.mutation.conditions.is_empty() || self.kind == WriteKind::Touch
+    }
+
     /// The value's expiry, in ms since 1970; 0 means never. `replaced` are the versions that it replaces.
     pub(super) fn expires_ms(
         &self,
@@ -261,7 +266,7 @@ pub enum TopologyError {
     #[error(transparent)]
     Site(#[from] SiteError),
     /// The update was decided, but these nodes may still use the previous state.
-    #[error("it was decided, but {} has not confirmed it; ask again to be sure", names(.0))]
+    #[error("it was decided, but {} has not confirmed it; ask again to be sure. If its disk hangs, stop it first", names(.0))]
     Unconfirmed(Vec<NodeId>),
     /// This node can't serve now.
     #[error(transparent)]

@@ -125,6 +125,9 @@ pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, a node that is much slower than the others steps aside.
 pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, the minter does a touch of an ordinary key in one step.
+pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

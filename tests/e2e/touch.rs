@@ -7,7 +7,6 @@ use crate::http::{Answer, Client, Request};
 use crate::sites::retried;
 
 fn touch(target: &str, ttl: &str) -> Request {
-    // A touch retries after every concurrent write, so on a busy machine it can last until all writes are done.
     Request::new("PATCH", format!("{target}?ttl={ttl}&timeout=30s"))
 }
 

@@ -12,7 +12,7 @@ use starling_node::memory::Memory;
 use starling_node::operation::{
     Acks, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, EtagSet, Get, GetAnswer,
     List, ListAnswer, ListError, OperationError, Proof, Reached, RecoverRequest, ReplicaOutcome,
-    ReplicaReport, Service, TokenFailure, TopologyError, Write, WriteAnswer,
+    ReplicaReport, Service, TokenFailure, TopologyError, Write, WriteAnswer, WriteKind,
 };
 use starling_node::view::{
     BalanceView, BucketView, ClusterView, ExplainReplica, ExplainVersion, ExplainView, HintsView,
@@ -61,6 +61,8 @@ pub struct Script {
     pages: Mutex<VecDeque<(Duration, Result<ListAnswer, ListError>)>>,
     pub not_ready: Mutex<Option<String>>,
     pub is_setting_up: Mutex<bool>,
+    /// Otherwise a touch at the minter is refused, as below feature level 5, and takes no step.
+    pub takes_touches: Mutex<bool>,
     pub go_on: Notify,
     pub waiting: Notify,
     ids: AtomicU64,
@@ -158,6 +160,7 @@ impl Script {
             pages: Mutex::default(),
             not_ready: Mutex::default(),
             is_setting_up: Mutex::default(),
+            takes_touches: Mutex::default(),
             go_on: Notify::new(),
             waiting: Notify::new(),
             ids: AtomicU64::new(0),
@@ -301,6 +304,9 @@ impl Service for Script {
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>> {
+        if write.kind == WriteKind::Touch && !*self.takes_touches.lock().expect("no panic") {
+            return Box::pin(async { Err(OperationError::LevelTooLow("it can touch".into())) });
+        }
         self.writes.lock().expect("no panic").push(write);
         Box::pin(async {
             match self.next() {

@@ -1,6 +1,6 @@
 //! PATCH of keys: a new `ttl` for the value that is there.
 
-use starling_node::operation::{Condition, EtagSet, OperationError, Seen};
+use starling_node::operation::{Condition, EtagSet, OperationError, Seen, WriteKind};
 use starling_protocol::causality::{Content, Shown, Text, Value};
 use starling_types::{Epoch, Level, Lifespan};
 
@@ -16,6 +16,25 @@ fn holds(set: u128) -> Step {
         reached: answered(),
         epoch: Epoch::new(9),
     })
+}
+
+#[tokio::test]
+async fn a_touch_reads_only_if_the_minter_refuses_it() {
+    let server = Server::start().await;
+    *server.script.takes_touches.lock().unwrap() = true;
+    let mut client = server.client().await;
+    server.script.then(wrote());
+    let context = [("Starling-Context", "a-good-context-token")];
+    assert_eq!(client.ask("PATCH", KEY, &context).await.status, 204);
+    let write = server.script.last_write();
+    assert_eq!((write.kind, write.mutation.seen), (WriteKind::Touch, Seen::OwnRead));
+    assert!(server.script.gets.lock().unwrap().is_empty());
+    for (found, status) in [(siblings(b"v"), 409), (one("v"), 204)] {
+        server.script.then(holds(0xab));
+        server.script.then(found);
+        assert_eq!(client.ask("PATCH", KEY, &[]).await.status, status);
+    }
+    assert_eq!(server.script.last_write().mutation.content, Content::Value(value("v")));
 }
 
 #[tokio::test]

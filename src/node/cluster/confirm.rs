@@ -12,11 +12,15 @@ use super::register::ProposeError;
 use crate::layout::Peer;
 use crate::operation::TopologyError;
 use crate::peers::calls::StateOrder;
+use starling_peer::messages::Resource;
 use starling_protocol::cluster::{ChangeError, ClusterState, Features, StampedState, edited};
 use starling_types::NodeId;
 
 /// How long a live node may take to adopt an update. A crashed node is known to be down by then.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
+
+/// The same for a node that has stepped aside because its disk writes slowly. If the disk hangs, waiting is in vain.
+const SLOW_DISK_WITHIN: Duration = Duration::from_secs(1);
 
 /// The timeout of one attempt to send the state to a node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,23 +62,24 @@ impl Register {
                 true => layout.stamped(),
                 false => StampedState::new(state.clone()),
             };
-        let deadline = Instant::now() + CONFIRM_WITHIN;
         let sends = layout.others().map(|peer| async move {
-            let has_confirmed = self.send_state(peer, state, deadline).await;
+            let has_confirmed = self.send_state(peer, state).await;
             (!has_confirmed).then(|| peer.id.clone())
         });
         Unconfirmed(join_all(sends).await.into_iter().flatten().collect())
     }
 
     /// Resends a state to a node until the node has adopted it, or is known to be down.
-    async fn send_state(&self, peer: &Peer, state: &StampedState, deadline: Instant) -> bool {
+    async fn send_state(&self, peer: &Peer, state: &StampedState) -> bool {
+        let begun = Instant::now();
         loop {
-            let now = Instant::now();
-            let until = deadline.min(now + SEND_TIMEOUT);
+            let writes_slowly = peer.health.slow() == Some(Resource::DiskWrites);
+            let deadline = begun + if writes_slowly { SLOW_DISK_WITHIN } else { CONFIRM_WITHIN };
+            let until = deadline.min(Instant::now() + SEND_TIMEOUT);
             match self.peers.tell(&peer.address(), state, StateOrder::Learn, until).await {
                 true => return true,
                 false if !peer.is_up() => return true,
-                false if now + SEND_AGAIN >= deadline => return false,
+                false if Instant::now() + SEND_AGAIN >= deadline => return false,
                 false => sleep(SEND_AGAIN).await,
             }
         }

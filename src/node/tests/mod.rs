@@ -49,6 +49,7 @@ mod skipping;
 mod snapshots;
 mod strangers;
 mod topology;
+mod touches;
 mod upgrades;
 mod world;
 

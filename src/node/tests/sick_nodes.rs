@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -9,6 +10,7 @@ use super::rounds::{hot_key, named_write};
 use super::world::{World, address, id, keys, needs_rule};
 use crate::PlantedBug;
 use crate::operation::Service;
+use starling_peer::messages::{HealthNotice, Resource};
 use starling_protocol::operation::{Condition, OperationError};
 use starling_types::{KeyPath, Level, Release};
 
@@ -162,6 +164,20 @@ async fn only_the_first_plain_write_is_sent_to_a_replica_that_has_fallen_silent(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_minter_that_falls_silent_between_the_choice_and_the_probe_gets_no_write() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let (key, replicas) = hot_key(&world);
+    world.network.isolate(&address(replicas[0]));
+    // This leaves a call open, so the replica counts as silent half a second later.
+    world.get(replicas[1], &key).await;
+    let mut write = world.member(replicas[1]).node.write(named_write(&key, 1));
+    assert!((&mut write).now_or_never().is_none());
+    tokio::time::advance(5 * SLOW).await;
+    write.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn conditional_writes_meet_although_the_sick_node_finds_its_peers_silent() {
     let (world, key, replicas) = with_sick_replica(3).await;
     let first = world.member(replicas[1]).node.write(named_write(&key, 0)).await.unwrap();
@@ -241,6 +257,21 @@ async fn the_next_minter_sees_the_writes_that_were_on_their_way_when_a_node_step
         (0..keys.len()).all(|key| old[key] + second[key] + third[key] == 1)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_a_bucket_does_not_wait_long_for_a_disk_that_hangs() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let node = &world.member(1).node;
+    let _hanging_write = world.member(3).node.cluster.epochs.kept.lock().await;
+    let own = world.member(3).node.layout.get().unwrap().this().health.notice();
+    let sick = HealthNotice { number: own.number + 1, slow: Some(Resource::DiskWrites), ..own };
+    node.layout.get().unwrap().peer(&id(3)).unwrap().health.adopt(sick);
+    let begun = Instant::now();
+    let patch = serde_json::from_str(r#"{"changes": true}"#).unwrap();
+    node.patch_bucket(hot_key(&world).0.bucket, patch).await.unwrap();
+    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

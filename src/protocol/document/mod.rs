@@ -79,7 +79,7 @@ pub enum WriteKind {
     Whole,
     /// The JSON of a [`DocumentEdit`].
     Edit,
-    /// The value is ignored: the document only gets a new expiry.
+    /// The value is ignored: the key only gets a new expiry. Outside documents, since feature level 5.
     Touch,
     /// Like `Whole`, but concurrent writes of other kinds win. Since feature level 5.
     Yielding,

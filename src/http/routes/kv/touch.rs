@@ -1,6 +1,7 @@
 //! PATCH: sets a new `ttl` for the current value.
 //!
-//! The value is read, and written back if the key is unchanged. If another write came first, both steps are repeated.
+//! The minter does that in one step. If it can't, the value is read, and written back if the key is unchanged. That way
+//! also tells a missing value from siblings, and from a failed condition.
 
 use std::time::Duration;
 
@@ -66,6 +67,11 @@ pub async fn touch(
     let mut last_set = None;
     let mut same_reads = 0;
     for tries in 1.. {
+        if date_s.is_none()
+            && let Some(wrote) = touch_at_minter(app, call, write.clone()).await?
+        {
+            return Ok(done(wrote));
+        }
         let wanted = if same_reads >= TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
         let found = before::read(app, &write, wanted).await?;
         same_reads = if last_set == Some(found.set) { same_reads + 1 } else { 1 };
@@ -127,6 +133,31 @@ async fn touch_document(
         }
         wrote => Ok(wrote?),
     }
+}
+
+/// Lets the minter write its own copy of the value again, so that simultaneous touches don't defeat each other. `None`
+/// if it has refused.
+async fn touch_at_minter(
+    app: &App,
+    call: &Call<'_>,
+    mut write: Write,
+) -> Result<Option<WriteAnswer>, OperationError> {
+    write.kind = WriteKind::Touch;
+    write.mutation.content = Content::Value(Value::default());
+    write.mutation.seen = Seen::OwnRead;
+    let begun = BegunWrite::new(app, call, &write);
+    let wrote = app.service.write(write).await;
+    if let Err(
+        OperationError::PreconditionFailed { .. }
+        | OperationError::Level(_)
+        | OperationError::LevelTooLow(_),
+    ) = wrote
+    {
+        begun.withdraw();
+        return Ok(None);
+    }
+    begun.end(wrote.as_ref());
+    wrote.map(Some)
 }
 
 /// Writes the value back with its new expiry. `None`: another write came first.

@@ -22,7 +22,7 @@ use crate::replica::turns::OwnTurn;
 use crate::runtime::generations::Generation;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::WriteFailure;
-use starling_protocol::causality::{Receipt, Record, Session, Summary};
+use starling_protocol::causality::{Receipt, Record, Resolve, Session, Summary};
 use starling_protocol::operation::{OperationError, Seen, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
 use starling_storage::BoxFuture;
@@ -63,6 +63,8 @@ pub(super) struct PendingWrite {
     pub is_sloppy: bool,
     /// The bucket holds documents.
     pub is_document: bool,
+    /// The bucket uses `lww`.
+    pub is_lww: bool,
     pub set: ReplicaSet,
     /// `None` once the client has its response. It gets no outcome if it has to forward the write again, alone.
     pub client: Option<oneshot::Sender<Option<WriteOutcome>>>,
@@ -266,6 +268,7 @@ impl WriteBundle {
         };
         self.writes.push(PendingWrite {
             is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
+            is_lww: bucket.resolve == Resolve::Lww,
             origin,
             scope: scope.clone().of_request(write.terms.request_id.clone()),
             write,
@@ -340,13 +343,14 @@ impl WriteBundle {
     /// Whether a write has to be minted by the key's first live replica.
     pub(super) fn needs_first_replica(&self, pending: &PendingWrite) -> bool {
         let write = &pending.write;
-        (!write.mutation.conditions.is_empty() || write.intent.is_some() || pending.is_document)
+        (write.is_conditional() || write.intent.is_some() || pending.is_document)
             && self.writes_meet()
     }
 
-    /// Whether a write needs a turn from the key's first live replica.
+    /// Whether a write needs a turn from the key's first live replica. With `lww` each one does: a touch that missed
+    /// the write would put the old value back, under a later stamp.
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
-        (self.writes_meet() && pending.write.mutation.seen == Seen::OwnRead)
+        (self.writes_meet() && (pending.write.mutation.seen == Seen::OwnRead || pending.is_lww))
             || self.needs_first_replica(pending)
     }
 

@@ -23,8 +23,8 @@ use starling_protocol::document::{
     Replay, WriteKind, context_holds, memory_for_record, memory_for_source,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Seen};
-use starling_protocol::quorum::{Places, RepairMode};
-use starling_types::{ActorId, DOCUMENTS_SINCE, Level, YIELDING_SINCE};
+use starling_protocol::quorum::{Places, RepairMode, majority};
+use starling_types::{ActorId, DOCUMENTS_SINCE, Level, TOUCHES_SINCE, YIELDING_SINCE};
 
 /// How long a write waits before it starts again, after this replica has refused the other replicas' records.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -53,11 +53,18 @@ impl WriteBundle {
                 Err(OperationError::LevelTooLow("writes can yield".into()))
             }
             _ if pending.is_document => Ok(()),
-            WriteKind::Whole | WriteKind::Yielding => Ok(()),
-            _ if self.layout.state.features.level() < DOCUMENTS_SINCE => {
+            WriteKind::Touch if self.layout.state.features.level() < TOUCHES_SINCE => {
+                Err(OperationError::LevelTooLow("a touch takes one step".into()))
+            }
+            // The read could miss a newer value, even one that this node has just acknowledged.
+            WriteKind::Touch if pending.required() < majority(pending.set.n()) => {
+                Err(OperationError::Level("a touch in one step needs a quorum".into()))
+            }
+            WriteKind::Whole | WriteKind::Yielding | WriteKind::Touch => Ok(()),
+            WriteKind::Edit if self.layout.state.features.level() < DOCUMENTS_SINCE => {
                 Err(OperationError::LevelTooLow("values can be edited".into()))
             }
-            _ => Err(DocumentError::Off(bucket.clone()).into()),
+            WriteKind::Edit => Err(DocumentError::Off(bucket.clone()).into()),
         }
     }
 

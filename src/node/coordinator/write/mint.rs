@@ -21,8 +21,8 @@ use crate::replica::sending::SendGuard;
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
-    Context, ContextToken, Dot, Liveness, New, Origin, Record, Resolve, Summary, Value, Version,
-    token_cover_for_get,
+    Content, Context, ContextToken, Dot, Liveness, New, Origin, Record, Resolve, Shown, Summary,
+    Value, Version, token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
 use starling_types::{ATTEMPTS_SINCE, Lifespan, NodeId, VnodeId};
@@ -366,6 +366,7 @@ impl Edit for WriteEdit<'_> {
         }
         refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Exit)?;
         self.check_conditions(&now.record).map_err(|error| MintError::Exit(error.into()))?;
+        let content = self.content(&now.record).map_err(|error| MintError::Exit(error.into()))?;
         let seen = self.seen(&now.record);
         let bytes = self.reserve_memory(&now.record)?;
         if !write.mutation.content.is_tombstone() {
@@ -375,7 +376,7 @@ impl Edit for WriteEdit<'_> {
         let replaced_receipts =
             self.pending().pre_read.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
-            content: write.mutation.content.clone(),
+            content,
             origin: self.origin(),
             expires_ms: self.expires_ms(&now.record, &seen),
             intent: write.intent,
@@ -426,6 +427,24 @@ impl<'a> WriteEdit<'a> {
         known
     }
 
+    /// The content of the new version. A touch takes it from this replica, which must not be stale.
+    fn content(&self, here: &Record) -> Result<Content, OperationError> {
+        let write = &self.pending().write;
+        if write.kind != WriteKind::Touch {
+            return Ok(write.mutation.content.clone());
+        }
+        let known = self.known(here);
+        let known = known.at(self.now_ms);
+        let own = here.at(self.now_ms);
+        if own.etag_set() == known.etag_set()
+            && let Shown::One(version) = own.shown(self.resolve())
+            && let Content::Value(value) = version.into_content()
+        {
+            return Ok(Content::Value(value.rewritten()));
+        }
+        Err(self.precondition_failed(&known))
+    }
+
     /// The write's context.
     fn seen(&self, here: &Record) -> Context {
         let mut seen = self.pending().write.mutation.seen.without_a_read();
@@ -441,17 +460,17 @@ impl<'a> WriteEdit<'a> {
     /// Records whether the client sent a condition, a context or neither. Reads use this to decide whether equal
     /// siblings can be shown as one value without hiding a lost update.
     fn origin(&self) -> Origin {
-        let mutation = &self.pending().write.mutation;
-        match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
-            _ if !self.bundle.writes_meet() => Origin::Plain,
-            _ if self.kind_of(&self.pending().write) == WriteKind::Yielding
-                && self.resolve() == Resolve::Lww =>
-            {
-                Origin::Yielding
-            }
-            (false, _) => Origin::Condition,
-            (true, true) => Origin::Context,
-            (true, false) => Origin::Plain,
+        let write = &self.pending().write;
+        if !self.bundle.writes_meet() {
+            Origin::Plain
+        } else if self.kind_of(write) == WriteKind::Yielding && self.resolve() == Resolve::Lww {
+            Origin::Yielding
+        } else if write.is_conditional() {
+            Origin::Condition
+        } else if write.mutation.seen.is_told() {
+            Origin::Context
+        } else {
+            Origin::Plain
         }
     }
 
@@ -495,7 +514,6 @@ impl<'a> WriteEdit<'a> {
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
-        let layout = &self.bundle.layout;
         let conditions = &self.pending().write.mutation.conditions;
         if conditions.is_empty() {
             return Ok(());
@@ -506,9 +524,14 @@ impl<'a> WriteEdit<'a> {
         if conditions.iter().all(|condition| condition.holds(is_live, set)) {
             return Ok(());
         }
-        let (set, (context, reached)) =
-            ((!versions.is_absent()).then_some(set), self.rejection_details(&versions));
-        Err(OperationError::PreconditionFailed { set, context, reached, epoch: layout.state.epoch })
+        Err(self.precondition_failed(&versions))
+    }
+
+    fn precondition_failed(&self, versions: &Summary) -> OperationError {
+        let set = (!versions.is_absent()).then(|| EtagSet(versions.etag_set()));
+        let (context, reached) = self.rejection_details(versions);
+        let epoch = self.bundle.layout.state.epoch;
+        OperationError::PreconditionFailed { set, context, reached, epoch }
     }
 
     /// Rejects a new value of size `bytes` if it would exceed the limit on the number or total size of siblings. Merges

@@ -116,16 +116,22 @@ impl WriteBundle {
         let replica = coordinator.candidates(set).into_iter().find(is_untried)?;
         Some(ChosenMinter { replica, is_sick: set.is_sick(replica) })
     }
+
+    /// Whether a live replica could mint a write in place of the chosen one.
+    pub(super) fn has_live_spare(&self, PendingWrite { set, search, .. }: &PendingWrite) -> bool {
+        set.indices()
+            .filter(|it| it.0 < set.n() && !search.passed.has(*it) && Some(*it) != search.minter)
+            .any(|it| self.coordinator.fitness(set, it) != Fitness::Silent)
+    }
 }
 
 impl PendingWrite {
     /// Whether a sick node has to wait for a healthy replica that seems silent, as all do behind very slow links. It may
     /// also be cut off, so it mints the other writes itself.
     pub(super) fn needs_healthy_minter(&self) -> bool {
-        let mutation = &self.write.mutation;
-        let is_conditional =
-            !mutation.conditions.is_empty() || (self.is_document && mutation.seen.is_told());
-        is_conditional || self.required() > 1
+        self.write.is_conditional()
+            || (self.is_document && self.write.mutation.seen.is_told())
+            || self.required() > 1
     }
 
     pub(super) fn minter(&self) -> &Arc<Peer> {
@@ -170,7 +176,7 @@ fn may_be_kept_as_hint(PendingWrite { write, level, set, .. }: &PendingWrite) ->
     *level == Level::Any
         && set.local.is_none()
         && write.kind != WriteKind::Yielding
-        && write.mutation.conditions.is_empty()
+        && !write.is_conditional()
         && write.terms.freshness.of_key().is_none()
         && write.lifespan != Lifespan::Kept
 }

@@ -429,7 +429,7 @@ impl PendingWrite {
         self.is_document
             || self.has_demand()
             || write.mutation.seen == Seen::OwnRead
-            || !write.mutation.conditions.is_empty()
+            || write.is_conditional()
             || write.intent.is_some()
             || write.lifespan == Lifespan::Kept
     }

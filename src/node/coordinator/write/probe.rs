@@ -40,9 +40,12 @@ impl WriteBundle {
         let (set, minter) = (&pending.set, pending.minter());
         let is_live = || self.coordinator.peers.is_live(minter);
         let is_patient = is_aside && self.writes.iter().any(PendingWrite::needs_healthy_minter);
-        // Don't probe a minter that is already known not to be live: it was chosen as a last resort.
-        if minter.latency.has_responded_within(JUST_NOW) || !(is_live() || is_patient) {
+        if minter.latency.has_responded_within(JUST_NOW) {
             return false;
+        }
+        if !is_live() && !is_patient {
+            // The minter has fallen silent since the choice, or it was chosen because no other replica is live.
+            return self.writes.iter().all(|it| self.has_live_spare(it));
         }
         let (path, table) = (pending.path().clone(), set.vnode.table);
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
