@@ -138,5 +138,11 @@ async fn read(
             Habit::Steady | Habit::Crashing => {}
         }
     }
+    // Faults can keep a new cluster below the feature level of `changes` until the end.
+    let until = Instant::now() + CAUGHT_UP_WITHIN;
+    while !is_on && Instant::now() < until {
+        is_on = switch_on(&world, random.random_range(0..world.machines.len()), &copy.bucket).await;
+        sleep(ms(1_000)).await;
+    }
     copy
 }
