@@ -350,10 +350,12 @@ impl Swim {
         self.foca.iter_members().any(|it| it.id() == member_id && it.incarnation() == *incarnation)
     }
 
-    /// Announces this node to some inactive peers. They take turns.
+    /// Announces this node to some inactive or suspected peers. They take turns. A suspected one may have renewed its
+    /// identity unnoticed, and then ignores every other message.
     fn announce(&mut self) {
+        let alive = self.foca.iter_members().filter(|member| member.state() == State::Alive);
         let active: BTreeSet<(&NodeId, DataIncarnation)> =
-            self.foca.iter_members().map(|member| (&member.id().node, member.id().disk)).collect();
+            alive.map(|member| (&member.id().node, member.id().disk)).collect();
         let unknown = |peer: &&Arc<Peer>| !active.contains(&(&peer.id, peer.incarnation));
         let mut targets: Vec<Arc<Peer>> =
             self.current().others().filter(unknown).cloned().collect();
