@@ -134,8 +134,7 @@ impl Diagnosis {
     /// so that noise on all nodes makes none sick.
     pub fn worst(&self, resource: Resource) -> Duration {
         let samples = &self.series[resource as usize].samples;
-        let recent = samples.iter().take_while(|(at, _)| at.elapsed() <= RECENT);
-        recent.chain(samples.front()).map(|(_, it)| it.measured).max().unwrap_or_default()
+        samples.iter().map(|(_, it)| it.measured).max().unwrap_or_default()
     }
 
     /// Whether the latest sample would be a symptom if it lasted.
@@ -245,6 +244,14 @@ mod tests {
         assert_eq!(sick_ticks(&mut diagnosis, [(30, 10); 200]).await, 200);
         assert_eq!(diagnosis.lasting_symptom().unwrap().own.as_millis(), 30);
         assert!(sick_ticks(&mut diagnosis, [(30, 30); 200]).await <= 61);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_write_without_an_fsync_does_not_make_an_idle_disk_look_fast() {
+        let mut diagnosis = Diagnosis::default();
+        sick_ticks(&mut diagnosis, [(40, 40), (0, 40)]).await;
+        tokio::time::advance(3 * RECENT).await;
+        assert_eq!(diagnosis.worst(Resource::DiskWrites).as_millis(), 40);
     }
 
     #[tokio::test(start_paused = true)]

@@ -73,7 +73,7 @@ pub fn sick_node(facts: &Facts) -> Option<Finding> {
     };
     let symptoms: Vec<String> = facts.sick.iter().take(3).map(symptom_of).collect();
     let why = format!(
-        "Requests go around {}, unless their consistency level needs that copy. A node returns by itself, within a minute after it has recovered.",
+        "Requests go around {}, unless their consistency level needs that copy. Stop no other node meanwhile. A node returns by itself, within a minute after it has recovered.",
         list(&nodes, "and")
     );
     let finding = Finding::new(Severity::Warn, code, facts.data(), symptoms.join(" "));

@@ -1,8 +1,8 @@
 //! One test for each entry of `SITUATIONS`, and tests for secondary findings.
 
-use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, PullFacts, verdict};
+use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, PullFacts, SickNode, verdict};
 use crate::view::{Severity, VerdictView};
-use starling_peer::messages::StartStage;
+use starling_peer::messages::{Resource, StartStage};
 use starling_protocol::pull::{Contact, LinkNote, PullNote, PullTrouble};
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
@@ -363,6 +363,15 @@ fn transient_situations_have_low_severity() {
     let long_work = ids([2, 4, 4]).into_iter().map(|id| (id, work.to_owned())).collect();
     let sentence = format!("All data is safe. node-2 is {work}. node-4 is busy too.");
     check(&Facts { long_work, ..well(5) }, Severity::Info, "long-work", &sentence);
+}
+
+#[test]
+fn a_sick_node_gets_no_finding_about_its_hints() {
+    let node = ids([3]).remove(0);
+    let sick = vec![SickNode { node, resource: Resource::DiskWrites, delays: None }];
+    let facts = Facts { sick, catching_up: ids([3]), ..well(3) };
+    let sentence = "All data is safe. The disk of node-3 is slow or hangs.";
+    assert!(check(&facts, Severity::Warn, "disk-slow", sentence).also.is_empty());
 }
 
 #[test]

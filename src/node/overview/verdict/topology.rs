@@ -168,12 +168,13 @@ pub fn suspect(facts: &Facts) -> Option<Finding> {
 }
 
 pub fn catching_up(facts: &Facts) -> Option<Finding> {
-    let count = facts.catching_up.len();
+    let mut nodes = facts.catching_up.clone();
+    nodes.retain(|id| facts.sick.iter().all(|sick| sick.node != *id));
+    let count = nodes.len();
     if count == 0 {
         return None;
     }
-    let act =
-        format!("{} {} catching up, nothing to do.", list(&facts.catching_up, "and"), are(count));
-    let why = "Other nodes are delivering the writes that it missed.";
+    let act = format!("{} {} catching up, nothing to do.", list(&nodes, "and"), are(count));
+    let why = "Other nodes are delivering the missed writes.";
     Some(Finding::new(Severity::Info, "catching-up", facts.data(), act).because(why))
 }

@@ -222,7 +222,7 @@ pub fn overloaded(facts: &Facts) -> Option<Finding> {
         list(nodes, "and"),
         are(nodes.len())
     );
-    let why = "Clients get 429 for a part of their requests. Those that try again after a pause lose nothing.";
+    let why = "Clients get 429 for a part of their requests. Those that try again after a pause lose nothing. This warning stays for up to a minute after the last 429.";
     let finding = Finding::new(Severity::Warn, "overloaded", facts.data(), act).because(why);
     let finding = finding.advise("Spread", "Spread the clients evenly over all nodes.", None);
     Some(finding.advise("Grow", "Add nodes, or faster disks.", None))
