@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
+use serde_json::json;
 use starling::storage::Space;
 use tokio::time::Instant;
 
@@ -180,6 +181,13 @@ async fn a_disk_that_hangs_holds_up_no_request() {
             response.expect(204);
         }
     }
+    let change = Request::json("PATCH", "/v1/buckets/other", &json!({"ttl": "1h"}));
+    cluster.ask(0, change).await.expect(200);
+    eventually("it sends its clients elsewhere", Duration::from_secs(60), || async {
+        let read = cluster.ask(2, Request::get("/v1/kv/b/before?timeout=1s")).await;
+        read.status == 503 && read.text().contains("disk hangs")
+    })
+    .await;
     fs::remove_file(&hangs).expect("there");
     eventually("it goes on", Duration::from_secs(60), || async {
         let request = Request::put("/v1/kv/b/after?consistency=all", "v");

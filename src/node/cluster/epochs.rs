@@ -26,10 +26,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::recovery::Recoveries;
 use crate::disk::Disk;
@@ -54,6 +56,9 @@ use starling_types::DELTAS_SINCE;
 
 /// How many states [`Epochs::recent`] holds.
 const RECENT_STATES: usize = 2;
+
+/// How often a slow adoption checks whether the disk hangs.
+const CHECK_DISK_EVERY: Duration = Duration::from_millis(250);
 
 pub struct Epochs {
     runtime: Arc<Runtime>,
@@ -172,7 +177,16 @@ impl Epochs {
     /// completion even if the caller is cancelled, so that memory never refers to data dropped on disk.
     pub(super) async fn adopt(self: &Arc<Self>, state: StampedState) -> Result<(), AdoptError> {
         let epochs = Arc::clone(self);
-        let adopted = self.runtime.tasks.spawn(async move { epochs.go_on_to(state).await });
+        let adopted = self.runtime.tasks.spawn(async move {
+            let mut adopting = Box::pin(epochs.go_on_to(state));
+            loop {
+                if let Ok(adopted) = timeout(CHECK_DISK_EVERY, &mut adopting).await {
+                    epochs.layout.is_stuck.store(false, Ordering::Relaxed);
+                    return adopted;
+                }
+                epochs.layout.is_stuck.store(epochs.disk.failure().is_some(), Ordering::Relaxed);
+            }
+        });
         adopted.await.unwrap_or(Err(AdoptError::CutOff))
     }
 

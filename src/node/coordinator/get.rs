@@ -68,7 +68,7 @@ impl Coordinator {
     ) -> Vec<Result<GetAnswer, OperationError>> {
         let plans: Vec<PlannedGet<'_>> = gets.iter().map(|get| self.plan(get)).collect();
         let shortest = plans.iter().find(|it| it.is_proven()).or(plans.first());
-        let (terms, layout) = match (self.layout.serving(), shortest) {
+        let (terms, layout) = match (self.layout.coordinating(), shortest) {
             (Ok(layout), Some(shortest)) => (shortest.call_terms(&layout), layout),
             (Ok(_), None) => return Vec::new(),
             (Err(error), _) => return vec![Err(error); gets.len()],
@@ -148,7 +148,7 @@ impl Coordinator {
                     return Err(OperationError::Overloaded);
                 }
             }
-            let layout = self.layout.serving()?;
+            let layout = self.layout.coordinating()?;
             let pause = match self.get_at(&layout, &planned, &mut share).await {
                 Err(error)
                     if share.is_lacking() || self.starts_over(&layout, &mut planned, &error) =>

@@ -80,7 +80,7 @@ impl Exact {
         terms: &'a RequestOptions,
         is_read: bool,
     ) -> Result<BucketCall<'a>, OperationError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         layout.refuse_dropping(bucket)?;
         let group = layout
             .state

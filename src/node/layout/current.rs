@@ -1,5 +1,6 @@
 //! This node's current layout, and the checks and settings that requests derive from it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ pub struct CurrentLayout {
     layout: ArcSwapOption<Layout>,
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
+    /// A later state is decided, and a hanging disk keeps this node from adopting it.
+    pub is_stuck: AtomicBool,
     token_key: OnceLock<TokenKey>,
     session_seal: OnceLock<SessionSeal>,
 }
@@ -95,6 +98,7 @@ impl CurrentLayout {
             runtime: Arc::clone(runtime),
             layout: ArcSwapOption::empty(),
             present: Watched::new(None),
+            is_stuck: AtomicBool::new(false),
             token_key: OnceLock::new(),
             session_seal: OnceLock::new(),
         }
@@ -142,6 +146,15 @@ impl CurrentLayout {
                 Err(OperationError::NotReady(why))
             }
         }
+    }
+
+    /// Like [`Self::serving`], for a request that calls other nodes. They would refuse its calls until its time is up.
+    pub fn coordinating(&self) -> Result<Arc<Layout>, OperationError> {
+        if self.is_stuck.load(Ordering::Relaxed) {
+            let why = "this node's disk hangs, so it can't store the cluster's new state; ask another node";
+            return Err(OperationError::NotReady(why.into()));
+        }
+        self.serving()
     }
 
     /// A bucket's properties: those in the cluster state, and this node's settings for the rest.

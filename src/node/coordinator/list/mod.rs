@@ -143,7 +143,7 @@ impl Coordinator {
     }
 
     fn begin_page<'a>(self: &'a Arc<Self>, list: &'a List) -> Result<Paging<'a>, ListError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         let (state, selection) = (&layout.state, &list.selection);
         let separator = state.features.separator(&selection.bucket).cloned();
         // A key group is stored in one partition, in key order.
@@ -196,7 +196,7 @@ impl Coordinator {
     }
 
     fn end_page(&self, paging: Paging<'_>) -> Result<ListAnswer, OperationError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         let (key, state) = (&paging.cursor_key, &layout.state);
         let made_ms = self.runtime.clock.wall_ms();
         let seal = |Position { partition, bound }| {

@@ -63,7 +63,7 @@ impl Coordinator {
         self: &Arc<Self>,
         writes: Vec<Write>,
     ) -> Vec<Result<WriteAnswer, OperationError>> {
-        let layout = match self.layout.serving() {
+        let layout = match self.layout.coordinating() {
             Ok(layout) => layout,
             Err(error) => return vec![Err(error); writes.len()],
         };
