@@ -10,6 +10,7 @@ use super::rounds::{hot_key, named_write};
 use super::world::{World, address, id, keys, needs_rule};
 use crate::PlantedBug;
 use crate::operation::Service;
+use crate::view::NodeState;
 use starling_peer::messages::{HealthNotice, Resource};
 use starling_protocol::operation::{Condition, OperationError};
 use starling_types::{KeyPath, Level, Release};
@@ -187,6 +188,36 @@ async fn conditional_writes_meet_although_the_sick_node_finds_its_peers_silent()
             sleep(Duration::from_millis(1_300)).await;
             let put = world.put(replicas[0], &key, "v").only_if(Condition::SomethingLive);
             assert_eq!(put.ok().await.version.actor(), first.version.actor());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minter_that_takes_the_other_replicas_for_down_fails_no_write() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let (key, replicas) = hot_key(&world);
+    for peer in world.member(replicas[0]).node.layout.get().unwrap().others() {
+        peer.set_state(NodeState::Down);
+    }
+    world.member(replicas[1]).node.write(named_write(&key, 1)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_suspicion_outlasts_very_slow_links() {
+    let world = World::new(3).started().await;
+    let is_up = |world: &World, viewer: usize| {
+        let layout = world.member(viewer).node.layout.get().unwrap();
+        layout.others().all(|peer| peer.state() == NodeState::Up)
+    };
+    for slow in [4 * SLOW, 8 * SLOW, 15 * SLOW] {
+        for seconds in 4..24 {
+            delay_links(&world, 3, slow);
+            sleep(Duration::from_secs(seconds)).await;
+            delay_links(&world, 3, SLOW / 10);
+            sleep(Duration::from_secs(2)).await;
+            let what = format!("all are up after {seconds} s at {slow:?}");
+            world.within(15, &what, |it| (1..=3).all(|viewer| is_up(it, viewer))).await;
         }
     }
 }

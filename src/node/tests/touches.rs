@@ -96,3 +96,18 @@ async fn with_lww_a_touch_undoes_no_simultaneous_write_that_has_a_context() {
         assert_eq!(world.values(1, &key).await, ["new"], "{after_ms}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn touches_at_two_minters_leave_one_value() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    world.put(1, &key, "v").level(Level::All).ok().await;
+    world.network.refuse(&address(replicas[1]), &address(replicas[0]));
+    world.network.refuse(&address(replicas[0]), &address(replicas[1]));
+    let send = |through: usize| world.member(through).node.write(touch(&key));
+    let (one, other) = tokio::join!(biased; send(replicas[0]), send(replicas[1]));
+    assert!(one.is_ok() && other.is_ok());
+    world.settle().await;
+    assert_eq!(world.stored(replicas[2], &key).unwrap().versions().len(), 2);
+    assert_eq!(world.values(replicas[2], &key).await, ["v"]);
+}

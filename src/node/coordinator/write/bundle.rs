@@ -24,7 +24,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::WriteFailure;
 use starling_protocol::causality::{Receipt, Record, Resolve, Session, Summary};
 use starling_protocol::operation::{OperationError, Seen, WriteAnswer};
-use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
+use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex, majority};
 use starling_storage::BoxFuture;
 use starling_telemetry::{RunningStep, Scope};
 use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
@@ -347,10 +347,11 @@ impl WriteBundle {
             && self.writes_meet()
     }
 
-    /// Whether a write needs a turn from the key's first live replica. With `lww` each one does: a touch that missed
-    /// the write would put the old value back, under a later stamp.
+    /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does: a touch that
+    /// missed the write would put the old value back, under a later stamp.
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
-        (self.writes_meet() && (pending.write.mutation.seen == Seen::OwnRead || pending.is_lww))
+        let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
+        (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))
             || self.needs_first_replica(pending)
     }
 
@@ -388,6 +389,11 @@ impl PendingWrite {
     /// How many replicas of the present set the level needs.
     pub fn required(&self) -> u8 {
         required_of(&self.set.write_quorums(self.level))
+    }
+
+    /// Whether the level is at least `quorum`.
+    pub fn needs_majority(&self) -> bool {
+        self.required() >= majority(self.set.n())
     }
 
     /// The nodes that count for the write: a sloppy write has fallbacks in place of replicas that are down.

@@ -23,7 +23,7 @@ use starling_protocol::document::{
     Replay, WriteKind, context_holds, memory_for_record, memory_for_source,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Seen};
-use starling_protocol::quorum::{Places, RepairMode, majority};
+use starling_protocol::quorum::{Places, RepairMode};
 use starling_types::{ActorId, DOCUMENTS_SINCE, Level, TOUCHES_SINCE, YIELDING_SINCE};
 
 /// How long a write waits before it starts again, after this replica has refused the other replicas' records.
@@ -57,7 +57,7 @@ impl WriteBundle {
                 Err(OperationError::LevelTooLow("a touch takes one step".into()))
             }
             // The read could miss a newer value, even one that this node has just acknowledged.
-            WriteKind::Touch if pending.required() < majority(pending.set.n()) => {
+            WriteKind::Touch if !pending.needs_majority() => {
                 Err(OperationError::Level("a touch in one step needs a quorum".into()))
             }
             WriteKind::Whole | WriteKind::Yielding | WriteKind::Touch => Ok(()),

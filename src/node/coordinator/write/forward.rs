@@ -221,7 +221,8 @@ fn outcome_of(
 fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
     match error {
         OperationError::DiskFull { .. } => Some(ReplicaOutcome::DiskFull),
-        OperationError::NotReady(_) => Some(ReplicaOutcome::Error),
+        // Behind very slow links, a replica takes the others for down.
+        OperationError::NotReady(_) | OperationError::Unavailable(_) => Some(ReplicaOutcome::Error),
         // The replica itself refused: its store failed, or its vnode is not in the expected state.
         OperationError::LevelNotReached { reached, .. } if reached.acks.got == 0 => {
             Some(ReplicaOutcome::Error)

@@ -373,15 +373,16 @@ impl Edit for WriteEdit<'_> {
             let checked = self.check_siblings(&now.record, &seen, bytes);
             checked.map_err(|error| MintError::Exit(error.into()))?;
         }
+        let origin = self.origin(&now.record);
         let replaced_receipts =
             self.pending().pre_read.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
             content,
-            origin: self.origin(),
+            origin,
             expires_ms: self.expires_ms(&now.record, &seen),
             intent: write.intent,
             after_s: self.modified_s(&now.record),
-            knew_replaced: self.knew_replaced(&now.record, &seen),
+            knew_replaced: origin != Origin::Plain && self.knew_replaced(&now.record, &seen),
             replaced_receipts: replaced_receipts.unwrap_or_default(),
         };
         Ok(Next::Write { new, seen })
@@ -459,9 +460,13 @@ impl<'a> WriteEdit<'a> {
 
     /// Records whether the client sent a condition, a context or neither. Reads use this to decide whether equal
     /// siblings can be shown as one value without hiding a lost update.
-    fn origin(&self) -> Origin {
+    fn origin(&self, here: &Record) -> Origin {
         let write = &self.pending().write;
-        if !self.bundle.writes_meet() {
+        // Otherwise two touches at different minters would give a key siblings, although nobody has changed its value.
+        let is_plain_touch = write.kind == WriteKind::Touch
+            && write.mutation.conditions.is_empty()
+            && here.heads().all(|head| head.origin == Origin::Plain);
+        if !self.bundle.writes_meet() || is_plain_touch {
             Origin::Plain
         } else if self.kind_of(write) == WriteKind::Yielding && self.resolve() == Resolve::Lww {
             Origin::Yielding
@@ -491,7 +496,6 @@ impl<'a> WriteEdit<'a> {
     /// node has seen all versions that the write replaces, because it would have found the attempt's receipt.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
         self.pending().write.intent.is_some()
-            && self.origin() != Origin::Plain
             && self.bundle.layout.state.features.level() >= ATTEMPTS_SINCE
             && self.known(here).context().covers(seen)
     }
