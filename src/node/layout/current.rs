@@ -148,7 +148,7 @@ impl CurrentLayout {
         }
     }
 
-    /// Like [`Self::serving`], for a request that calls other nodes. They would refuse its calls until its time is up.
+    /// Like [`Self::serving`], but also fails while this node is stuck, because its peers would refuse every call.
     pub fn coordinating(&self) -> Result<Arc<Layout>, OperationError> {
         if self.is_stuck.load(Ordering::Relaxed) {
             let why = "this node's disk hangs, so it can't store the cluster's new state; ask another node";
