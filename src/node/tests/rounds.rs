@@ -11,7 +11,7 @@ use crate::PlantedBug;
 use crate::layout::Place;
 use crate::operation::{Service, Write};
 use starling_protocol::causality::{Content, Intent, Value};
-use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
+use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
 use starling_storage::{CommitFault, Space, Store};
 use starling_types::{KeyPath, Level};
 
@@ -275,6 +275,35 @@ async fn each_write_of_a_round_ends_at_its_own_deadline_and_none_is_minted_later
             "{ended:?}"
         );
         assert_eq!(world.values(1, &key).await == ["v250"], bug.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_goes_alone_is_refused_before_its_wait_can_leave_it_in_doubt() {
+    let timeout = Duration::from_secs(2);
+    for (busy_for, is_stored) in [(timeout * 3 / 5, true), (timeout - HOP, false)] {
+        let world = started(World::new(3), 3).await;
+        let (key, replicas) = hot_key(&world);
+        world.put(1, &key, "old").level(Level::All).ok().await;
+        let minter = &world.member(replicas[0]).node;
+        let place = Place::new(minter.layout.get().unwrap().replica_set(&key).vnode, key.clone());
+        let earlier_commits = minter.replica.locks.lock(place.key()).await;
+        let end_commits = async {
+            sleep(busy_for).await;
+            drop(earlier_commits);
+        };
+        let conditional = replicas.iter().map(async |through| {
+            let put = world.put(*through, &key, "conditional").only_if(Condition::SomethingLive);
+            put.within(timeout).send().await
+        });
+        let first = world.put(replicas[0], &key, "first").ok();
+        let (_, ended, ()) = tokio::join!(biased; first, join_all(conditional), end_commits);
+        for outcome in &ended {
+            let is_refused =
+                matches!(outcome, Err(OperationError::Timeout { maybe_applied: false, .. }));
+            assert!(if is_stored { outcome.is_ok() } else { is_refused }, "{ended:?}");
+        }
+        assert_eq!(world.values(1, &key).await, [if is_stored { "conditional" } else { "first" }]);
     }
 }
 

@@ -155,6 +155,21 @@ impl WriteBundle {
         (minted, committing, self.coordinator.replica.sending.begin(sent.collect()))
     }
 
+    /// The time after which nothing is minted.
+    fn mint_deadline(&self) -> Instant {
+        let instruments = &self.coordinator.runtime.instruments;
+        if self.is_round && !instruments.has(PlantedBug::DeadlinesBundled) {
+            let deadlines = self.writes.iter().map(|it| it.write.terms.deadline);
+            return deadlines.fold(self.terms.deadline, Ord::min);
+        }
+        match &self.writes[..] {
+            // Writes that go alone can arrive faster than the disk stores them. Each would then get the key's lock
+            // just before its deadline, and end in doubt.
+            [alone] if alone.ticket.is_none() => self.half_time().deadline,
+            _ => self.terms.deadline,
+        }
+    }
+
     /// Updates the records. If there is only one update, and it lacks memory or other replicas' versions, waits for
     /// them and retries. The key's lock is not held during the wait.
     async fn change_records(
@@ -163,11 +178,7 @@ impl WriteBundle {
         reserved: &mut [Reserved],
     ) -> (Vec<Result<Changed, MintError>>, Committing) {
         let coordinator = Arc::clone(&self.coordinator);
-        let mut deadline = self.terms.deadline;
-        if self.is_round && !coordinator.runtime.instruments.has(PlantedBug::DeadlinesBundled) {
-            deadline =
-                self.writes.iter().map(|it| it.write.terms.deadline).fold(deadline, Ord::min);
-        }
+        let deadline = self.mint_deadline();
         let terms = ChangeOptions {
             suspended: self.suspended,
             generation: Some(Arc::clone(&self.generation)),
