@@ -7,9 +7,10 @@ use tokio::time::sleep;
 
 use super::rounds::{commits, hot_key, named_write, started};
 use super::world::{World, address};
+use crate::layout::Place;
 use crate::operation::{Service, Write, WriteKind};
 use starling_protocol::operation::{OperationError, WriteAnswer};
-use starling_types::{KeyPath, Level, Release};
+use starling_types::{KeyPath, Level, Release, RequestId};
 
 fn touch(key: &KeyPath) -> Write {
     let lifespan = "1h".parse().unwrap();
@@ -95,6 +96,30 @@ async fn with_lww_a_touch_undoes_no_simultaneous_write_that_has_a_context() {
         tokio::join!(biased; world.put(replicas[2], &key, "new").context(&context).ok(), touch_later);
         assert_eq!(world.values(1, &key).await, ["new"], "{after_ms}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_restarts_after_its_bucket_has_changed_to_lww_takes_a_turn() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let context = world.put(1, &key, "old").level(Level::All).ok().await.context;
+    let minter = &world.member(replicas[0]).node;
+    let place = Place::new(minter.layout.get().unwrap().replica_set(&key).vnode, key.clone());
+    let earlier_commit = minter.replica.locks.lock(place.key()).await;
+    let turn_of_touch = minter.replica.turns.take_own_free([&key], &RequestId::from_random(1));
+    let lww = serde_json::from_str(r#"{"resolve": "lww"}"#).unwrap();
+    let change = world.member(1).node.patch_bucket(key.bucket.clone(), lww);
+    let end_touch = async {
+        sleep(Duration::from_millis(300)).await;
+        drop(earlier_commit);
+        sleep(Duration::from_millis(300)).await;
+        assert_eq!(world.values(1, &key).await, ["old"]);
+        drop(turn_of_touch);
+    };
+    let put = world.put(replicas[0], &key, "new").context(&context).ok();
+    let (_, changed, ()) = tokio::join!(biased; put, change, end_touch);
+    changed.unwrap();
+    assert_eq!(world.values(1, &key).await, ["new"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -327,7 +327,10 @@ impl WriteBundle {
     pub fn move_to(&mut self, layout: Arc<Layout>) {
         for pending in &mut self.writes {
             pending.set = layout.replica_set(pending.path());
-            pending.is_document = layout.state.features.has_documents(&pending.path().bucket);
+            let bucket = &pending.write.mutation.path.bucket;
+            let resolve = self.coordinator.layout.bucket_settings(&layout, bucket).resolve;
+            pending.is_document = layout.state.features.has_documents(bucket);
+            pending.is_lww = resolve == Resolve::Lww;
             pending.search = MinterSearch::default();
         }
         self.terms.at = layout.stamp;
