@@ -140,7 +140,6 @@ impl<'a> ReportedGroup<'a> {
         };
         let offers = self.reports.values().map(|it| &it.offers).max_by_key(|it| it.len());
         let lagging = self.reports.values().flat_map(|it| &it.lagging);
-        let is_sick = |id| self.layout.peer(id).is_some_and(|peer| peer.health.is_sick());
         GroupFacts {
             bucket: self.bucket.clone(),
             has_majority,
@@ -157,8 +156,7 @@ impl<'a> ReportedGroup<'a> {
                 .collect(),
             offers: offers.into_iter().flatten().copied().filter_map(copy).collect(),
             lacks_copies: self.reports.values().any(|it| it.lacks_copies),
-            // A sick member lags for as long as it is sick, and has a finding of its own.
-            is_catching_up: lagging.filter_map(|id| self.node_of(*id)).any(|it| !is_sick(it)),
+            catching_up: lagging.filter_map(|id| self.node_of(*id)).cloned().collect(),
         }
     }
 }

@@ -25,7 +25,7 @@ use starling_protocol::causality::{
 };
 use starling_protocol::document::Counters;
 use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
-use starling_protocol::quorum::{Places, Quorum, RepairMode, ReplicaIndex};
+use starling_protocol::quorum::{Places, Quorum, RepairMode, ReplicaIndex, majority};
 
 /// The pause before reading again, if none of the responding replicas has the first attempt.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -105,7 +105,8 @@ impl WriteBundle {
         let repair = if pending.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         // A quorum read makes sure that a majority has the record. A higher level needs the other replicas too, and so
         // does a read that does not wait for repairs.
-        let is_above_majority = |quorum: &Quorum| quorum.required > quorum.members.count() / 2 + 1;
+        let is_above_majority =
+            |quorum: &Quorum| quorum.required > majority(quorum.members.count());
         let is_read_enough = !pending.is_sloppy && !quorums.iter().any(is_above_majority);
         let mut share = Growing::default();
         let mut has_missed = false;

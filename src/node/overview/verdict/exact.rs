@@ -164,8 +164,8 @@ pub fn unsettled(facts: &Facts) -> Option<Finding> {
     let (bucket, trouble) = match facts.exact.iter().find(is_open) {
         Some((bucket, trouble)) => (bucket, trouble.to_string()),
         None => {
-            let group =
-                facts.groups.iter().find(|it| it.is_catching_up && !is_reported(&it.bucket))?;
+            let lags = |it: &GroupFacts| it.catching_up.iter().any(|id| !facts.is_sick(id));
+            let group = facts.groups.iter().find(|it| lags(it) && !is_reported(&it.bucket))?;
             (&group.bucket, "a member is catching up".into())
         }
     };

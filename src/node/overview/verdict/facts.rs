@@ -148,8 +148,8 @@ pub struct GroupFacts {
     pub offers: Vec<OfferedCopy>,
     /// The bucket rejects writes, because too few nodes have it.
     pub lacks_copies: bool,
-    /// A live member lags behind the leader.
-    pub is_catching_up: bool,
+    /// The live members that lag behind the leader.
+    pub catching_up: Vec<NodeId>,
 }
 
 /// A copy of an exact bucket that an operator can choose.

@@ -89,7 +89,7 @@ pub fn sick_node(facts: &Facts) -> Option<Finding> {
 /// Reports the slow disks of nodes that have not stepped aside.
 pub fn slow_disk(facts: &Facts) -> Option<Finding> {
     let mut slow = facts.slow_disks.clone();
-    slow.retain(|(id, _)| facts.sick.iter().all(|sick| sick.node != *id));
+    slow.retain(|(id, _)| !facts.is_sick(id));
     let (_, ms) = slow.iter().max_by_key(|(_, ms)| *ms)?;
     let took = milliseconds(*ms);
     let act = match &nodes_of(&slow)[..] {

@@ -167,6 +167,11 @@ impl Facts {
         if self.has_too_few_places { TOO_FEW } else { SAFE }
     }
 
+    /// Whether a node has stepped aside. Its finding then also explains its lag.
+    fn is_sick(&self, node: &NodeId) -> bool {
+        self.sick.iter().any(|sick| sick.node == *node)
+    }
+
     /// The nodes whose certificates have expired.
     fn expired(&self) -> impl Iterator<Item = &NodeId> {
         let expired = self.certificates.iter().filter(|(_, seconds)| *seconds <= 0);

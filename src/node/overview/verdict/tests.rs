@@ -1,6 +1,8 @@
 //! One test for each entry of `SITUATIONS`, and tests for secondary findings.
 
-use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, PullFacts, SickNode, verdict};
+use super::{
+    Away, Change, CopiesLeft, ExpiringToken, Facts, GroupFacts, PullFacts, SickNode, verdict,
+};
 use crate::view::{Severity, VerdictView};
 use starling_peer::messages::{Resource, StartStage};
 use starling_protocol::pull::{Contact, LinkNote, PullNote, PullTrouble};
@@ -366,10 +368,25 @@ fn transient_situations_have_low_severity() {
 }
 
 #[test]
-fn a_sick_node_gets_no_finding_about_its_hints() {
+fn a_sick_node_gets_no_finding_about_its_hints_or_its_exact_buckets() {
+    let group = GroupFacts {
+        bucket: Bucket::new("orders").expect("valid"),
+        has_majority: true,
+        has_all_writes: true,
+        is_cut_apart: false,
+        down: Vec::new(),
+        differing: Vec::new(),
+        offers: Vec::new(),
+        lacks_copies: false,
+        catching_up: ids([3]),
+    };
+    let lagging = Facts { groups: vec![group], ..well(3) };
+    let sentence = "All data is safe. Exact bucket orders is not settled yet: stop no node.";
+    check(&lagging, Severity::Info, "exact-bucket-unsettled", sentence);
+
     let node = ids([3]).remove(0);
     let sick = vec![SickNode { node, resource: Resource::DiskWrites, delays: None }];
-    let facts = Facts { sick, catching_up: ids([3]), ..well(3) };
+    let facts = Facts { sick, catching_up: ids([3]), ..lagging };
     let sentence = "All data is safe. The disk of node-3 is slow or hangs.";
     assert!(check(&facts, Severity::Warn, "disk-slow", sentence).also.is_empty());
 }

@@ -169,7 +169,7 @@ pub fn suspect(facts: &Facts) -> Option<Finding> {
 
 pub fn catching_up(facts: &Facts) -> Option<Finding> {
     let mut nodes = facts.catching_up.clone();
-    nodes.retain(|id| facts.sick.iter().all(|sick| sick.node != *id));
+    nodes.retain(|id| !facts.is_sick(id));
     let count = nodes.len();
     if count == 0 {
         return None;
