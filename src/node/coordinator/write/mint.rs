@@ -164,8 +164,8 @@ impl WriteBundle {
         }
         match &self.writes[..] {
             // Writes that go alone can arrive faster than the disk stores them. Each would then get the key's lock
-            // just before its deadline, and end in doubt.
-            [alone] if alone.ticket.is_none() => self.half_time().deadline,
+            // just before its deadline, and end in doubt. It may have to wait as long again on the other replicas.
+            [alone] if alone.ticket.is_none() => Instant::now() + self.time_left() / 3,
             _ => self.terms.deadline,
         }
     }
