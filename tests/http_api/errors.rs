@@ -1,6 +1,6 @@
 //! The response for each way in which an operation can fail.
 
-use starling_node::operation::{OperationError, Reached};
+use starling_node::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_types::{Epoch, NodeId};
 
 use crate::node::{Server, Step, answered, reached};
@@ -173,5 +173,24 @@ async fn server_failures_within_a_batch_are_counted() {
         let seen = server.script.finished.lock().expect("no panic").last().cloned();
         let (operation, _, counted) = seen.expect("a request");
         assert_eq!((operation, &*counted), ("batch", outcome));
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_at_the_first_replica_advises_no_lower_level() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    for (others, advice) in
+        [(ReplicaOutcome::NotSent, "a busy key"), (ReplicaOutcome::Timeout, "a lower level")]
+    {
+        let mut reached = never_asked();
+        reached.replicas[0].outcome = ReplicaOutcome::Timeout;
+        for report in &mut reached.replicas[1..] {
+            report.outcome = others;
+        }
+        let error = OperationError::Timeout { reached, maybe_applied: false, context: None };
+        server.script.then(Step::Fails(error));
+        let problem = client.ask("PUT", "/v1/kv/b/k", &[]).await.json();
+        assert!(problem["detail"].as_str().unwrap().contains(advice), "{problem}");
     }
 }

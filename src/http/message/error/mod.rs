@@ -247,7 +247,7 @@ impl Failure {
 
 impl From<OperationError> for Failure {
     fn from(error: OperationError) -> Self {
-        let failure = Self::new(code_of(&error), error.to_string());
+        let failure = Self::new(code_of(&error), detail_of(&error));
         let failure = if error.maybe_applied() { failure.maybe_applied() } else { failure };
         match error {
             OperationError::VersionNotFound { context, reached, epoch, .. }
@@ -276,6 +276,23 @@ impl From<OperationError> for Failure {
             }
             _ => failure,
         }
+    }
+}
+
+fn detail_of(error: &OperationError) -> String {
+    let was_asked = |report: &&ReplicaReport| {
+        !matches!(report.outcome, ReplicaOutcome::NotSent | ReplicaOutcome::Down)
+    };
+    match error {
+        // The time ran out at the first replica, so a lower level would not help.
+        OperationError::Timeout { reached, maybe_applied: false, .. }
+            if reached.acks.got == 0 && reached.replicas.iter().filter(was_asked).count() <= 1 =>
+        {
+            "the request has waited too long, for earlier writes of its key or for a slow node; retry later, \
+             and write a busy key less often"
+                .into()
+        }
+        _ => error.to_string(),
     }
 }
 
