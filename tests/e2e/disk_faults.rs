@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use starling::storage::Space;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Request, ask};
@@ -183,11 +183,19 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     }
     let change = Request::json("PATCH", "/v1/buckets/other", &json!({"ttl": "1h"}));
     cluster.ask(0, change).await.expect(200);
+    let status = timeout(Duration::from_secs(60), cluster.ask(2, Request::get("/v1/cluster")));
+    status.await.expect("the status does not wait for the disk");
     eventually("it sends its clients elsewhere", Duration::from_secs(60), || async {
         let read = cluster.ask(2, Request::get("/v1/kv/b/before?timeout=1s")).await;
         read.status == 503 && read.text().contains("disk hangs")
     })
     .await;
+    let change = Request::json("PATCH", "/v1/buckets/other", &json!({"ttl": "2h"}));
+    let drop = Request::json("POST", "/v1/buckets/other/drop", &json!({}));
+    for request in [Request::get("/v1/cluster"), change, drop] {
+        let response = cluster.ask(2, request).await;
+        assert!(response.status == 503 && response.text().contains("disk hangs"), "{response:?}");
+    }
     fs::remove_file(&hangs).expect("there");
     eventually("it goes on", Duration::from_secs(60), || async {
         let request = Request::put("/v1/kv/b/after?consistency=all", "v");

@@ -45,7 +45,7 @@ impl Access {
         what: &str,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<Unconfirmed, TopologyError> {
-        self.layout.serving()?;
+        self.layout.coordinating()?;
         match self.register.propose(|state| edited(state, &edit)).await {
             Ok(decided) => Ok(self.register.confirm(&decided).await),
             Err(ProposeError::Change(ChangeError::Nothing)) => {

@@ -102,7 +102,7 @@ impl BucketDrops {
     pub async fn drop_bucket(self: &Arc<Self>, bucket: &Bucket) -> Result<(), TopologyError> {
         let until = Instant::now() + REQUEST_WAITS;
         let number = loop {
-            let layout = self.parts.layout.serving()?;
+            let layout = self.parts.layout.coordinating()?;
             match self.begin(&layout, bucket).await? {
                 Some(number) => break number,
                 None if self.wait_for(number_of(&layout), until).await => {}

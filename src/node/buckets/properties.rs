@@ -53,7 +53,7 @@ impl Buckets {
             Some(None) => IndexChange::default(),
             None => IndexChange { drops_others: true, ..IndexChange::default() },
         };
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         let before = layout.state.features.indexes(&bucket);
         if before.iter().any(|it| it.definition.is_unique() && change.named.contains_key(&it.name))
         {
@@ -91,7 +91,7 @@ impl Buckets {
         sites: Option<&SiteListChange>,
         accepts_loss: bool,
     ) -> Result<(BucketView, bool), TopologyError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         layout.refuse_dropping(&bucket)?;
         check_features(&layout.state, patch.as_ref(), indexes)?;
         // Validate the whole patch first, because `kinds.change` below commits a part of it separately.

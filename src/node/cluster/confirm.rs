@@ -46,6 +46,7 @@ impl Register {
         self: &Arc<Self>,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError> + Sync,
     ) -> Result<(), TopologyError> {
+        self.layout.refuse_stuck()?;
         match self.propose(|state| edited(state, &edit)).await {
             Ok(state) => drop(self.confirm(&state).await),
             Err(ProposeError::Change(ChangeError::Nothing)) => {}

@@ -27,7 +27,7 @@ const USED_NAMES_WITHIN: Duration = Duration::from_secs(5);
 impl Topology {
     /// Reports the data that a transition would move, without changing anything.
     pub async fn plan(self: &Arc<Self>, request: ChangeRequest) -> Result<PlanView, TopologyError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         self.refuse_other_epoch(&layout, &request)?;
         let change = self.resolve(&layout, request).await?;
         let after = change.begin(&layout.state)?;
@@ -39,7 +39,7 @@ impl Topology {
         self: &Arc<Self>,
         request: ChangeRequest,
     ) -> Result<PlanView, TopologyError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         self.refuse_other_epoch(&layout, &request)?;
         let only_at = request.epoch.is_some().then_some(layout.state.epoch);
         let change = self.resolve(&layout, request).await?;
@@ -52,7 +52,7 @@ impl Topology {
 
     /// Aborts the running transition.
     pub async fn abort(self: &Arc<Self>) -> Result<(), TopologyError> {
-        let asked = self.layout.serving()?.state.transition_id();
+        let asked = self.layout.coordinating()?.state.transition_id();
         // Abort only the transition that runs now, not one that begins while the proposal is being decided.
         self.register.propose(|state| state.aborted_if(asked)).await?;
         Ok(())
@@ -67,7 +67,7 @@ impl Topology {
 
     /// Raises the feature level now, which rules out a downgrade.
     pub async fn finish_upgrade(self: &Arc<Self>) -> Result<u8, TopologyError> {
-        self.layout.serving()?;
+        self.layout.coordinating()?;
         let finished = self.upgrades.finish().await;
         finished.map_err(|obstacle| TopologyError::Unfinished(obstacle.to_string()))?;
         Ok(self.layout.serving()?.state.features.level().get())

@@ -150,11 +150,16 @@ impl CurrentLayout {
 
     /// Like [`Self::serving`], but also fails while this node is stuck, because its peers would refuse every call.
     pub fn coordinating(&self) -> Result<Arc<Layout>, OperationError> {
+        self.refuse_stuck()?;
+        self.serving()
+    }
+
+    pub fn refuse_stuck(&self) -> Result<(), OperationError> {
         if self.is_stuck.load(Ordering::Relaxed) {
             let why = "this node's disk hangs, so it can't store the cluster's new state; ask another node";
             return Err(OperationError::NotReady(why.into()));
         }
-        self.serving()
+        Ok(())
     }
 
     /// A bucket's properties: those in the cluster state, and this node's settings for the rest.

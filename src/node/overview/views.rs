@@ -25,7 +25,7 @@ impl Overview {
         &self,
         unready: Option<String>,
     ) -> Result<ClusterView, OperationError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         tokio::join!(biased; self.ask_all(&layout), self.topology.refresh(&layout, ASK_TIMEOUT));
         let mut view = self.topology.cluster_view()?;
         let layout = self.layout.serving()?;
@@ -82,7 +82,7 @@ impl Overview {
     /// # Errors
     /// [`OperationError::NotReady`].
     pub async fn repair_view(&self, own: RepairView) -> Result<RepairView, OperationError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         self.ask_all(&layout).await;
         let nodes = self.all_reported(&layout).into_iter().map(|(node, reported)| NodeRepairView {
             node,
@@ -103,7 +103,7 @@ impl Overview {
         &self,
         node: &NodeId,
     ) -> Result<Option<TasksView<String>>, OperationError> {
-        let layout = self.layout.serving()?;
+        let layout = self.layout.coordinating()?;
         self.ask_all(&layout).await;
         if !layout.peer(node).is_some_and(|peer| layout.is_up(peer)) {
             return Ok(None);

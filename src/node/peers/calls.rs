@@ -305,7 +305,7 @@ impl Peers {
         self.layout.in_ring_of(begun, call).await
     }
 
-    /// Adopts the state of a peer that is ahead.
+    /// Adopts the state of a peer that is ahead. Waits for that until the deadline.
     pub async fn catch_up(self: &Arc<Self>, at: &StateStamp, peer: &Peer, deadline: Instant) {
         let epochs = self.layout.present.clone();
         let _one = tokio::select! {
@@ -313,11 +313,15 @@ impl Peers {
         // This node has learnt a later state in another way.
         _ = epochs.wait_for(|present| *present != Some(*at)) => return,
         one = timeout_at(deadline, peer.sent_state.lock()) => one};
-        if !self.layout.is_past(at) {
-            let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
-            if let Some(learner) = self.learner() {
-                learner.learn_from(peer.address(), deadline).await;
-            }
+        if self.layout.is_stuck.load(Ordering::Relaxed) {
+            // More adoptions would only pile up behind the one that hangs.
+            drop(timeout_at(deadline, epochs.wait_for(|present| *present != Some(*at))).await);
+        } else if !self.layout.is_past(at)
+            && let Some(learner) = self.learner()
+        {
+            let fetched_by = deadline.min(Instant::now() + STATE_TIMEOUT);
+            // An adoption waits for the disk, which may hang.
+            drop(timeout_at(deadline, learner.learn_from(peer.address(), fetched_by)).await);
         }
     }
 
