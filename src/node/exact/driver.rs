@@ -44,6 +44,10 @@ const APPLICATION_AGE: Duration = Duration::from_secs(3);
 /// How often a leader that is awake compares the members with the ring.
 const STEER_EVERY: Duration = Duration::from_millis(100);
 
+/// How long a sick leader takes no commands, so that its successor gets the whole log. Raft abandons a transfer after an
+/// election timeout, which can be shorter than a slow round trip. Each new command would need another round trip.
+const HAND_OVER_TIME: Duration = Duration::from_secs(1);
+
 /// The maximum number of events handled at once, and of log entries applied at once.
 const AT_ONCE: usize = 512;
 
@@ -81,6 +85,8 @@ pub(super) struct MemberDriver {
     era: Option<(u64, u64)>,
     applicants: Vec<(MemberId, Instant)>,
     steered: Instant,
+    /// Set while this member leads although its node is sick, and another voter is healthy.
+    hands_over_since: Option<Instant>,
     end: Option<MemberEnd>,
 }
 
@@ -122,6 +128,7 @@ impl MemberDriver {
             era: None,
             applicants: Vec::new(),
             steered: Instant::now(),
+            hands_over_since: None,
             end: None,
         };
         driver.publish();
@@ -294,7 +301,8 @@ impl MemberDriver {
     /// Checks whether the bucket is closed here, just before the append. Otherwise a write could enter the log after a
     /// transaction has confirmed that the bucket is empty.
     fn refusal(&mut self, layout: Option<&Layout>, work: &Work) -> Option<ExactAnswer> {
-        if self.member.leads().is_none() {
+        let hands_over = self.hands_over_since.is_some_and(|it| it.elapsed() < HAND_OVER_TIME);
+        if self.member.leads().is_none() || hands_over {
             return Some(ExactAnswer::Elsewhere(self.member.leader()));
         }
         let Work::Transaction(transaction) = work else { return None };
@@ -337,12 +345,18 @@ impl MemberDriver {
     }
 
     fn step_aside_if_sick(&mut self) {
+        let since = self.hands_over_since.take();
         if let Some(layout) = self.exact.layout.get().filter(|it| it.this().health.is_sick())
+            && self.member.leads().is_some()
             && !self.exact.runtime.instruments.has(PlantedBug::StuckLeaderStays)
         {
-            self.member.step_aside(|id| {
+            let is_healthy = |id: MemberId| {
                 peer_with(&layout, id.disk()).is_some_and(|it| it.is_up() && !it.health.is_sick())
-            });
+            };
+            if self.member.log().state().members.voters.iter().copied().any(is_healthy) {
+                self.hands_over_since = since.or_else(|| Some(Instant::now()));
+                self.member.step_aside(is_healthy);
+            }
         }
     }
 

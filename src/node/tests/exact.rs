@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{advance, sleep};
+use futures_util::future::join_all;
+use tokio::time::{Instant, advance, sleep};
 
 use super::lists::all_of;
+use super::sick_nodes::delay_links;
 use super::world::{World, address, id, path};
 use crate::operation::{
     BucketPatch, Follow, FollowError, List, ListError, Patience, Service, Since,
@@ -38,6 +40,35 @@ async fn leader(world: &World, through: usize) -> Option<usize> {
 
 async fn status(world: &World, through: usize) -> ClusterView {
     world.member(through).node.overview().await.expect("it serves")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_behind_slow_links_hands_over_although_writes_keep_coming() {
+    for one_way_ms in [100, 120] {
+        for every_ms in [20, 50] {
+            let world = with_exact_bucket(World::new(3)).await;
+            let first = leader(&world, 1).await.expect("it has a leader");
+            let through = first % 3 + 1;
+            let write = async |number: u64| {
+                sleep(Duration::from_millis(number * every_ms)).await;
+                let begun = Instant::now();
+                world.put(through, &path("b", &number.to_string()), "v").ok().await;
+                begun.elapsed()
+            };
+            // After one sudden delay, the leader would miss its majority, and step down at once.
+            let slow_down = async {
+                for quarters in 1..=4 {
+                    sleep(Duration::from_millis(100)).await;
+                    delay_links(&world, first, Duration::from_millis(one_way_ms * quarters / 4));
+                }
+            };
+            let writes = join_all((0..4_000 / every_ms).map(write));
+            let (times, ()) = tokio::join!(biased; writes, slow_down);
+            let case = format!("{one_way_ms} ms, a write every {every_ms} ms: {times:?}");
+            assert!(times.iter().all(|it| *it < Duration::from_secs(2)), "{case}");
+            assert!(times.last() < Some(&Duration::from_millis(one_way_ms)), "{case}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ fn delay_link(world: &World, one: usize, other: usize, by: Duration) {
     world.network.delay(&address(other), &address(one), by..=by);
 }
 
-fn delay_links(world: &World, node: usize, by: Duration) {
+pub(super) fn delay_links(world: &World, node: usize, by: Duration) {
     for other in (1..=9).filter(|other| *other != node) {
         delay_link(world, node, other, by);
     }
