@@ -58,8 +58,12 @@ cargo fetch --locked --quiet
 start release with_idle_cores build release
 run default ./scripts/test.sh
 in_lanes="${COMPILING[*]} ${FAULTS[*]} ${CLIENTS[*]}"
-run slow ./scripts/test.sh slow --without "${in_lanes// /,}"
+start seeds with_idle_cores ./scripts/test.sh seeds
+run slow ./scripts/test.sh slow --without "seeds,instructions,${in_lanes// /,}"
 finish release
+finish seeds
+# On a busy machine, requests take more instructions.
+run instructions ./scripts/test.sh instructions
 
 # Unoptimised nodes would leave no processor time for the other lanes.
 export TEST_BINARY="$CARGO_TARGET_DIR/release/starling"
