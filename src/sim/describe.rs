@@ -45,6 +45,7 @@ fn ask(ask: &KeyAsk) -> String {
     match ask {
         KeyAsk::Read { path, part, .. } => format!("read {} {part:?}", key(path)),
         KeyAsk::Turn { path, is_over: false, .. } => format!("turn {}", key(path)),
+        KeyAsk::LoneTurn { path, .. } => format!("lone turn {}", key(path)),
         KeyAsk::Turn { path, .. } => format!("end of turn {}", key(path)),
         KeyAsk::Merge { path, .. } => format!("merge {}", key(path)),
         KeyAsk::Mint(extended) | KeyAsk::MintAsLastResort(extended) => {

@@ -125,7 +125,11 @@ pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, a node that is much slower than the others steps aside.
 pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
 
-/// From this level on, the minter does a touch of an ordinary key in one step.
+/// From this level on, a write that shares no round says so when it asks for its turn.
+pub const LONE_TURNS_SINCE: FeatureLevel = FeatureLevel(5);
+
+/// From this level on, the minter does a touch of an ordinary key in one step, and with `lww` a touch ranks
+/// like the write that chose its value.
 pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);
 
 impl FeatureLevel {

@@ -18,6 +18,7 @@ use crate::layout::Place;
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallOptions;
+use crate::replica::turns::{Company, NoTurn};
 use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
     Minted, Part, Refusal, Reply,
@@ -47,7 +48,11 @@ impl Node {
         let mut replies = vec![Err(Refusal::TooLate); count];
         let (mut reads, mut turns, mut merges, mut writes) = Default::default();
         let mut route = WriteRoute::LastResort;
+        let mut company = Company::Round;
         for (at, KeyRequest { ask, request_id }) in requests.into_iter().enumerate() {
+            if matches!(ask, KeyAsk::LoneTurn { .. }) {
+                company = Company::Alone;
+            }
             if matches!(ask, KeyAsk::Mint(_)) {
                 route = WriteRoute::Forwarded;
             }
@@ -60,10 +65,10 @@ impl Node {
                     replies[at] = Ok(KeyAnswer::Turn(None));
                     Ok(())
                 }
-                KeyAsk::Turn { .. } if layout.this().health.is_sick() => {
+                KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. } if layout.this().health.is_sick() => {
                     Err(Refusal::Sick(layout.this().health.notice()))
                 }
-                KeyAsk::Turn { path, table, .. } => {
+                KeyAsk::Turn { path, table, .. } | KeyAsk::LoneTurn { path, table } => {
                     layout.place(path, table).map(|it| add(&mut turns, (at, count), it))
                 }
                 KeyAsk::Merge { path, table, record } => {
@@ -78,7 +83,7 @@ impl Node {
         }
         // A bundle has turns and reads, or one of the other kinds.
         if !turns.is_empty() {
-            self.answer_turns(turns, may_wait, terms, &mut replies).await;
+            self.answer_turns(turns, may_wait.then_some(company), terms, &mut replies).await;
         }
         if !reads.is_empty() {
             self.answer_reads(reads, may_wait, terms, &mut replies).await;
@@ -166,11 +171,11 @@ impl Node {
     }
 
     /// Grants the turns that are free, and returns the heads of their keys. If they can't be read at once, the
-    /// coordinator asks for them separately.
+    /// coordinator asks for them separately. With `waits_as`, a single request waits for its turn.
     async fn answer_turns(
         &self,
         mut asked: OfKind<Place>,
-        may_wait: bool,
+        waits_as: Option<Company>,
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
@@ -180,9 +185,9 @@ impl Node {
             return;
         }
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
-        if let ([(at, place)], [false], true) = (&asked[..], &given[..], may_wait) {
-            if let Err(refusal) = Box::pin(self.wait_for_turn(place, writer, terms.deadline)).await
-            {
+        if let ([(at, place)], [false], Some(company)) = (&asked[..], &given[..], waits_as) {
+            let waiting = self.wait_for_turn(place, writer, company, terms.deadline);
+            if let Err(refusal) = Box::pin(waiting).await {
                 replies[*at] = Err(refusal);
                 return;
             }
@@ -209,17 +214,22 @@ impl Node {
         &self,
         place: &Place,
         writer: &RequestId,
+        company: Company,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        let mut taking = std::pin::pin!(self.replica.turns.take(&place.path, writer, deadline));
+        let mut taking =
+            std::pin::pin!(self.replica.turns.take(&place.path, writer, company, deadline));
         loop {
             let generation = self.runtime.generations.current();
             let notice = self.layout.get().ok_or(Refusal::NotServing)?.this().health.notice();
             if notice.slow.is_some() {
                 return Err(Refusal::Sick(notice));
             }
-            if let Some(is_taken) = generation.interrupt(&mut taking).await {
-                return is_taken.then_some(()).ok_or(Refusal::TooLate);
+            if let Some(taken) = generation.interrupt(&mut taking).await {
+                return taken.map_err(|why| match why {
+                    NoTurn::TimedOut => Refusal::TooLate,
+                    NoTurn::Excess => Refusal::Later,
+                });
             }
         }
     }

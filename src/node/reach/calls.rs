@@ -117,7 +117,7 @@ impl Question {
             KeyAsk::Read { part: Part::Outline, .. } | KeyAsk::Turn { is_over: true, .. } => {
                 return None;
             }
-            KeyAsk::Read { .. } | KeyAsk::Turn { .. } => true,
+            KeyAsk::Read { .. } | KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. } => true,
             KeyAsk::Merge { .. } | KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_) => false,
         };
         Some((Packing::Bundle { is_read }, ask.length()))

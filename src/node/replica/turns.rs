@@ -3,6 +3,9 @@
 //! Each such write requests a turn from the key's first live replica, which also returns its current versions. So the
 //! second of two concurrent writes sees the first, even if different nodes mint them. A turn ends when the write
 //! reaches that replica. If the writer is lost, its turn expires after one second, and siblings are possible.
+//!
+//! Writers are served in the order of their arrival. But a round that has waited long overtakes the writes that go alone,
+//! because those can arrive faster than the disk stores them.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -18,6 +21,9 @@ use starling_types::{KeyPath, RequestId};
 
 /// How long a turn lasts at most while others wait.
 const LONGEST: Duration = Duration::from_secs(1);
+
+/// A round overtakes after this time, or after half of its time to wait if that is less.
+const OVERTAKES_AFTER: Duration = Duration::from_millis(500);
 
 /// Expired turns are removed only once at least this many keys have a turn.
 const MANY: usize = 1_024;
@@ -39,7 +45,37 @@ struct Keys {
 struct KeyTurn {
     writer: Writer,
     until: Instant,
-    waiting: VecDeque<(Writer, oneshot::Sender<()>)>,
+    waiting: VecDeque<Waiter>,
+    /// How many lone writes have got the turn after a wait.
+    lone_turns: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    writer: Writer,
+    company: Company,
+    /// From then on, a round may overtake, and a lone write is refused if it is overtaken.
+    late_at: Instant,
+    /// The key's `lone_turns` when this writer came.
+    lone_turns: u64,
+    /// Dropping it refuses the writer.
+    grant: oneshot::Sender<()>,
+}
+
+/// Whether a turn serves all writes that wait for the key at one minter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Company {
+    Round,
+    Alone,
+}
+
+/// Why a writer has got no turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoTurn {
+    /// The deadline has passed. The writer may go on without a turn.
+    TimedOut,
+    /// The key gets more lone writes than it can take. The write must fail, or it would delay the rounds at the key's lock.
+    Excess,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,34 +108,47 @@ impl Turns {
         paths.into_iter().map(|path| keys.take_if_free(path, &writer, now)).collect()
     }
 
-    /// Waits for a turn, first come, first served. False if there was none before the deadline.
-    pub async fn take(&self, path: &KeyPath, writer: &RequestId, deadline: Instant) -> bool {
-        self.wait_for_turn(path, Writer::Remote(writer.clone()), deadline).await
+    /// Waits for a turn.
+    ///
+    /// # Errors
+    /// [`NoTurn`].
+    pub async fn take(
+        &self,
+        path: &KeyPath,
+        writer: &RequestId,
+        company: Company,
+        deadline: Instant,
+    ) -> Result<(), NoTurn> {
+        self.wait_for_turn(path, Writer::Remote(writer.clone()), company, deadline).await
     }
 
-    async fn wait_for_turn(&self, path: &KeyPath, writer: Writer, deadline: Instant) -> bool {
+    async fn wait_for_turn(
+        &self,
+        path: &KeyPath,
+        writer: Writer,
+        company: Company,
+        deadline: Instant,
+    ) -> Result<(), NoTurn> {
         let mut granted = {
             let mut keys = self.keys.lock();
             let Some(turn) = keys.turns.get_mut(path) else {
                 keys.take_if_free(path, &writer, Instant::now());
-                return true;
+                return Ok(());
             };
-            let (grant, granted) = oneshot::channel();
-            turn.waiting.push_back((writer, grant));
-            granted
+            turn.enqueue(writer, company, deadline)
         };
         loop {
             let until = self.keys.lock().turns.get(path).map_or(deadline, |turn| turn.until);
             tokio::select! {
                 biased;
-                granted = &mut granted => return granted.is_ok(),
+                granted = &mut granted => return granted.map_err(|_| NoTurn::Excess),
                 () = sleep_until(until.min(deadline)) => {}
             }
             let now = Instant::now();
             self.keys.lock().end_if(path, |turn| turn.until <= now);
             if now >= deadline {
                 // The turn may have come at this very moment.
-                return granted.try_recv().is_ok();
+                return granted.try_recv().map_err(|_| NoTurn::TimedOut);
             }
         }
     }
@@ -124,15 +173,19 @@ impl Turns {
     }
 
     /// Like [`Turns::take`], for a write that this node mints.
+    ///
+    /// # Errors
+    /// [`NoTurn`].
     pub async fn take_own(
         &self,
         path: &KeyPath,
         writer: &RequestId,
+        company: Company,
         deadline: Instant,
-    ) -> Option<OwnTurn> {
+    ) -> Result<OwnTurn, NoTurn> {
         let (keys, writer) = (Some(Arc::clone(&self.keys)), Writer::Own(writer.clone()));
         let own = OwnTurn { keys, path: path.clone(), writer: writer.clone() };
-        self.wait_for_turn(path, writer, deadline).await.then_some(own)
+        self.wait_for_turn(path, writer, company, deadline).await.map(|()| own)
     }
 
     /// Ends the turns that another node's writes have.
@@ -174,6 +227,7 @@ impl Keys {
             writer: writer.clone(),
             until: now + LONGEST,
             waiting: VecDeque::new(),
+            lone_turns: 0,
         });
         true
     }
@@ -181,15 +235,59 @@ impl Keys {
     /// Ends the key's current turn if `is_meant` returns true for it, and starts the next one.
     fn end_if(&mut self, path: &KeyPath, is_meant: impl FnOnce(&KeyTurn) -> bool) {
         let Some(turn) = self.turns.get_mut(path).filter(|turn| is_meant(turn)) else { return };
-        while let Some((writer, grant)) = turn.waiting.pop_front() {
+        while let Some(Waiter { writer, company, grant, .. }) = turn.next_waiter() {
             // Skip writers that no longer wait.
             if grant.send(()).is_ok() {
                 turn.writer = writer;
                 turn.until = Instant::now() + LONGEST;
+                turn.lone_turns += u64::from(company == Company::Alone);
                 return;
             }
         }
         self.turns.remove(path);
+    }
+}
+
+impl KeyTurn {
+    fn enqueue(
+        &mut self,
+        writer: Writer,
+        company: Company,
+        deadline: Instant,
+    ) -> oneshot::Receiver<()> {
+        let now = Instant::now();
+        let half = deadline.saturating_duration_since(now) / 2;
+        let late_at = match company {
+            Company::Round => now + half.min(OVERTAKES_AFTER),
+            Company::Alone => now + half,
+        };
+        let (grant, granted) = oneshot::channel();
+        self.waiting.push_back(Waiter {
+            writer,
+            company,
+            late_at,
+            lone_turns: self.lone_turns,
+            grant,
+        });
+        granted
+    }
+
+    /// Removes the writer whose turn is next. If that is a round that overtakes, it refuses the late writes before it.
+    fn next_waiter(&mut self) -> Option<Waiter> {
+        let Some(at) = self.waiting.iter().position(|it| it.company == Company::Round) else {
+            return self.waiting.pop_front();
+        };
+        let round = &self.waiting[at];
+        // Each round lets one lone write go first. Otherwise the rounds of three minters could take all turns.
+        if at == 0 || round.lone_turns == self.lone_turns || Instant::now() < round.late_at {
+            return self.waiting.pop_front();
+        }
+        let mut behind = self.waiting.split_off(at);
+        let round = behind.pop_front();
+        let now = Instant::now();
+        self.waiting.retain(|overtaken| now < overtaken.late_at);
+        self.waiting.append(&mut behind);
+        round
     }
 }
 
@@ -205,6 +303,7 @@ impl Drop for OwnTurn {
 mod tests {
     use futures_util::FutureExt;
 
+    use super::Company::{Alone, Round};
     use super::*;
     use starling_types::{Bucket, Key};
 
@@ -221,21 +320,41 @@ mod tests {
     async fn writers_take_turns_in_the_order_in_which_they_came() {
         let (turns, key) = (Turns::default(), key("k"));
         let late = Instant::now() + 10 * LONGEST;
-        let first = turns.take_own(&key, &writer(1), late).await.expect("nobody else is there");
+        let first =
+            turns.take_own(&key, &writer(1), Round, late).await.expect("nobody else is there");
         assert!(!turns.take_free([&key], &writer(9))[0]);
         let writers = [writer(2), writer(3)];
-        let mut second = Box::pin(turns.take(&key, &writers[0], late));
-        let mut third = Box::pin(turns.take(&key, &writers[1], late));
+        let mut second = Box::pin(turns.take(&key, &writers[0], Round, late));
+        let mut third = Box::pin(turns.take(&key, &writers[1], Round, late));
         assert!((&mut second).now_or_never().is_none() && (&mut third).now_or_never().is_none());
         turns.end([&key], Some(&writer(3)));
         assert!((&mut second).now_or_never().is_none(), "it was not the third one's turn");
         drop(first);
         assert!((&mut third).now_or_never().is_none());
-        assert_eq!((&mut second).now_or_never(), Some(true));
+        assert_eq!((&mut second).now_or_never(), Some(Ok(())));
         turns.end([&key], Some(&writer(2)));
-        assert_eq!((&mut third).now_or_never(), Some(true));
+        assert_eq!((&mut third).now_or_never(), Some(Ok(())));
         turns.end([&key], Some(&writer(3)));
         assert!(turns.keys.lock().turns.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_round_overtakes_after_one_lone_write_and_refuses_only_late_ones() {
+        let (turns, key) = (Turns::default(), key("k"));
+        let (soon, late) = (Instant::now() + LONGEST, Instant::now() + 10 * LONGEST);
+        assert!(turns.take_free([&key], &writer(0))[0]);
+        let writers = [1, 2, 3, 4].map(writer);
+        let mut waits = [(0, Alone, late), (1, Alone, soon), (2, Alone, late), (3, Round, late)]
+            .map(|(at, company, until)| Box::pin(turns.take(&key, &writers[at], company, until)));
+        let mut outcome = |at: usize| (&mut waits[at]).now_or_never();
+        assert!((0..4).all(|at| outcome(at).is_none()));
+        tokio::time::advance(OVERTAKES_AFTER).await;
+        turns.end([&key], Some(&writer(0)));
+        assert_eq!([0, 3].map(&mut outcome), [Some(Ok(())), None]);
+        turns.end([&key], Some(&writer(1)));
+        assert_eq!([1, 2, 3].map(&mut outcome), [Some(Err(NoTurn::Excess)), None, Some(Ok(()))]);
+        turns.end([&key], Some(&writer(4)));
+        assert_eq!(outcome(2), Some(Ok(())));
     }
 
     #[tokio::test(start_paused = true)]
@@ -253,11 +372,14 @@ mod tests {
         let (turns, key) = (Turns::default(), key("k"));
         let begun = Instant::now();
         let late = begun + 10 * LONGEST;
-        assert!(turns.take(&key, &writer(1), late).await);
+        assert!(turns.take(&key, &writer(1), Round, late).await.is_ok());
         // Writer 2 has stopped waiting when its turn comes.
-        assert!(Box::pin(turns.take(&key, &writer(2), late)).now_or_never().is_none());
-        assert!(!turns.take(&key, &writer(3), begun + LONGEST / 2).await);
-        assert!(turns.take(&key, &writer(4), late).await);
+        assert!(Box::pin(turns.take(&key, &writer(2), Round, late)).now_or_never().is_none());
+        assert_eq!(
+            turns.take(&key, &writer(3), Round, begun + LONGEST / 2).await,
+            Err(NoTurn::TimedOut)
+        );
+        assert!(turns.take(&key, &writer(4), Round, late).await.is_ok());
         assert_eq!(begun.elapsed().as_secs(), LONGEST.as_secs());
     }
 

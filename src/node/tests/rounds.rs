@@ -307,6 +307,43 @@ async fn a_write_that_goes_alone_is_refused_before_its_wait_can_leave_it_in_doub
     }
 }
 
+/// A turn lasts up to a round trip of 100 ms. Each second, 25 writes come that go alone, and 75 that share rounds.
+#[tokio::test(start_paused = true)]
+async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key() {
+    let large = "v".repeat(40_000);
+    for (is_large, timeout_s) in [(false, 2), (false, 5), (true, 2), (true, 5)] {
+        let world = started(World::new(3), 3).await;
+        let (key, _) = hot_key(&world);
+        world.put(1, &key, "old").level(Level::All).ok().await;
+        let far = Duration::from_millis(50);
+        for (from, to) in (1..=3).flat_map(|from| (1..=3).map(move |to| (from, to))) {
+            world.network.delay(&address(from), &address(to), far..=far);
+        }
+        let send = async |i: usize| {
+            sleep(Duration::from_millis(10) * i as u32).await;
+            let is_lone = i.is_multiple_of(4);
+            let put = match (is_lone, is_large) {
+                (true, true) => world.put(i % 3 + 1, &key, &large),
+                (true, false) => world.put(i % 3 + 1, &key, "v").only_if(Condition::SomethingLive),
+                (false, _) => world.put(i % 3 + 1, &key, "v"),
+            };
+            (is_lone, put.within(Duration::from_secs(timeout_s)).send().await)
+        };
+        let mut lone_stored = 0;
+        for (is_lone, outcome) in join_all((0..800).map(send)).await {
+            match outcome {
+                Ok(wrote) => {
+                    assert_eq!(wrote.siblings, 1);
+                    lone_stored += usize::from(is_lone);
+                }
+                Err(OperationError::Timeout { maybe_applied: false, .. }) if is_lone => {}
+                Err(error) => panic!("{is_large} {timeout_s} {is_lone}: {error}"),
+            }
+        }
+        assert!((30..200).contains(&lone_stored), "{is_large} {timeout_s}: {lone_stored}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_is_slower_than_the_minter_stores_many_rounds_with_one_commit() {
     let world = started(World::new(3), 3).await;

@@ -42,6 +42,9 @@ pub enum KeyAsk {
     /// Like [`KeyAsk::Mint`], for a sick receiver, because no healthy replica is left. Only nodes of version 16 say that
     /// they are sick.
     MintAsLastResort(Box<ExtendedMint>),
+    /// Like [`KeyAsk::Turn`], for a write of a busy key that shares no round. [`Refusal::Later`] if the key gets too many
+    /// of them. Since version 16.
+    LoneTurn { path: KeyPath, table: ReplicationFactor },
 }
 
 /// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
@@ -87,7 +90,7 @@ impl Bundle {
     pub fn name(&self) -> &'static str {
         match self.requests.first().map(|request| &request.ask) {
             Some(KeyAsk::Read { .. }) | None => "read",
-            Some(KeyAsk::Turn { .. }) => "turn",
+            Some(KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. }) => "turn",
             Some(KeyAsk::Merge { .. }) => "merge",
             Some(KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_)) => "write",
         }
@@ -98,7 +101,9 @@ impl KeyAsk {
     /// The estimated encoded size.
     pub fn length(&self) -> usize {
         let (path, bytes) = match self {
-            Self::Read { path, .. } | Self::Turn { path, .. } => (path, 0),
+            Self::Read { path, .. } | Self::Turn { path, .. } | Self::LoneTurn { path, .. } => {
+                (path, 0)
+            }
             Self::Merge { path, record, .. } => (path, record.record.len()),
             Self::Mint(extended) | Self::MintAsLastResort(extended) => {
                 let mutation = &extended.mint.write.mutation;

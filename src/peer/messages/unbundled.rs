@@ -28,6 +28,7 @@ impl KeyAsk {
         match self {
             Self::Read { path, table, part } => Request::Read { path, table, part, hinted: false },
             Self::Turn { path, table, is_over } => Request::Turn { path, table, is_over },
+            Self::LoneTurn { path, table } => Request::Turn { path, table, is_over: false },
             Self::Merge { path, table, record } => {
                 Request::Merge { path, table, record, answers: false }
             }

@@ -18,6 +18,7 @@ use crate::peers::calls::PeerFailure;
 use crate::replica::edit::{ChangeOptions, Changed, Committing, Edit, Health, Next, Stored, Wrote};
 use crate::replica::reading::warm;
 use crate::replica::sending::SendGuard;
+use crate::replica::turns::Company;
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
@@ -165,7 +166,7 @@ impl WriteBundle {
         match &self.writes[..] {
             // Writes that go alone can arrive faster than the disk stores them. Each would then get the key's lock
             // just before its deadline, and end in doubt. It may have to wait as long again on the other replicas.
-            [alone] if alone.ticket.is_none() => Instant::now() + self.time_left() / 3,
+            [only] if only.company() == Company::Alone => Instant::now() + self.time_left() / 3,
             _ => self.terms.deadline,
         }
     }
@@ -289,18 +290,14 @@ impl WriteBundle {
 
     /// Fails a write that is not minted, if its own deadline has passed.
     pub(super) fn timeout_of(&self, pending: &PendingWrite) -> Option<ExitReason> {
-        self.coordinator.runtime.is_too_late(pending.write.terms.deadline, self.suspended).then(
-            || {
-                let reached = only_here(pending, ReplicaOutcome::Timeout);
-                OperationError::Timeout { reached, maybe_applied: false, context: None }.into()
-            },
-        )
+        let is_late =
+            self.coordinator.runtime.is_too_late(pending.write.terms.deadline, self.suspended);
+        is_late.then(|| pending.unminted_timeout().into())
     }
 
     fn take_mint_error(&mut self, index: usize, error: MintError) {
         let (may_wait, coordinator) = (self.may_wait(), &self.coordinator);
         let pending = &mut self.writes[index];
-        let (maybe_applied, context) = (false, None);
         let error = match error {
             MintError::Exit(exit) => return pending.exit = Some(exit),
             MintError::NoRoom | MintError::Lacking if !may_wait => {
@@ -331,16 +328,21 @@ impl WriteBundle {
             {
                 return pending.exit = Some(ExitReason::MustWait);
             }
-            MintError::Refused(Refusal::TooLate) => {
-                let reached = only_here(pending, ReplicaOutcome::Timeout);
-                OperationError::Timeout { reached, maybe_applied, context }
-            }
+            MintError::Refused(Refusal::TooLate) => pending.unminted_timeout(),
             MintError::Refused(other) => {
                 let reached = only_here(pending, PeerFailure::Refused(other).outcome());
-                OperationError::LevelNotReached { reached, maybe_applied, context }
+                OperationError::LevelNotReached { reached, maybe_applied: false, context: None }
             }
         };
         pending.exit = Some(error.into());
+    }
+}
+
+impl PendingWrite {
+    /// The error of a write that has waited too long to be minted.
+    pub(super) fn unminted_timeout(&self) -> OperationError {
+        let reached = only_here(self, ReplicaOutcome::Timeout);
+        OperationError::Timeout { reached, maybe_applied: false, context: None }
     }
 }
 

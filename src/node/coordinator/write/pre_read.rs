@@ -21,14 +21,15 @@ use crate::coordinator::write::bundle::{
 use crate::coordinator::write::retried::refuse_known;
 use crate::coordinator::{FAIL_OVER_AFTER, Reports};
 use crate::layout::ReplicaSet;
-use crate::peers::calls::CallOptions;
+use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::{Answered, Calls, Question};
+use crate::replica::turns::{Company, NoTurn};
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::{Answer, KeyAsk, Part, Resource};
+use starling_peer::messages::{Answer, KeyAsk, Part, Refusal, Resource};
 use starling_protocol::causality::Summary;
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
-use starling_types::Lifespan;
+use starling_types::{LONE_TURNS_SINCE, Lifespan};
 
 /// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
@@ -184,9 +185,19 @@ impl WriteBundle {
         let giver =
             earlier.find(|next| Some(*next) > after && self.coordinator.is_healthy(set, *next));
         if let Some(giver) = giver {
-            open.ask(pending, giver, self.question(pending, turn_request(pending, false)));
+            open.ask(pending, giver, self.question(pending, self.turn_request(pending)));
         }
         self.writes[index].turn = giver.map_or(WriteTurn::Due, WriteTurn::Asked);
+    }
+
+    fn turn_request(&self, pending: &PendingWrite) -> KeyAsk {
+        let (path, table) = (pending.path().clone(), pending.set.vnode.table);
+        if pending.company() == Company::Alone
+            && self.layout.state.features.level() >= LONE_TURNS_SINCE
+        {
+            return KeyAsk::LoneTurn { path, table };
+        }
+        KeyAsk::Turn { path, table, is_over: false }
     }
 
     /// Takes the turns that this node grants. True if it had to wait.
@@ -202,9 +213,14 @@ impl WriteBundle {
         let has_to_wait = self.may_wait() && taken[0].is_none();
         let mut may_go_on = has_to_wait;
         if has_to_wait {
-            let (path, until) = (self.writes[0].path(), self.half_time().deadline);
-            match Box::pin(self.generation.interrupt(turns.take_own(path, writer, until))).await {
-                Some(turn) => taken[0] = turn,
+            let (pending, until) = (&self.writes[0], self.half_time().deadline);
+            let taking = turns.take_own(pending.path(), writer, pending.company(), until);
+            match Box::pin(self.generation.interrupt(taking)).await {
+                Some(Err(NoTurn::Excess)) => {
+                    self.writes[0].refuse_as_excess();
+                    return true;
+                }
+                Some(turn) => taken[0] = turn.ok(),
                 None => may_go_on = false,
             }
         }
@@ -301,6 +317,9 @@ impl WriteBundle {
                 (pending.turn, pending.exit) = (WriteTurn::None, Some(ExitReason::MustWait));
                 None
             }
+            Err(PeerFailure::Refused(Refusal::Later)) if is_giver => {
+                return pending.refuse_as_excess();
+            }
             _ if is_giver => return self.ask_next_giver(index, open),
             _ if pending.pre_read.asked.has(replica) => {
                 return pending.pre_read.ended.insert(replica);
@@ -392,11 +411,9 @@ impl WriteBundle {
         let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
         for pending in leaving {
             if let WriteTurn::Given(giver) = std::mem::take(&mut pending.turn) {
-                calls.ask(
-                    pending.set.peer(giver),
-                    (),
-                    self.question(pending, turn_request(pending, true)),
-                );
+                let (path, table) = (pending.path().clone(), pending.set.vnode.table);
+                let end = KeyAsk::Turn { path, table, is_over: true };
+                calls.ask(pending.set.peer(giver), (), self.question(pending, end));
             }
             (pending.pre_read, pending.ticket) = (PreRead::default(), None);
         }
@@ -443,6 +460,11 @@ impl PendingWrite {
             && !self.origin.is_of_batch
     }
 
+    fn refuse_as_excess(&mut self) {
+        self.turn = WriteTurn::None;
+        self.exit = Some(self.unminted_timeout().into());
+    }
+
     fn begin_pre_read(&mut self, number: usize, is_whole: bool) {
         self.pre_read.number = number;
         if self.own_record != OwnRecord::Distrusted {
@@ -479,9 +501,4 @@ fn reads_slowly(set: &ReplicaSet, replica: ReplicaIndex) -> bool {
         && replica.0 < set.n()
         && set.is_up(replica)
         && !set.is_here(replica)
-}
-
-/// Builds the request that asks a current replica for a write's turn. With `is_over`, the request ends the turn.
-fn turn_request(pending: &PendingWrite, is_over: bool) -> KeyAsk {
-    KeyAsk::Turn { path: pending.path().clone(), table: pending.set.vnode.table, is_over }
 }

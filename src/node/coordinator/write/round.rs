@@ -19,6 +19,7 @@ use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
 use crate::memory::SMALL_BYTES;
+use crate::replica::turns::Company;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_protocol::cluster::StateStamp;
@@ -97,6 +98,11 @@ impl PendingWrite {
 
     pub(super) fn value_bytes(&self) -> usize {
         self.write.mutation.content.value().map_or(0, |value| value.memory_bytes())
+    }
+
+    /// A write has no ticket if it has found its key busy, and can't share a round.
+    pub(super) fn company(&self) -> Company {
+        if self.ticket.is_some() { Company::Round } else { Company::Alone }
     }
 
     fn may_share_round(&self) -> bool {
