@@ -56,7 +56,7 @@ async fn the_value_is_written_again_with_its_type_and_metadata_and_a_new_ttl() {
         let write = server.script.last_write();
         assert_eq!(write.lifespan, ttl.parse::<Lifespan>().expect("valid"));
         assert_eq!(write.mutation.content, Content::Value(stored.clone()));
-        assert_eq!(write.mutation.seen, Seen::OwnRead);
+        assert_eq!((write.kind, write.mutation.seen), (WriteKind::Rewrite, Seen::OwnRead));
         let unchanged = Condition::SetIsOneOf(vec![EtagSet(0xab)]);
         assert_eq!(write.mutation.conditions, [Condition::SomethingLive, unchanged]);
     }

@@ -42,6 +42,8 @@ pub struct Links {
     transport: Option<Arc<dyn SiteTransport>>,
     pub notes: PullNotes,
     pub rollback: Rollback,
+    /// The sites that can read the ranks of yielding writes and of touches. A feature level never falls.
+    pub rank_readers: Mutex<BTreeSet<ClusterId>>,
     /// For each site, the index of the URL to try first.
     first_urls: Mutex<BTreeMap<ClusterId, usize>>,
 }
@@ -59,8 +61,15 @@ impl Links {
             transport,
             notes: PullNotes::new(parts),
             rollback: Rollback::new(parts),
+            rank_readers: Mutex::default(),
             first_urls: Mutex::default(),
         }
+    }
+
+    /// Whether all other sites of a bucket are among [`Self::rank_readers`].
+    pub fn sites_read_ranks(&self, layout: &Layout, bucket: &Bucket) -> bool {
+        let mut sites = layout.state.features.sites().of(bucket);
+        sites.all(|(_, site)| self.rank_readers.lock().contains(&site.cluster))
     }
 
     pub fn transport(&self) -> Result<&dyn SiteTransport, SiteFailure> {

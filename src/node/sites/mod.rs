@@ -11,7 +11,7 @@
 //! losses      makes the pulls start over after this node has lost records
 //! healing     replaces damaged records with those of other sites
 //! responses   serves the pullers and the purges of other sites
-//! yielding    asks whether all sites can read a yielding write
+//! yielding    asks whether all sites can read the ranks of yielding writes and touches
 //! status      shows the pulls to operators
 //! ```
 

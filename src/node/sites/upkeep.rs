@@ -14,8 +14,9 @@ use super::puller::Puller;
 use crate::layout::Layout;
 use crate::links::NoticedRollback;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
+use starling_protocol::causality::Resolve;
 use starling_protocol::pull::PullId;
-use starling_types::{NodeId, SITE_HISTORY_SINCE};
+use starling_types::{Bucket, NodeId, SITE_HISTORY_SINCE, TOUCHES_SINCE};
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
@@ -30,6 +31,7 @@ pub(super) struct SiteUpkeep {
     rounds: usize,
     pullers: BTreeMap<PullId, JoinHandle<()>>,
     healing: Option<JoinHandle<()>>,
+    confirming: Option<JoinHandle<()>>,
 }
 
 impl Recurring for SiteUpkeep {
@@ -65,6 +67,7 @@ impl Recurring for SiteUpkeep {
         self.rounds += 1;
         self.store_halt(&layout).await;
         sharing.report_loss().await;
+        self.confirm_levels(&layout, &pulls);
         self.follow(&layout, pulls).await;
         notes.store(&layout).await;
         self.heal(&layout);
@@ -81,6 +84,7 @@ impl SiteUpkeep {
             rounds: 0,
             pullers: BTreeMap::new(),
             healing: None,
+            confirming: None,
         }
     }
 
@@ -94,6 +98,30 @@ impl SiteUpkeep {
         {
             tracing::debug!(%error, "the rollback is not stored yet");
         }
+    }
+
+    /// Asks the sites of buckets with `lww` for their feature levels in advance, because a touch must not wait for a site.
+    fn confirm_levels(&mut self, layout: &Layout, pulls: &BTreeSet<PullId>) {
+        let is_running = self.confirming.as_ref().is_some_and(|task| !task.is_finished());
+        if is_running || layout.state.features.level() < TOUCHES_SINCE {
+            return;
+        }
+        let sharing = Arc::clone(&self.sharing);
+        let is_open = |bucket: &&Bucket| {
+            sharing.parts.layout.bucket_settings(layout, bucket).resolve == Resolve::Lww
+                && !sharing.links.sites_read_ranks(layout, bucket)
+        };
+        let open: BTreeSet<Bucket> =
+            pulls.iter().map(|id| &id.bucket).filter(is_open).cloned().collect();
+        if open.is_empty() {
+            return;
+        }
+        self.confirming = Some(self.sharing.parts.runtime.tasks.spawn(async move {
+            for bucket in open {
+                // A later round asks again.
+                drop(sharing.confirm_yielding(&bucket).await);
+            }
+        }));
     }
 
     fn heal(&mut self, layout: &Layout) {

@@ -1,6 +1,7 @@
-//! Admits a yielding write only if all sites of its bucket can read it. Otherwise their pulls would stall at its key.
+//! Finds out whether all sites of a bucket can read the rank of a yielding write or of a touch. Otherwise their pulls would
+//! stall at its key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,6 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct SiteLevels {
-    /// The sites that can read yielding writes. A feature level never falls.
-    confirmed: Mutex<BTreeSet<ClusterId>>,
     refused: Mutex<BTreeMap<ClusterId, Arc<LastRefusal>>>,
 }
 
@@ -34,9 +33,7 @@ impl Sharing {
     pub fn must_confirm(&self, write: &Write) -> bool {
         write.kind == WriteKind::Yielding
             && self.parts.layout.get().is_some_and(|layout| {
-                let confirmed = self.levels.confirmed.lock();
-                let mut sites = layout.state.features.sites().of(&write.mutation.path.bucket);
-                sites.any(|(_, site)| !confirmed.contains(&site.cluster))
+                !self.links.sites_read_ranks(&layout, &write.mutation.path.bucket)
             })
     }
 
@@ -50,7 +47,7 @@ impl Sharing {
         for (name, site) in sites {
             let refused = Arc::clone(self.levels.refused.lock().entry(site.cluster).or_default());
             let mut refused = refused.lock().await;
-            if self.levels.confirmed.lock().contains(&site.cluster) {
+            if self.links.rank_readers.lock().contains(&site.cluster) {
                 continue;
             }
             if let Some((at, refusal)) = &*refused
@@ -60,7 +57,7 @@ impl Sharing {
             }
             let refusal = match self.ask_in_time(&layout, bucket, (name, site), DESCRIBE).await {
                 Ok(response) if reads_yielding_writes(&response) => {
-                    self.levels.confirmed.lock().insert(site.cluster);
+                    self.links.rank_readers.lock().insert(site.cluster);
                     continue;
                 }
                 Ok(_) => OperationError::LevelTooLow(format!(

@@ -1,5 +1,6 @@
 //! The minter gives the value of an ordinary key a new expiry in one step.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,11 +9,12 @@ use tokio::time::sleep;
 use super::rounds::{commits, hot_key, named_write, started};
 use super::world::{World, address};
 use crate::layout::Place;
-use crate::operation::{Service, Write, WriteKind};
-use starling_protocol::operation::{OperationError, WriteAnswer};
+use crate::operation::{GetAnswer, Service, Write, WriteKind};
+use starling_protocol::causality::Shown;
+use starling_protocol::operation::{Condition, OperationError, WriteAnswer};
 use starling_types::{KeyPath, Level, Release, RequestId};
 
-fn touch(key: &KeyPath) -> Write {
+pub(super) fn touch(key: &KeyPath) -> Write {
     let lifespan = "1h".parse().unwrap();
     Write { kind: WriteKind::Touch, intent: None, lifespan, ..named_write(key, 0) }
 }
@@ -95,6 +97,53 @@ async fn with_lww_a_touch_undoes_no_simultaneous_write_that_has_a_context() {
         };
         tokio::join!(biased; world.put(replicas[2], &key, "new").context(&context).ok(), touch_later);
         assert_eq!(world.values(1, &key).await, ["new"], "{after_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_lww_a_touch_undoes_no_write_across_a_dead_link() {
+    for (kind, deletes) in
+        [(WriteKind::Touch, false), (WriteKind::Touch, true), (WriteKind::Rewrite, false)]
+    {
+        let world = started(World::new(3), 3).await;
+        let (key, replicas) = hot_key(&world);
+        let lww = serde_json::from_str(r#"{"resolve": "lww"}"#).unwrap();
+        world.member(1).node.patch_bucket(key.bucket.clone(), lww).await.unwrap();
+        world.put(1, &key, "v0").level(Level::All).ok().await;
+        world.network.refuse(&address(replicas[1]), &address(replicas[0]));
+        world.network.refuse(&address(replicas[0]), &address(replicas[1]));
+        let far = Duration::from_millis(20);
+        world.network.delay(&address(replicas[1]), &address(replicas[2]), far..=far);
+        let write = if deletes {
+            world.delete(replicas[1], &key)
+        } else {
+            world.put(replicas[1], &key, "new")
+        };
+        let is_done = Cell::new(false);
+        let touch_all_the_time = async {
+            while !is_done.get() {
+                let mut touch = Write { kind, ..touch(&key) };
+                if kind == WriteKind::Rewrite {
+                    let GetAnswer { shown: Shown::One(version), set, .. } =
+                        world.get(replicas[0], &key).await
+                    else {
+                        break;
+                    };
+                    touch.mutation.content = version.into_content();
+                    touch.mutation.conditions.push(Condition::SetIsOneOf(vec![set]));
+                }
+                drop(world.member(replicas[0]).node.write(touch).await);
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let write = async {
+            write.ok().await;
+            is_done.set(true);
+        };
+        tokio::join!(biased; write, touch_all_the_time);
+        world.settle().await;
+        let expected: &[&str] = if deletes { &[] } else { &["new"] };
+        assert_eq!(world.values(replicas[2], &key).await, expected, "{kind:?}");
     }
 }
 

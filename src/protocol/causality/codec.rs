@@ -7,7 +7,7 @@
 //!   follows, and the higher bits hold the version's origin. A state that uses none of these stays in format 1, so that
 //!   every release computes the same digest for it.
 //! - Format 3 adds flag 2: the version's minter knew all the versions that it replaced.
-//! - Format 4 adds the origin of a yielding write.
+//! - Format 4 adds the origin of a yielding write, and flag 32: the stamp of the value follows, after the expiry.
 //! - A record is the format number (1 byte), the state, the values in the order of their versions, and xxh3-64 (8
 //!   bytes) over all of that. So a summary can be decoded without decoding any value. Later formats must keep the first
 //!   byte and the last eight, so that a newer format can be told from a damaged record.
@@ -52,6 +52,7 @@ const DELETED: u8 = 1;
 const KNEW_REPLACED: u8 = 2;
 const EXPIRES: u8 = 4;
 const ORIGIN_SHIFT: u32 = 3;
+const VALUE_STAMP: u8 = 32;
 
 const CHECKSUM_BYTES: usize = 8;
 
@@ -165,19 +166,29 @@ pub(super) fn put_state<E: Entry>(out: &mut Vec<u8>, state: &Survivors<E>) {
     for head in state.heads() {
         out.extend_from_slice(&head.dot.actor().get().to_be_bytes());
         put_varint(out, head.dot.counter());
-        put_varint(out, head.stamp.wall_ms());
-        put_varint(out, head.stamp.logical().into());
+        put_stamp(out, head.stamp);
         out.extend_from_slice(&head.checksum.to_be_bytes());
         let expires = if head.expires_ms > 0 { EXPIRES } else { 0 };
         let knew = if head.knew_replaced { KNEW_REPLACED } else { 0 };
-        out.push(u8::from(head.deleted) | knew | expires | (head.origin as u8) << ORIGIN_SHIFT);
+        let touched = if head.has_value_stamp() { VALUE_STAMP } else { 0 };
+        let origin = (head.origin as u8) << ORIGIN_SHIFT;
+        out.push(u8::from(head.deleted) | knew | expires | origin | touched);
         if head.expires_ms > 0 {
             put_varint(out, head.expires_ms);
+        }
+        if head.has_value_stamp() {
+            put_stamp(out, head.value_stamp);
         }
     }
     if format_of(state) > FORMAT {
         state.receipts().encode_into(out);
     }
+}
+
+#[inline]
+fn put_stamp(out: &mut Vec<u8>, stamp: HlcStamp) {
+    put_varint(out, stamp.wall_ms());
+    put_varint(out, stamp.logical().into());
 }
 
 /// The oldest format that can hold the state.
@@ -186,7 +197,7 @@ fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
         state.receipts().is_empty() && state.heads().all(|head| head.is_of_first_format());
     match says_no_more {
         true => FORMAT,
-        false if state.heads().any(|head| head.yields()) => NEWEST_FORMAT,
+        false if state.heads().any(|head| head.yields() || head.has_value_stamp()) => NEWEST_FORMAT,
         false if state.heads().any(|head| head.knew_replaced) => THIRD_FORMAT,
         false => SECOND_FORMAT,
     }
@@ -237,15 +248,13 @@ fn decode_state(reader: &mut Reader<'_>, format: u8) -> Result<Summary, Malforme
 fn decode_head(reader: &mut Reader<'_>, format: u8) -> Result<VersionHead, Malformed> {
     let actor = ActorId::new(reader.u64()?);
     let dot = Dot::new(actor, reader.varint()?).map_err(|_| Malformed::Counter)?;
-    let wall_ms = reader.varint()?;
-    let logical = u32::try_from(reader.varint()?).map_err(|_| Malformed::Number)?;
-    let stamp = HlcStamp::new(wall_ms, logical);
+    let stamp = decode_stamp(reader)?;
     let checksum = reader.u64()?;
     let kind = reader.byte()?;
     if format == FORMAT && kind > DELETED {
         return Err(Malformed::Kind);
     }
-    let origin = match kind >> ORIGIN_SHIFT {
+    let origin = match (kind & !VALUE_STAMP) >> ORIGIN_SHIFT {
         0 => Origin::Plain,
         1 => Origin::Context,
         2 => Origin::Condition,
@@ -260,6 +269,26 @@ fn decode_head(reader: &mut Reader<'_>, format: u8) -> Result<VersionHead, Malfo
     if kind & EXPIRES != 0 && expires_ms == 0 {
         return Err(Malformed::NotCanonical);
     }
+    let value_stamp = if kind & VALUE_STAMP == 0 { stamp } else { decode_stamp(reader)? };
+    if kind & VALUE_STAMP != 0 && value_stamp == stamp {
+        return Err(Malformed::NotCanonical);
+    }
     let deleted = kind & DELETED != 0;
-    Ok(VersionHead { dot, stamp, checksum, deleted, origin, expires_ms, knew_replaced })
+    Ok(VersionHead {
+        dot,
+        stamp,
+        value_stamp,
+        checksum,
+        deleted,
+        origin,
+        expires_ms,
+        knew_replaced,
+    })
+}
+
+#[inline]
+fn decode_stamp(reader: &mut Reader<'_>) -> Result<HlcStamp, Malformed> {
+    let wall_ms = reader.varint()?;
+    let logical = u32::try_from(reader.varint()?).map_err(|_| Malformed::Number)?;
+    Ok(HlcStamp::new(wall_ms, logical))
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::dot::Dot;
 use super::modified::Modified;
-use super::shown::{Resolve, rank};
+use super::shown::Resolve;
 use super::survivors::{Entry, Survivors};
 use super::version::{EXPIRED_AT_ONCE_MS, VersionHead};
 
@@ -61,7 +61,7 @@ impl<E: Entry> Liveness for Survivors<E> {
     fn shows_value(&self, policy: Resolve) -> bool {
         match policy {
             Resolve::Siblings => self.has_live_value(),
-            Resolve::Lww => self.heads().max_by_key(rank).is_some_and(|head| !head.deleted),
+            Resolve::Lww => self.winner().is_some_and(|version| !version.head().deleted),
         }
     }
 
@@ -89,7 +89,7 @@ impl<E: Entry> Liveness for Survivors<E> {
             |head: VersionHead| if head.expires_ms == 0 { u64::MAX } else { head.expires_ms };
         let last = match policy {
             Resolve::Siblings => self.heads().filter(live).map(expiry).max(),
-            Resolve::Lww => self.heads().max_by_key(rank).filter(live).map(expiry),
+            Resolve::Lww => self.winner().map(Entry::head).filter(live).map(expiry),
         };
         last.filter(|last| *last < u64::MAX)
     }

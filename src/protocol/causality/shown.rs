@@ -95,16 +95,18 @@ impl Survivors<Version> {
             || (are_alike
                 && !hides_an_update((one.head(), intent(one)), (other.head(), intent(other))))
     }
+}
 
-    /// The version with the greatest [`rank`].
-    fn winner(&self) -> Option<&Version> {
+impl<E: Entry> Survivors<E> {
+    /// The version that readers get with `lww`.
+    pub fn winner(&self) -> Option<&E> {
         self.versions().iter().max_by_key(|version| rank(&version.head()))
     }
 }
 
 /// The sort key that decides which version wins with `lww`.
-pub(super) fn rank(head: &VersionHead) -> impl Ord + use<> {
-    (!head.yields(), head.stamp, head.dot)
+fn rank(head: &VersionHead) -> impl Ord + use<> {
+    (!head.yields(), head.value_stamp, head.stamp, head.dot)
 }
 
 fn shown_of(mut versions: Vec<&Version>) -> Shown {

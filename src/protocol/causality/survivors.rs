@@ -174,7 +174,8 @@ fn find<E: Entry>(versions: &[E], dot: Dot) -> Result<usize, usize> {
 /// with the other fields as tie-breakers.
 fn settle<E: Entry>(mine: &mut E, theirs: &E, merge: &mut Merge) {
     let rank = |head: VersionHead| {
-        (head.checksum, head.stamp, head.deleted, head.origin, head.expires_ms, head.knew_replaced)
+        let stamps = (head.stamp, head.value_stamp);
+        (head.checksum, stamps, head.deleted, head.origin, head.expires_ms, head.knew_replaced)
     };
     let (my_rank, their_rank) = (rank(mine.head()), rank(theirs.head()));
     if my_rank != their_rank {

@@ -41,6 +41,8 @@ pub struct New {
     pub knew_replaced: bool,
     /// The receipts of replaced versions that the minter lacks but other replicas have.
     pub replaced_receipts: Receipts,
+    /// See [`VersionHead::value_stamp`]. `None` for the version's own stamp.
+    pub value_stamp: Option<HlcStamp>,
 }
 
 impl From<Content> for New {
@@ -53,6 +55,7 @@ impl From<Content> for New {
             after_s: None,
             knew_replaced: false,
             replaced_receipts: Receipts::default(),
+            value_stamp: None,
         }
     }
 }
@@ -70,6 +73,9 @@ pub struct VersionHead {
     pub dot: Dot,
     /// The time of the write, by the minter's hybrid logical clock.
     pub stamp: HlcStamp,
+    /// The stamp of the write that chose the value. It differs from `stamp` only for a touch in a bucket that uses `lww`.
+    /// Since feature level 5.
+    pub value_stamp: HlcStamp,
     /// Checksum of content and expiry.
     pub checksum: u64,
     /// Whether the version is a tombstone.
@@ -91,6 +97,10 @@ impl VersionHead {
 
     pub fn yields(&self) -> bool {
         self.origin == Origin::Yielding
+    }
+
+    pub(super) fn has_value_stamp(&self) -> bool {
+        self.value_stamp != self.stamp
     }
 
     /// Whether a DELETE wrote this version. It is then a tombstone, or the state of a deleted document.
@@ -116,7 +126,10 @@ impl VersionHead {
 
     /// Whether release 0.1.0 could have written this version.
     pub(super) fn is_of_first_format(&self) -> bool {
-        self.origin == Origin::Plain && self.expires_ms == 0 && !self.knew_replaced
+        self.origin == Origin::Plain
+            && self.expires_ms == 0
+            && !self.knew_replaced
+            && !self.has_value_stamp()
     }
 }
 
@@ -134,10 +147,20 @@ impl Version {
 
     /// Creates a version and computes its checksum.
     pub fn new(dot: Dot, stamp: HlcStamp, new: impl Into<New>) -> Self {
-        let New { content, origin, expires_ms, knew_replaced, .. } = new.into();
+        let New { content, origin, expires_ms, knew_replaced, value_stamp, .. } = new.into();
         let checksum = with_expiry(content.checksum(), expires_ms);
         let deleted = content.is_tombstone();
-        let head = VersionHead { dot, stamp, checksum, deleted, origin, expires_ms, knew_replaced };
+        let value_stamp = value_stamp.unwrap_or(stamp);
+        let head = VersionHead {
+            dot,
+            stamp,
+            value_stamp,
+            checksum,
+            deleted,
+            origin,
+            expires_ms,
+            knew_replaced,
+        };
         Self { head, content }
     }
 

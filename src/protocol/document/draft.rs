@@ -103,7 +103,7 @@ impl DocumentWrite {
         let change = match (kind, content.value()) {
             (WriteKind::Touch, _) => DocumentChange::Touch,
             (_, None) => DocumentChange::Delete,
-            (WriteKind::Whole | WriteKind::Yielding, Some(value)) => {
+            (WriteKind::Whole | WriteKind::Yielding | WriteKind::Rewrite, Some(value)) => {
                 DocumentChange::Put(parse_document(plain_body(value)?, rules)?)
             }
             (WriteKind::Edit, Some(value)) => {

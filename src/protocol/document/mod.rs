@@ -83,6 +83,9 @@ pub enum WriteKind {
     Touch,
     /// Like `Whole`, but concurrent writes of other kinds win. Since feature level 5.
     Yielding,
+    /// Like `Whole`, for a touch that brings the current value with it. A condition must name the versions that it has
+    /// read. Since feature level 5.
+    Rewrite,
 }
 
 /// Why an edit or a document was refused. Nothing was written.

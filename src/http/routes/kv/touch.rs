@@ -188,6 +188,7 @@ async fn write_again(
     // Ignore the client's context. It may cover a newer write that this read missed, and writing the old value back
     // must not replace that write.
     mutation.seen = Seen::OwnRead;
+    write.kind = WriteKind::Rewrite;
     match usage::write(app, call, write).await {
         Err(OperationError::PreconditionFailed { set, .. }) if set != Some(found.set) => Ok(None),
         wrote => Ok(Some(wrote?)),

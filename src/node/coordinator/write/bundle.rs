@@ -15,7 +15,7 @@ use crate::coordinator::write::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
 use crate::memory::Growing;
-use crate::operation::Write;
+use crate::operation::{Write, WriteKind};
 use crate::peers::calls::CallOptions;
 use crate::reach::Question;
 use crate::replica::turns::OwnTurn;
@@ -27,7 +27,7 @@ use starling_protocol::operation::{OperationError, Seen, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex, majority};
 use starling_storage::BoxFuture;
 use starling_telemetry::{RunningStep, Scope};
-use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
+use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan, TOUCHES_SINCE};
 
 /// The first feature level at which one replica serializes a key's concurrent writes, and `Idempotency-Key` is
 /// supported.
@@ -258,6 +258,9 @@ impl WriteBundle {
             }
             write.lifespan = Lifespan::default();
         }
+        if write.kind == WriteKind::Rewrite && layout.state.features.level() < TOUCHES_SINCE {
+            write.kind = WriteKind::Whole;
+        }
         let (client, outcome) = oneshot::channel();
         let awaited = AwaitedWrite {
             path: write.mutation.path.clone(),
@@ -350,8 +353,8 @@ impl WriteBundle {
             && self.writes_meet()
     }
 
-    /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does: a touch that
-    /// missed the write would put the old value back, under a later stamp.
+    /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does, so that
+    /// it and a touch see each other. Otherwise one of the two would be lost.
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
         let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
         (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))

@@ -60,7 +60,9 @@ impl WriteBundle {
             WriteKind::Touch if !pending.needs_majority() => {
                 Err(OperationError::Level("a touch in one step needs a quorum".into()))
             }
-            WriteKind::Whole | WriteKind::Yielding | WriteKind::Touch => Ok(()),
+            WriteKind::Whole | WriteKind::Yielding | WriteKind::Touch | WriteKind::Rewrite => {
+                Ok(())
+            }
             WriteKind::Edit if self.layout.state.features.level() < DOCUMENTS_SINCE => {
                 Err(OperationError::LevelTooLow("values can be edited".into()))
             }

@@ -23,7 +23,7 @@ use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
     Content, Context, ContextToken, Dot, Liveness, New, Origin, Record, Resolve, Shown, Summary,
-    Value, Version, token_cover_for_get,
+    Value, Version, VersionHead, token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
 use starling_types::{ATTEMPTS_SINCE, Lifespan, NodeId, VnodeId};
@@ -386,7 +386,10 @@ impl Edit for WriteEdit<'_> {
             let checked = self.check_siblings(&now.record, &seen, bytes);
             checked.map_err(|error| MintError::Exit(error.into()))?;
         }
-        let origin = self.origin(&now.record);
+        let touched = self.touched(&now.record);
+        let origin = touched
+            .filter(VersionHead::yields)
+            .map_or_else(|| self.origin(&now.record), |head| head.origin);
         let replaced_receipts =
             self.pending().pre_read.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
@@ -397,6 +400,7 @@ impl Edit for WriteEdit<'_> {
             after_s: self.modified_s(&now.record),
             knew_replaced: origin != Origin::Plain && self.knew_replaced(&now.record, &seen),
             replaced_receipts: replaced_receipts.unwrap_or_default(),
+            value_stamp: touched.map(|head| head.value_stamp),
         };
         Ok(Next::Write { new, seen })
     }
@@ -457,6 +461,17 @@ impl<'a> WriteEdit<'a> {
             return Ok(Content::Value(value.rewritten()));
         }
         Err(self.precondition_failed(&known))
+    }
+
+    /// The version whose rank a touch takes over with `lww`, so that the touch undoes no concurrent write. `None` for other
+    /// writes, and while a site may be unable to read that rank.
+    fn touched(&self, here: &Record) -> Option<VersionHead> {
+        let WriteBundle { coordinator, layout, .. } = self.bundle;
+        let pending = self.pending();
+        let keeps_rank = matches!(pending.write.kind, WriteKind::Touch | WriteKind::Rewrite)
+            && self.resolve() == Resolve::Lww
+            && coordinator.links.sites_read_ranks(layout, &pending.path().bucket);
+        keeps_rank.then(|| self.known(here).at(self.now_ms).winner().copied())?
     }
 
     /// The write's context.

@@ -1,7 +1,8 @@
-//! Yielding writes in shared buckets, and below their feature level.
+//! Yielding writes and touches in shared buckets, and below their feature level.
 
 use super::*;
 use crate::operation::WriteKind;
+use crate::tests::touches::touch;
 
 async fn put_yielding(world: &World, value: &str) -> Result<(), OperationError> {
     let mut request = world.put(1, &key(), value);
@@ -24,10 +25,13 @@ async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
 
 #[tokio::test(start_paused = true)]
 async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
-    let (internet, fra, nyc) = with_lww(Release::THIS).await;
+    let (internet, mut fra, nyc) = with_lww(Release::THIS).await;
     share(&fra, &nyc).await;
     // With `LevelTooLow`, a command would go on without yielding.
     internet.cut("nyc").await;
+    fra.crash(1);
+    fra.start(&[1]).await;
+    internet.connect("fra", &fra);
     assert!(matches!(put_yielding(&fra, "first").await, Err(OperationError::NotReady(_))));
     internet.connect("nyc", &nyc);
     sleep(Duration::from_secs(30)).await;
@@ -60,4 +64,44 @@ async fn an_older_site_does_not_join_a_bucket_with_yielding_writes() {
     put_yielding(&fra, "v").await.unwrap();
     let refused = patch(&fra, json!({"sites": ["nyc"]})).await;
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_touch_ranks_like_the_write_that_chose_its_value() {
+    let (internet, fra, nyc) = with_lww(Release::THIS).await;
+    share(&fra, &nyc).await;
+    sleep(Duration::from_secs(10)).await;
+    for (order, winner) in
+        [(["fra", "nyc"], "nyc"), (["nyc", "fra"], "fra"), (["nyc", "undo"], "nyc")]
+    {
+        internet.cut("nyc").await;
+        for writer in order {
+            match writer {
+                "fra" => drop(fra.put(1, &key(), writer).ok().await),
+                "nyc" => drop(nyc.put(1, &key(), writer).ok().await),
+                _ => put_yielding(&fra, writer).await.unwrap(),
+            }
+            // The clocks of the two sites are some seconds apart.
+            sleep(Duration::from_secs(30)).await;
+        }
+        for _ in 0..2 {
+            fra.member(1).node.write(touch(&key())).await.unwrap();
+        }
+        internet.connect("nyc", &nyc);
+        for world in [&fra, &nyc] {
+            caught_up(world).await;
+            assert_eq!(world.values(1, &key()).await, [winner], "{order:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_touch_stays_readable_for_an_older_site() {
+    let (_internet, fra, nyc) = with_lww(Release::FIFTH).await;
+    share(&fra, &nyc).await;
+    fra.put(1, &key(), "v").ok().await;
+    sleep(Duration::from_secs(10)).await;
+    fra.member(1).node.write(touch(&key())).await.unwrap();
+    let format = fra.stored(1, &key()).unwrap().to_stored_bytes()[0];
+    assert!(format <= 3, "release 0.5.0 can't read format {format}");
 }

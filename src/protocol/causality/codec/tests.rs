@@ -34,17 +34,18 @@ fn any_value() -> impl Strategy<Value = Value> {
 /// A random history, optionally followed by a write that uses the optional fields.
 fn any_record() -> impl Strategy<Value = Record> {
     let more = (0..4_u8, option::of(1..u64::MAX), option::of((any::<u128>(), any::<u64>())));
-    (histories(2), option::of(any_value()), (any::<u64>(), any::<u32>()), more).prop_map(
-        |(mut records, value, (wall_ms, logical), (origin, expires, intent))| {
+    let stamp = || any::<(u64, u32)>().prop_map(|(ms, logical)| HlcStamp::new(ms, logical));
+    (histories(2), option::of(any_value()), stamp(), option::of(stamp()), more).prop_map(
+        |(mut records, value, stamp, value_stamp, (origin, expires, intent))| {
             let mut record = records.swap_remove(0);
             if let Some(value) = value {
-                let stamp = HlcStamp::new(wall_ms, logical);
                 let by = actor(u64::MAX);
                 let origins = [Origin::Plain, Origin::Context, Origin::Condition, Origin::Yielding];
                 let new = New {
                     origin: origins[usize::from(origin)],
                     expires_ms: expires.unwrap_or_default(),
                     intent: intent.map(|(key, request)| Intent { key, request }),
+                    value_stamp,
                     ..New::from(Content::Value(value))
                 };
                 record.update(&Context::new(), new, stamp, by, 1 << 40);
@@ -150,6 +151,9 @@ fn a_record_is_stored_in_the_oldest_format_that_can_hold_it() {
     record.update(&Context::new(), new, HlcStamp::default(), actor(3), 0);
     assert_eq!(record.to_stored_bytes()[0], super::THIRD_FORMAT);
     assert_eq!(Record::from_stored_bytes(record.to_stored_bytes()).as_ref(), Ok(&record));
+    let new = New { value_stamp: Some(HlcStamp::new(1, 0)), ..New::from(value("touched")) };
+    record.update(&Context::new(), new, HlcStamp::new(2, 0), actor(4), 0);
+    assert_eq!(record.to_stored_bytes()[0], NEWEST_FORMAT);
     let seen = record.context().clone();
     put(&mut record, &seen, 1, "plain again", 0);
     assert_eq!(record.to_stored_bytes()[0], FORMAT);
