@@ -141,6 +141,8 @@ pub enum MetaKey {
     Fence(VnodeId),
     /// The alarms that last until an operator acknowledges them. From feature level 4 on.
     Alarms,
+    /// The sites that have confirmed feature level 5. From that level on.
+    RankReaders,
 }
 
 impl MetaKey {
@@ -180,6 +182,7 @@ impl MetaKey {
             Self::LastAccepted => Bytes::from_static(b"last-accepted"),
             Self::Fence(vnode) => [FENCE_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Alarms => Bytes::from_static(b"alarms"),
+            Self::RankReaders => Bytes::from_static(b"rank-readers"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -211,6 +214,7 @@ impl MetaKey {
             b"copied-in" => Some(Self::CopiedIn),
             b"last-accepted" => Some(Self::LastAccepted),
             b"alarms" => Some(Self::Alarms),
+            b"rank-readers" => Some(Self::RankReaders),
             _ if bytes.starts_with(FENCE_PREFIX) => {
                 parse_vnode_key(&bytes[FENCE_PREFIX.len()..]).map(Self::Fence)
             }
@@ -578,6 +582,7 @@ mod tests {
             MetaKey::Renewal,
             MetaKey::Drop,
             MetaKey::PullNotes,
+            MetaKey::RankReaders,
             MetaKey::UnreportedLoss,
             MetaKey::StateDelta,
             MetaKey::SavedTrees(1),

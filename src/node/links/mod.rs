@@ -1,6 +1,7 @@
 //! Calls other sites, and knows how far this site has pulled from each (correctness, section 19).
 
 mod notes;
+mod rank_readers;
 mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use self::notes::PullNotes;
+use self::rank_readers::RankReaders;
 pub use self::rollback::{NoticedRollback, Rollback};
 use crate::layout::{Layout, Peer};
 use crate::operation::{
@@ -42,8 +44,7 @@ pub struct Links {
     transport: Option<Arc<dyn SiteTransport>>,
     pub notes: PullNotes,
     pub rollback: Rollback,
-    /// The sites that can read the ranks of yielding writes and of touches. A feature level never falls.
-    pub rank_readers: Mutex<BTreeSet<ClusterId>>,
+    pub rank_readers: RankReaders,
     /// For each site, the index of the URL to try first.
     first_urls: Mutex<BTreeMap<ClusterId, usize>>,
 }
@@ -61,15 +62,9 @@ impl Links {
             transport,
             notes: PullNotes::new(parts),
             rollback: Rollback::new(parts),
-            rank_readers: Mutex::default(),
+            rank_readers: RankReaders::new(&parts.disk),
             first_urls: Mutex::default(),
         }
-    }
-
-    /// Whether all other sites of a bucket are among [`Self::rank_readers`].
-    pub fn sites_read_ranks(&self, layout: &Layout, bucket: &Bucket) -> bool {
-        let mut sites = layout.state.features.sites().of(bucket);
-        sites.all(|(_, site)| self.rank_readers.lock().contains(&site.cluster))
     }
 
     pub fn transport(&self) -> Result<&dyn SiteTransport, SiteFailure> {

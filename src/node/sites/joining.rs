@@ -154,7 +154,7 @@ impl Sharing {
             && !self.is_new(bucket).await?
         {
             return Err(TopologyError::LevelTooLow(format!(
-                "bucket {bucket} may have writes of an undo or a restore. So site {name} needs release 0.6.0, and can \
+                "bucket {bucket} may have touched keys, or writes of an undo or a restore. So site {name} needs release 0.6.0, and can \
                  share it"
             )));
         }

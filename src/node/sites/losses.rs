@@ -37,6 +37,7 @@ impl Sharing {
     pub async fn prepare(&self, may_have_lost: bool) -> Result<(), StartError> {
         let Some(layout) = self.sharing_layout() else { return Ok(()) };
         self.links.notes.load().await;
+        self.links.rank_readers.load().await;
         let directory = self.parts.disk.directory();
         let mut has_lost = directory.has_unreported_loss().await?;
         if may_have_lost && !has_lost && self.backing(&layout).await < Backing::Full {

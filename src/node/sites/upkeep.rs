@@ -107,17 +107,17 @@ impl SiteUpkeep {
             return;
         }
         let sharing = Arc::clone(&self.sharing);
-        let is_open = |bucket: &&Bucket| {
+        let is_unconfirmed = |bucket: &&Bucket| {
             sharing.parts.layout.bucket_settings(layout, bucket).resolve == Resolve::Lww
-                && !sharing.links.sites_read_ranks(layout, bucket)
+                && !sharing.links.rank_readers.has_sites_of(layout, bucket)
         };
-        let open: BTreeSet<Bucket> =
-            pulls.iter().map(|id| &id.bucket).filter(is_open).cloned().collect();
-        if open.is_empty() {
+        let unconfirmed: BTreeSet<Bucket> =
+            pulls.iter().map(|id| &id.bucket).filter(is_unconfirmed).cloned().collect();
+        if unconfirmed.is_empty() {
             return;
         }
         self.confirming = Some(self.sharing.parts.runtime.tasks.spawn(async move {
-            for bucket in open {
+            for bucket in unconfirmed {
                 // A later round asks again.
                 drop(sharing.confirm_yielding(&bucket).await);
             }

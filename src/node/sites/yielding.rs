@@ -33,7 +33,8 @@ impl Sharing {
     pub fn must_confirm(&self, write: &Write) -> bool {
         write.kind == WriteKind::Yielding
             && self.parts.layout.get().is_some_and(|layout| {
-                !self.links.sites_read_ranks(&layout, &write.mutation.path.bucket)
+                layout.state.features.level() >= YIELDING_SINCE
+                    && !self.links.rank_readers.has_sites_of(&layout, &write.mutation.path.bucket)
             })
     }
 
@@ -47,7 +48,7 @@ impl Sharing {
         for (name, site) in sites {
             let refused = Arc::clone(self.levels.refused.lock().entry(site.cluster).or_default());
             let mut refused = refused.lock().await;
-            if self.links.rank_readers.lock().contains(&site.cluster) {
+            if self.links.rank_readers.has(site.cluster) {
                 continue;
             }
             if let Some((at, refusal)) = &*refused
@@ -57,7 +58,7 @@ impl Sharing {
             }
             let refusal = match self.ask_in_time(&layout, bucket, (name, site), DESCRIBE).await {
                 Ok(response) if reads_yielding_writes(&response) => {
-                    self.links.rank_readers.lock().insert(site.cluster);
+                    self.links.rank_readers.add(site.cluster).await;
                     continue;
                 }
                 Ok(_) => OperationError::LevelTooLow(format!(

@@ -17,7 +17,7 @@ pub enum Resolve {
     /// All concurrent versions are returned.
     #[default]
     Siblings,
-    /// Only the version with the greatest (stamp, actor, counter) is returned.
+    /// Only the version with the greatest (stamp, actor, counter) is returned. A touch has the stamp of its value.
     Lww,
 }
 

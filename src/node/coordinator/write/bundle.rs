@@ -353,8 +353,8 @@ impl WriteBundle {
             && self.writes_meet()
     }
 
-    /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does, so that
-    /// it and a touch see each other. Otherwise one of the two would be lost.
+    /// Whether a write needs a turn from the key's first live replica. With `lww`, each quorum write does. Otherwise
+    /// a touch could miss the write, and lose its new expiry.
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
         let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
         (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))

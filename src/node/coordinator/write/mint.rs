@@ -463,14 +463,14 @@ impl<'a> WriteEdit<'a> {
         Err(self.precondition_failed(&known))
     }
 
-    /// The version whose rank a touch takes over with `lww`, so that the touch undoes no concurrent write. `None` for other
+    /// The version whose rank a touch keeps with `lww`, so that the touch undoes no concurrent write. `None` for other
     /// writes, and while a site may be unable to read that rank.
     fn touched(&self, here: &Record) -> Option<VersionHead> {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let pending = self.pending();
         let keeps_rank = matches!(pending.write.kind, WriteKind::Touch | WriteKind::Rewrite)
             && self.resolve() == Resolve::Lww
-            && coordinator.links.sites_read_ranks(layout, &pending.path().bucket);
+            && coordinator.links.rank_readers.has_sites_of(layout, &pending.path().bucket);
         keeps_rank.then(|| self.known(here).at(self.now_ms).winner().copied())?
     }
 

@@ -25,13 +25,13 @@ async fn with_lww(release: Release) -> (Arc<Internet>, World, World) {
 
 #[tokio::test(start_paused = true)]
 async fn an_earlier_write_at_another_site_wins_over_a_yielding_one() {
-    let (internet, mut fra, nyc) = with_lww(Release::THIS).await;
+    let (internet, fra, nyc) = with_lww(Release::THIS).await;
+    // A node asks in advance only about buckets that use `lww`.
+    patch(&fra, json!({"resolve": "siblings"})).await.unwrap();
     share(&fra, &nyc).await;
     // With `LevelTooLow`, a command would go on without yielding.
     internet.cut("nyc").await;
-    fra.crash(1);
-    fra.start(&[1]).await;
-    internet.connect("fra", &fra);
+    patch(&fra, json!({"resolve": "lww"})).await.unwrap();
     assert!(matches!(put_yielding(&fra, "first").await, Err(OperationError::NotReady(_))));
     internet.connect("nyc", &nyc);
     sleep(Duration::from_secs(30)).await;
@@ -68,7 +68,7 @@ async fn an_older_site_does_not_join_a_bucket_with_yielding_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_touch_ranks_like_the_write_that_chose_its_value() {
-    let (internet, fra, nyc) = with_lww(Release::THIS).await;
+    let (internet, mut fra, nyc) = with_lww(Release::THIS).await;
     share(&fra, &nyc).await;
     sleep(Duration::from_secs(10)).await;
     for (order, winner) in
@@ -84,6 +84,9 @@ async fn a_touch_ranks_like_the_write_that_chose_its_value() {
             // The clocks of the two sites are some seconds apart.
             sleep(Duration::from_secs(30)).await;
         }
+        fra.crash(1);
+        fra.start(&[1]).await;
+        internet.connect("fra", &fra);
         for _ in 0..2 {
             fra.member(1).node.write(touch(&key())).await.unwrap();
         }
