@@ -95,7 +95,9 @@ impl<E: Entry> Liveness for Survivors<E> {
     }
 
     fn modified(&self, now_ms: u64) -> Option<Modified> {
-        Modified::latest(self.heads().map(|head| head.modified(now_ms)))
+        let latest = Modified::latest(self.heads().map(|head| head.modified(now_ms)))?;
+        // Each of those versions may have arrived after a reader was shown the latest one's date.
+        Some(latest.postponed(self.above_latest(), now_ms))
     }
 
     fn may_go_from(&self) -> Option<u64> {

@@ -25,6 +25,13 @@ impl Modified {
             dated_s: one.dated_s.max(other.dated_s),
         })
     }
+
+    /// This date, some seconds later. Readers see the later date once its second has begun.
+    pub(super) fn postponed(self, by_s: u64, now_ms: u64) -> Self {
+        let dated_s = self.dated_s + by_s;
+        let has_begun = dated_s <= now_ms / 1_000;
+        Self { shown_s: if has_begun { dated_s } else { self.shown_s }, dated_s }
+    }
 }
 
 impl VersionHead {
@@ -91,6 +98,18 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_earlier_write_that_wins_over_a_touch_changes_the_date() {
+        let at = |second: u64| HlcStamp::new(second * 1_000, 0);
+        let mut record = Record::default();
+        let touch = New { value_stamp: Some(at(1)), ..New::from(Content::Value(Value::default())) };
+        record.update(&Context::empty(), touch, at(5), ActorId::new(1), 0);
+        assert_eq!(record.modified(9_000), Some(Modified { shown_s: 5, dated_s: 5 }));
+        record.update(&Context::empty(), Content::Tombstone, at(2), ActorId::new(2), 0);
+        assert_eq!(record.modified(5_500), Some(Modified { shown_s: 5, dated_s: 6 }));
+        assert_eq!(record.modified(9_000), Some(Modified { shown_s: 6, dated_s: 6 }));
     }
 
     #[test]

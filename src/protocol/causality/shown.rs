@@ -102,6 +102,15 @@ impl<E: Entry> Survivors<E> {
     pub fn winner(&self) -> Option<&E> {
         self.versions().iter().max_by_key(|version| rank(&version.head()))
     }
+
+    /// How many versions rank above the latest one, because that is a touch or yields.
+    pub(super) fn above_latest(&self) -> u64 {
+        if self.versions().len() < 2 {
+            return 0;
+        }
+        let latest = self.heads().max_by_key(|head| (head.stamp, head.dot)).map(|head| rank(&head));
+        self.heads().filter(|head| Some(rank(head)) > latest).count() as u64
+    }
 }
 
 /// The sort key that decides which version wins with `lww`.
