@@ -125,7 +125,7 @@ pub const YIELDING_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, a node that is much slower than the others steps aside.
 pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
 
-/// From this level on, a write that shares no round says so when it asks for its turn.
+/// From this level on, the request for a turn shows whether its write goes alone.
 pub const LONE_TURNS_SINCE: FeatureLevel = FeatureLevel(5);
 
 /// From this level on, the minter does a touch of an ordinary key in one step, and with `lww` a touch ranks

@@ -18,7 +18,7 @@ use crate::layout::Place;
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallOptions;
-use crate::replica::turns::{Company, NoTurn};
+use crate::replica::turns::{NoTurn, TurnKind};
 use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,
     Minted, Part, Refusal, Reply,
@@ -48,10 +48,10 @@ impl Node {
         let mut replies = vec![Err(Refusal::TooLate); count];
         let (mut reads, mut turns, mut merges, mut writes) = Default::default();
         let mut route = WriteRoute::LastResort;
-        let mut company = Company::Round;
+        let mut turn_kind = TurnKind::Round;
         for (at, KeyRequest { ask, request_id }) in requests.into_iter().enumerate() {
             if matches!(ask, KeyAsk::LoneTurn { .. }) {
-                company = Company::Alone;
+                turn_kind = TurnKind::Alone;
             }
             if matches!(ask, KeyAsk::Mint(_)) {
                 route = WriteRoute::Forwarded;
@@ -83,7 +83,7 @@ impl Node {
         }
         // A bundle has turns and reads, or one of the other kinds.
         if !turns.is_empty() {
-            self.answer_turns(turns, may_wait.then_some(company), terms, &mut replies).await;
+            self.answer_turns(turns, may_wait.then_some(turn_kind), terms, &mut replies).await;
         }
         if !reads.is_empty() {
             self.answer_reads(reads, may_wait, terms, &mut replies).await;
@@ -175,7 +175,7 @@ impl Node {
     async fn answer_turns(
         &self,
         mut asked: OfKind<Place>,
-        waits_as: Option<Company>,
+        waits_as: Option<TurnKind>,
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
@@ -185,8 +185,8 @@ impl Node {
             return;
         }
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
-        if let ([(at, place)], [false], Some(company)) = (&asked[..], &given[..], waits_as) {
-            let waiting = self.wait_for_turn(place, writer, company, terms.deadline);
+        if let ([(at, place)], [false], Some(turn_kind)) = (&asked[..], &given[..], waits_as) {
+            let waiting = self.wait_for_turn(place, writer, turn_kind, terms.deadline);
             if let Err(refusal) = Box::pin(waiting).await {
                 replies[*at] = Err(refusal);
                 return;
@@ -214,11 +214,11 @@ impl Node {
         &self,
         place: &Place,
         writer: &RequestId,
-        company: Company,
+        turn_kind: TurnKind,
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let mut taking =
-            std::pin::pin!(self.replica.turns.take(&place.path, writer, company, deadline));
+            std::pin::pin!(self.replica.turns.take(&place.path, writer, turn_kind, deadline));
         loop {
             let generation = self.runtime.generations.current();
             let notice = self.layout.get().ok_or(Refusal::NotServing)?.this().health.notice();

@@ -46,15 +46,15 @@ struct KeyTurn {
     writer: Writer,
     until: Instant,
     waiting: VecDeque<Waiter>,
-    /// How many lone writes have got the turn after a wait.
+    /// How many turns went to writes that go alone, after a wait.
     lone_turns: u64,
 }
 
 #[derive(Debug)]
 struct Waiter {
     writer: Writer,
-    company: Company,
-    /// From then on, a round may overtake, and a lone write is refused if it is overtaken.
+    kind: TurnKind,
+    /// From then on, a round may overtake, and any other writer is refused if it is overtaken.
     late_at: Instant,
     /// The key's `lone_turns` when this writer came.
     lone_turns: u64,
@@ -62,19 +62,19 @@ struct Waiter {
     grant: oneshot::Sender<()>,
 }
 
-/// Whether a turn serves all writes that wait for the key at one minter.
+/// A turn serves all writes that wait for the key at one minter, or one write that goes alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Company {
+pub enum TurnKind {
     Round,
     Alone,
 }
 
-/// Why a writer has got no turn.
+/// Why a writer got no turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoTurn {
     /// The deadline has passed. The writer may go on without a turn.
     TimedOut,
-    /// The key gets more lone writes than it can take. The write must fail, or it would delay the rounds at the key's lock.
+    /// Too many writes of the key go alone. The write must fail, or it would delay the rounds at the key's lock.
     Excess,
 }
 
@@ -116,17 +116,17 @@ impl Turns {
         &self,
         path: &KeyPath,
         writer: &RequestId,
-        company: Company,
+        kind: TurnKind,
         deadline: Instant,
     ) -> Result<(), NoTurn> {
-        self.wait_for_turn(path, Writer::Remote(writer.clone()), company, deadline).await
+        self.wait_for_turn(path, Writer::Remote(writer.clone()), kind, deadline).await
     }
 
     async fn wait_for_turn(
         &self,
         path: &KeyPath,
         writer: Writer,
-        company: Company,
+        kind: TurnKind,
         deadline: Instant,
     ) -> Result<(), NoTurn> {
         let mut granted = {
@@ -135,7 +135,7 @@ impl Turns {
                 keys.take_if_free(path, &writer, Instant::now());
                 return Ok(());
             };
-            turn.enqueue(writer, company, deadline)
+            turn.enqueue(writer, kind, deadline)
         };
         loop {
             let until = self.keys.lock().turns.get(path).map_or(deadline, |turn| turn.until);
@@ -145,7 +145,7 @@ impl Turns {
                 () = sleep_until(until.min(deadline)) => {}
             }
             let now = Instant::now();
-            self.keys.lock().end_if(path, |turn| turn.until <= now);
+            self.keys.lock().expire(path, now);
             if now >= deadline {
                 // The turn may have come at this very moment.
                 return granted.try_recv().map_err(|_| NoTurn::TimedOut);
@@ -180,12 +180,12 @@ impl Turns {
         &self,
         path: &KeyPath,
         writer: &RequestId,
-        company: Company,
+        kind: TurnKind,
         deadline: Instant,
     ) -> Result<OwnTurn, NoTurn> {
         let (keys, writer) = (Some(Arc::clone(&self.keys)), Writer::Own(writer.clone()));
         let own = OwnTurn { keys, path: path.clone(), writer: writer.clone() };
-        self.wait_for_turn(path, writer, company, deadline).await.map(|()| own)
+        self.wait_for_turn(path, writer, kind, deadline).await.map(|()| own)
     }
 
     /// Ends the turns that another node's writes have.
@@ -232,15 +232,24 @@ impl Keys {
         true
     }
 
+    /// Ends the key's turn if it has lasted too long. A lost writer is no sign of an excess, so it makes no waiter late.
+    fn expire(&mut self, path: &KeyPath, now: Instant) {
+        let Some(turn) = self.turns.get_mut(path).filter(|turn| turn.until <= now) else { return };
+        for waiter in &mut turn.waiting {
+            waiter.late_at += LONGEST;
+        }
+        self.end_if(path, |_| true);
+    }
+
     /// Ends the key's current turn if `is_meant` returns true for it, and starts the next one.
     fn end_if(&mut self, path: &KeyPath, is_meant: impl FnOnce(&KeyTurn) -> bool) {
         let Some(turn) = self.turns.get_mut(path).filter(|turn| is_meant(turn)) else { return };
-        while let Some(Waiter { writer, company, grant, .. }) = turn.next_waiter() {
+        while let Some(Waiter { writer, kind, grant, .. }) = turn.next_waiter() {
             // Skip writers that no longer wait.
             if grant.send(()).is_ok() {
                 turn.writer = writer;
                 turn.until = Instant::now() + LONGEST;
-                turn.lone_turns += u64::from(company == Company::Alone);
+                turn.lone_turns += u64::from(kind == TurnKind::Alone);
                 return;
             }
         }
@@ -252,19 +261,19 @@ impl KeyTurn {
     fn enqueue(
         &mut self,
         writer: Writer,
-        company: Company,
+        kind: TurnKind,
         deadline: Instant,
     ) -> oneshot::Receiver<()> {
         let now = Instant::now();
         let half = deadline.saturating_duration_since(now) / 2;
-        let late_at = match company {
-            Company::Round => now + half.min(OVERTAKES_AFTER),
-            Company::Alone => now + half,
+        let late_at = match kind {
+            TurnKind::Round => now + half.min(OVERTAKES_AFTER),
+            TurnKind::Alone => now + half,
         };
         let (grant, granted) = oneshot::channel();
         self.waiting.push_back(Waiter {
             writer,
-            company,
+            kind,
             late_at,
             lone_turns: self.lone_turns,
             grant,
@@ -272,13 +281,14 @@ impl KeyTurn {
         granted
     }
 
-    /// Removes the writer whose turn is next. If that is a round that overtakes, it refuses the late writes before it.
+    /// Removes the writer whose turn is next. A round that overtakes refuses the late writes that came earlier.
     fn next_waiter(&mut self) -> Option<Waiter> {
-        let Some(at) = self.waiting.iter().position(|it| it.company == Company::Round) else {
+        let is_round = |it: &Waiter| it.kind == TurnKind::Round && !it.grant.is_closed();
+        let Some(at) = self.waiting.iter().position(is_round) else {
             return self.waiting.pop_front();
         };
         let round = &self.waiting[at];
-        // Each round lets one lone write go first. Otherwise the rounds of three minters could take all turns.
+        // Each round lets one other write go first. Otherwise the rounds of three minters could take all turns.
         if at == 0 || round.lone_turns == self.lone_turns || Instant::now() < round.late_at {
             return self.waiting.pop_front();
         }
@@ -302,8 +312,9 @@ impl Drop for OwnTurn {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use futures_util::future::join_all;
 
-    use super::Company::{Alone, Round};
+    use super::TurnKind::{Alone, Round};
     use super::*;
     use starling_types::{Bucket, Key};
 
@@ -339,13 +350,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_round_overtakes_after_one_lone_write_and_refuses_only_late_ones() {
+    async fn a_late_round_overtakes_after_one_other_write_and_refuses_only_late_ones() {
         let (turns, key) = (Turns::default(), key("k"));
         let (soon, late) = (Instant::now() + LONGEST, Instant::now() + 10 * LONGEST);
         assert!(turns.take_free([&key], &writer(0))[0]);
         let writers = [1, 2, 3, 4].map(writer);
         let mut waits = [(0, Alone, late), (1, Alone, soon), (2, Alone, late), (3, Round, late)]
-            .map(|(at, company, until)| Box::pin(turns.take(&key, &writers[at], company, until)));
+            .map(|(at, kind, until)| Box::pin(turns.take(&key, &writers[at], kind, until)));
         let mut outcome = |at: usize| (&mut waits[at]).now_or_never();
         assert!((0..4).all(|at| outcome(at).is_none()));
         tokio::time::advance(OVERTAKES_AFTER).await;
@@ -381,6 +392,23 @@ mod tests {
         );
         assert!(turns.take(&key, &writer(4), Round, late).await.is_ok());
         assert_eq!(begun.elapsed().as_secs(), LONGEST.as_secs());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_writers_get_no_other_write_refused() {
+        let (turns, key) = (Turns::default(), key("k"));
+        let until = Instant::now() + LONGEST * 5 / 2;
+        assert!(turns.take_free([&key], &writer(0))[0]);
+        let write = async |(number, kind)| {
+            let taken = turns.take(&key, &writer(number), kind, until).await;
+            // Writer 1 is lost too.
+            if number > 1 {
+                turns.end([&key], Some(&writer(number)));
+            }
+            taken
+        };
+        let writers = [(1, Round), (2, Alone), (3, Alone), (4, Round)];
+        assert_eq!(join_all(writers.map(write)).await, [Ok(()); 4]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,8 +40,8 @@ pub enum Refusal {
     #[error("the record was read before the last purge; read it again")]
     StalePurge(PurgeNumber),
     /// The receiver is already synchronizing the two replicas, by hints or by its own comparison, or its trees are not
-    /// ready. Of a forwarded write: it would hold up the others in its bundle, and has to be sent alone. Of a lone write's
-    /// turn: the key gets too many such writes.
+    /// ready. Of a forwarded write: it would hold up the others in its bundle, and has to be sent alone. A turn is refused
+    /// in this way if too many writes of its key go alone.
     #[error("it is busy with these replicas, or with their hash trees")]
     Later,
     /// The receiver has no room for more hints.

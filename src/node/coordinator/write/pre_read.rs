@@ -23,7 +23,7 @@ use crate::coordinator::{FAIL_OVER_AFTER, Reports};
 use crate::layout::ReplicaSet;
 use crate::peers::calls::{CallOptions, PeerFailure};
 use crate::reach::{Answered, Calls, Question};
-use crate::replica::turns::{Company, NoTurn};
+use crate::replica::turns::{NoTurn, TurnKind};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, KeyAsk, Part, Refusal, Resource};
 use starling_protocol::causality::Summary;
@@ -192,7 +192,7 @@ impl WriteBundle {
 
     fn turn_request(&self, pending: &PendingWrite) -> KeyAsk {
         let (path, table) = (pending.path().clone(), pending.set.vnode.table);
-        if pending.company() == Company::Alone
+        if pending.turn_kind() == TurnKind::Alone
             && self.layout.state.features.level() >= LONE_TURNS_SINCE
         {
             return KeyAsk::LoneTurn { path, table };
@@ -214,7 +214,7 @@ impl WriteBundle {
         let mut may_go_on = has_to_wait;
         if has_to_wait {
             let (pending, until) = (&self.writes[0], self.half_time().deadline);
-            let taking = turns.take_own(pending.path(), writer, pending.company(), until);
+            let taking = turns.take_own(pending.path(), writer, pending.turn_kind(), until);
             match Box::pin(self.generation.interrupt(taking)).await {
                 Some(Err(NoTurn::Excess)) => {
                     self.writes[0].refuse_as_excess();

@@ -19,7 +19,7 @@ use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
 use crate::memory::SMALL_BYTES;
-use crate::replica::turns::Company;
+use crate::replica::turns::TurnKind;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_protocol::cluster::StateStamp;
@@ -100,9 +100,9 @@ impl PendingWrite {
         self.write.mutation.content.value().map_or(0, |value| value.memory_bytes())
     }
 
-    /// A write has no ticket if it has found its key busy, and can't share a round.
-    pub(super) fn company(&self) -> Company {
-        if self.ticket.is_some() { Company::Round } else { Company::Alone }
+    /// A write goes alone if it has no ticket: it can't share a round on a busy key, or it reads a sick replica.
+    pub(super) fn turn_kind(&self) -> TurnKind {
+        if self.ticket.is_some() { TurnKind::Round } else { TurnKind::Alone }
     }
 
     fn may_share_round(&self) -> bool {
