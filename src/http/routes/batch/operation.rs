@@ -52,6 +52,7 @@ pub(super) enum Wanted {
     Write(Box<Write>),
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost each read an allocation")]
 pub enum OperationOutcome {
     Read(GetAnswer),
     Wrote(WriteAnswer),
