@@ -46,7 +46,7 @@ const NODE: &Parts = &[
     ("parts", "disk replica peers"),
     ("operation", "peers"),
     ("reach", "replica peers"),
-    ("links", ""),
+    ("links", "disk"),
     ("health", "disk peers"),
     ("coordinator", "disk replica peers reach links"),
     ("exact", "disk replica peers"),
@@ -65,7 +65,7 @@ const NODE: &Parts = &[
     // The type in lib.rs that holds all parts above. The parts below are its methods.
     ("Node", ""),
     ("service", "Node peers buckets"),
-    ("handler", "Node peers coordinator greeting"),
+    ("handler", "Node replica peers coordinator greeting"),
     ("start", ANY),
     ("inspect", "Node disk replica"),
     ("lone_writes", "Node replica"),
