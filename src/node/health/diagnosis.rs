@@ -23,6 +23,9 @@ const SAMPLES_TO_COMPARE: usize = 2;
 /// A sample describes the present for this long.
 const RECENT: Duration = Duration::from_secs(1);
 
+/// The age at which a comparison is repeated, if it has found the other disks as slow. They may only have stalled.
+const RECHECK_DISKS_AFTER: Duration = Duration::from_millis(200);
+
 /// How long a sick node must be without a symptom to return. The least exceeds the interval at which an idle disk is
 /// tested.
 const LEAST_RECOVERY: Duration = Duration::from_secs(5);
@@ -130,11 +133,25 @@ impl Diagnosis {
         (sickness.last_seen - sickness.since >= REPORTED_AFTER).then_some(sickness.symptom)
     }
 
-    /// The figure with which other nodes compare themselves. They judge by their best samples, and this is the worst,
-    /// so that noise on all nodes makes none sick.
+    /// The longest recent delay.
     pub fn worst(&self, resource: Resource) -> Duration {
         let samples = &self.series[resource as usize].samples;
         samples.iter().map(|(_, it)| it.measured).max().unwrap_or_default()
+    }
+
+    /// The figure with which other nodes compare themselves. They judge by their best samples, and this is one of the
+    /// worst, so that noise on all nodes makes none sick. A busy disk leaves out its short stalls that have ended.
+    /// Otherwise they would hide a sick peer.
+    pub fn reported_delay(&self, resource: Resource) -> Duration {
+        if resource == Resource::Processor {
+            return self.worst(resource);
+        }
+        let samples = &self.series[resource as usize].samples;
+        let mut delays: Vec<Duration> = samples.iter().map(|(_, it)| it.measured).collect();
+        let Some(&latest) = delays.first() else { return Duration::ZERO };
+        let stalls = if delays.len() > SAMPLES_TO_DECIDE { delays.len() / 4 } else { 0 };
+        delays.sort_unstable();
+        latest.max(delays[delays.len() - 1 - stalls])
     }
 
     /// Whether the latest sample would be a symptom if it lasted.
@@ -150,8 +167,12 @@ impl Diagnosis {
         series.add(sample);
         let own = series.sustained(SAMPLES_TO_COMPARE);
 
-        // Each peer has to ping its own peers for a comparison of the network.
-        let valid_for = if resource == Resource::Network { 5 * RECENT } else { RECENT };
+        let valid_for = match resource {
+            // Each peer has to ping its own peers for this comparison.
+            Resource::Network => 5 * RECENT,
+            Resource::DiskWrites | Resource::DiskReads if !is_known => RECHECK_DISKS_AFTER,
+            _ => RECENT,
+        };
         let is_outdated = series.comparison.is_none_or(|it| it.ended.elapsed() > valid_for);
         let is_due = if is_known {
             is_outdated
@@ -251,7 +272,45 @@ mod tests {
         let mut diagnosis = Diagnosis::default();
         sick_ticks(&mut diagnosis, [(40, 40), (0, 40)]).await;
         tokio::time::advance(3 * RECENT).await;
-        assert_eq!(diagnosis.worst(Resource::DiskWrites).as_millis(), 40);
+        assert_eq!(diagnosis.reported_delay(Resource::DiskWrites).as_millis(), 40);
+    }
+
+    /// Feeds a node and its peer one sample in each tick. Returns the tick in which the node becomes sick.
+    async fn sick_beside_peer(ms: impl IntoIterator<Item = (u64, u64)>) -> Option<usize> {
+        let mut node = Diagnosis::default();
+        let mut peer = Diagnosis::default();
+        let sample = |ms| DelaySample { measured: Duration::from_millis(ms), ..Default::default() };
+        for (tick, (own, of_peer)) in ms.into_iter().enumerate() {
+            tokio::time::advance(Duration::from_millis(75)).await;
+            peer.add(Resource::DiskWrites, sample(of_peer));
+            if let Some(own) = node.add(Resource::DiskWrites, sample(own)) {
+                let others = peer.reported_delay(Resource::DiskWrites);
+                node.compared(Resource::DiskWrites, own, Some(others));
+            }
+            if node.slow().is_some() {
+                return Some(tick);
+            }
+        }
+        None
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_stalls_of_a_healthy_disk_hide_no_slow_one() {
+        for stalls_at in 0..10 {
+            let own = |tick| if tick < 20 { 1 } else { 150 };
+            let of_peer = |tick| if tick % 10 == stalls_at { 60 } else { 1 };
+            let sick_at = sick_beside_peer((0..100).map(|tick| (own(tick), of_peer(tick)))).await;
+            assert!(sick_at.is_some_and(|tick| tick <= 28), "{stalls_at}: {sick_at:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_of_all_disks_makes_none_sick_although_one_recovers_later() {
+        for ticks in 1..30 {
+            let stall = (1..=ticks).map(|tick| (75 * tick, 75 * tick));
+            let delays = [(1, 1); 20].into_iter().chain(stall).chain([(75 * ticks, 1), (1, 1)]);
+            assert_eq!(sick_beside_peer(delays).await, None, "{ticks}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -74,7 +74,7 @@ impl NodeHealth {
                 others.retain(|peer| peer.id != sender.id);
                 self.round_trip(&others).await
             }
-            HealthAsk::Delay(resource) => Some(self.diagnosis.lock().worst(resource)),
+            HealthAsk::Delay(resource) => Some(self.diagnosis.lock().reported_delay(resource)),
             HealthAsk::Tell(notice) => {
                 if !self.peers.starts.admit(sender.incarnation, mark) {
                     return Err(Refusal::OtherStart);
