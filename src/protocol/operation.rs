@@ -244,7 +244,7 @@ pub enum OperationError {
     )]
     Damaged(Reached),
     /// The level was not reached in time.
-    #[error("{}", unreached("the level was not reached before the deadline", .reached, *.maybe_applied))]
+    #[error("{}", timed_out(.reached, *.maybe_applied))]
     Timeout {
         /// How far the operation got.
         reached: Reached,
@@ -435,11 +435,16 @@ fn without_leader(reached: &Reached) -> String {
     }
 }
 
+fn timed_out(reached: &Reached, maybe_applied: bool) -> String {
+    let what = "the level was not reached before the deadline (a longer timeout may help)";
+    unreached(what, reached, maybe_applied)
+}
+
 fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
     let Acks { got, required, n } = reached.acks;
     let advice = if maybe_applied {
-        "the write may have been applied; retry it with the context of this response, if there is \
-         one, or read the key"
+        "the write may have been applied; retry it with the same Idempotency-Key or with the context of this \
+         response, or read the key"
     } else {
         "retry, or ask for a lower level"
     };
@@ -449,7 +454,7 @@ fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
             "{what}: the key is moving, and too few of its old or of its new replicas have responded; {advice}"
         );
     }
-    format!("{what}: {got} of {required} answers, from {n} replicas; {advice}")
+    format!("{what}: {got} of {required} responses, from {n} replicas; {advice}")
 }
 
 impl From<u128> for EtagSet {

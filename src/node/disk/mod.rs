@@ -200,7 +200,7 @@ impl Disk {
 
     fn condition_now(&self) -> Condition {
         match self.store.health() {
-            Health::Hanging => Condition::Failing("this node's disk does not answer".into()),
+            Health::Hanging => Condition::Failing("this node's disk hangs".into()),
             Health::Failing(cause) => {
                 Condition::Failing(format!("this node's disk takes no writes: {cause}"))
             }

@@ -288,8 +288,8 @@ fn detail_of(error: &OperationError) -> String {
         OperationError::Timeout { reached, maybe_applied: false, .. }
             if reached.acks.got == 0 && reached.replicas.iter().filter(was_asked).count() <= 1 =>
         {
-            "the request has waited too long, for earlier writes of its key or for a slow node; retry later, \
-             and write a busy key less often"
+            "the request has waited too long, for earlier writes of its key or for a slow node; retry \
+             with a longer timeout, and write a busy key less often"
                 .into()
         }
         _ => error.to_string(),
