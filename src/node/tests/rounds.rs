@@ -13,7 +13,7 @@ use crate::operation::{Service, Write};
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
 use starling_storage::{CommitFault, Space, Store};
-use starling_types::{KeyPath, Level};
+use starling_types::{KeyPath, Level, RequestId};
 
 const HOP: Duration = Duration::from_millis(2);
 
@@ -21,10 +21,21 @@ const HOP: Duration = Duration::from_millis(2);
 pub(super) async fn started(world: World, size: usize) -> World {
     let world = world.started().await;
     world.settle().await;
-    for (from, to) in (1..=size).flat_map(|from| (1..=size).map(move |to| (from, to))) {
-        world.network.delay(&address(from), &address(to), HOP..=HOP);
-    }
+    delay_all(&world, size, HOP);
     world
+}
+
+/// Starts three nodes with round trips of 100 ms.
+async fn far_apart() -> World {
+    let world = started(World::new(3), 3).await;
+    delay_all(&world, 3, Duration::from_millis(50));
+    world
+}
+
+pub(super) fn delay_all(world: &World, size: usize, hop: Duration) {
+    for (from, to) in (1..=size).flat_map(|from| (1..=size).map(move |to| (from, to))) {
+        world.network.delay(&address(from), &address(to), hop..=hop);
+    }
 }
 
 /// A key, and its replicas in their order.
@@ -154,11 +165,11 @@ async fn a_write_joins_no_round_whose_read_has_begun() {
         let world = started(world, 3).await;
         let (key, replicas) = hot_key(&world);
         let ms = Duration::from_millis;
-        world.network.delay(&address(replicas[0]), &address(replicas[1]), ms(20)..=ms(20));
+        world.network.delay(&address(replicas[0]), &address(replicas[1]), ms(100)..=ms(100));
         world.network.delay(&address(replicas[2]), &address(replicas[1]), ms(500)..=ms(500));
         let put = |value| world.put(replicas[1], &key, value).ok();
         let meanwhile = async {
-            // The response to the read of the second round is on its way now.
+            // The first turn is on its way now, with the versions of the first replica.
             sleep(ms(30)).await;
             world.put(replicas[2], &key, "acknowledged").seen_nothing().ok().await;
             put("last").await
@@ -312,13 +323,9 @@ async fn a_write_that_goes_alone_is_refused_before_its_wait_can_leave_it_in_doub
 async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key() {
     let large = "v".repeat(40_000);
     for (is_large, timeout_s) in [(false, 2), (false, 5), (true, 2), (true, 5)] {
-        let world = started(World::new(3), 3).await;
+        let world = far_apart().await;
         let (key, _) = hot_key(&world);
         world.put(1, &key, "old").level(Level::All).ok().await;
-        let far = Duration::from_millis(50);
-        for (from, to) in (1..=3).flat_map(|from| (1..=3).map(move |to| (from, to))) {
-            world.network.delay(&address(from), &address(to), far..=far);
-        }
         let send = async |i: usize| {
             sleep(Duration::from_millis(10) * i as u32).await;
             let is_lone = i.is_multiple_of(4);
@@ -342,6 +349,41 @@ async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key
         }
         assert!((30..200).contains(&lone_stored), "{is_large} {timeout_s}: {lone_stored}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_arrive_during_the_wait_for_a_turn_share_that_turn() {
+    for minter in 0..2 {
+        let world = started(World::new(3), 3).await;
+        let (key, replicas) = hot_key(&world);
+        world.put(replicas[minter], &key, "old").level(Level::All).ok().await;
+        let before = commits(&world, replicas[minter]);
+        let giver = &world.member(replicas[0]).node.replica;
+        let other_turn = giver.turns.take_own_free([&key], &RequestId::from_random(9));
+        let send = async |i: u32| {
+            sleep(10 * HOP * i).await;
+            world.put(replicas[minter], &key, &format!("v{i}")).ok().await
+        };
+        let end_turn = async {
+            sleep(100 * HOP).await;
+            drop(other_turn);
+        };
+        tokio::join!(biased; join_all((0..10).map(send)), end_turn);
+        assert_eq!(commits(&world, replicas[minter]) - before, 1);
+        assert_eq!(world.values(1, &key).await, ["v9"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_backlog_of_conditional_writes_fails_none() {
+    let world = far_apart().await;
+    let (key, replicas) = hot_key(&world);
+    world.put(1, &key, "old").level(Level::All).ok().await;
+    let send = async |i: u32| {
+        sleep(Duration::from_millis(50) * i).await;
+        world.put(replicas[0], &key, "v").only_if(Condition::SomethingLive).ok().await
+    };
+    join_all((0..40).map(send)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,6 @@ use crate::peers::calls::PeerFailure;
 use crate::replica::edit::{ChangeOptions, Changed, Committing, Edit, Health, Next, Stored, Wrote};
 use crate::replica::reading::warm;
 use crate::replica::sending::SendGuard;
-use crate::replica::turns::TurnKind;
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{
@@ -166,7 +165,7 @@ impl WriteBundle {
         match &self.writes[..] {
             // Writes that go alone can arrive faster than the disk stores them. Each would then get the key's lock
             // just before its deadline, and end in doubt. It may have to wait as long again on the other replicas.
-            [only] if only.turn_kind() == TurnKind::Alone => Instant::now() + self.time_left() / 3,
+            [only] if only.ticket.is_none() => Instant::now() + self.time_left() / 3,
             _ => self.terms.deadline,
         }
     }

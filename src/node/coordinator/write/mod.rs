@@ -35,7 +35,6 @@ pub(super) use self::bundle::WriteBundle;
 use self::bundle::{ExitReason, PendingWrite, WriteOrigin, unbegun};
 pub use self::bundle::{WriteOutcome, WriteRoute};
 pub(super) use self::queue::KeyQueues;
-use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
 use crate::coordinator::Coordinator;
 use crate::coordinator::inbox::{Gathered, KEY_BYTES};
@@ -237,15 +236,16 @@ impl WriteBundle {
     }
 
     fn write_here(self) {
-        self.spawn(|mut bundle| {
-            Box::pin(async move {
-                match bundle.writes[0].ticket.as_ref().is_some_and(Ticket::has_to_wait) {
-                    true => Box::pin(bundle.begin_round()).await,
-                    false => bundle.pre_read().await,
-                }
-                bundle.store().await;
-            })
-        });
+        self.spawn(|mut bundle| Box::pin(async move { bundle.read_and_store(Vec::new()).await }));
+    }
+
+    /// Takes the turns, reads, mints and replicates. `followers` share the round of the bundle's only write.
+    async fn read_and_store(&mut self, mut followers: Vec<Self>) {
+        self.pre_read(&mut followers).await;
+        if !followers.is_empty() {
+            self.add_followers(followers);
+        }
+        self.store().await;
     }
 
     /// Stores writes that have their turns and heads, in a bundle of their own. It keeps the request id, to which the

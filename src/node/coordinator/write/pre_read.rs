@@ -85,7 +85,7 @@ impl WriteBundle {
 
     /// Gets each write its turn and its heads. A write whose turn has not come within half of its time goes on without
     /// one. If a replica is slow, the writes that don't wait for it go on in a bundle of their own.
-    pub(super) async fn pre_read(&mut self) {
+    pub(super) async fn pre_read(&mut self, followers: &mut Vec<Self>) {
         let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
         let new_calls = |it: &Self| {
             // Calls about one key may wait.
@@ -110,7 +110,11 @@ impl WriteBundle {
         coordinator.hedging.earn(self.writes.len());
         let (mut checked, mut ready_until): (Option<Instant>, Option<Instant>) = (None, None);
         loop {
-            if self.take_own_turns().await || (checked.is_some() && open.calls.is_empty()) {
+            let has_waited = self.take_own_turns().await;
+            if has_waited || checked.is_some() {
+                self.update_round(followers);
+            }
+            if has_waited || (checked.is_some() && open.calls.is_empty()) {
                 open.calls = new_calls(self);
             }
             (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
@@ -152,6 +156,24 @@ impl WriteBundle {
             }
         }
         self.end_pre_read().await;
+    }
+
+    /// Adds waiting writes to the round of a write whose turn was late, before its read begins.
+    fn update_round(&mut self, followers: &mut Vec<Self>) {
+        if !self.may_wait() {
+            return;
+        }
+        let PendingWrite { turn, pre_read, exit, .. } = &self.writes[0];
+        if matches!(turn, WriteTurn::Asked(_)) {
+            return self.writes[0].leave_queue_if_alone();
+        }
+        let has_begun = pre_read.asked != Places::default();
+        let has_grown = !has_begun && exit.is_none() && self.take_waiting_round(followers);
+        if has_grown && !self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined) {
+            // The heads that came with the turn are still replaced, but they are too old to count for the level.
+            let pending = &mut self.writes[0];
+            pending.pre_read.heard = pending.own_place();
+        }
     }
 
     /// Reads the heads of the only write's sick replicas. [`Self::pre_read`] asks again if one does not respond.
@@ -213,7 +235,9 @@ impl WriteBundle {
         let has_to_wait = self.may_wait() && taken[0].is_none();
         let mut may_go_on = has_to_wait;
         if has_to_wait {
+            self.writes[0].leave_queue_if_alone();
             let (pending, until) = (&self.writes[0], self.half_time().deadline);
+            let writer = &pending.write.terms.request_id;
             let taking = turns.take_own(pending.path(), writer, pending.turn_kind(), until);
             match Box::pin(self.generation.interrupt(taking)).await {
                 Some(Err(NoTurn::Excess)) => {
@@ -471,9 +495,16 @@ impl PendingWrite {
             let counts = is_whole && self.needs_read();
             self.own_record = if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
         }
+        self.pre_read.heard = self.pre_read.heard.and(self.own_place());
+    }
+
+    /// This replica, if it counts towards the level of the read.
+    fn own_place(&self) -> Places {
+        let mut places = Places::default();
         if let (Some(own), OwnRecord::Counted) = (self.set.local, self.own_record) {
-            self.pre_read.heard.insert(own);
+            places.insert(own);
         }
+        places
     }
 
     /// The replicas that responded to the read before the write.

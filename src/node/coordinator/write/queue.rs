@@ -13,12 +13,12 @@ use tokio::time::{Instant, timeout_at};
 
 use starling_types::KeyPath;
 
-/// Writes that can share a round. The first one *leads* it, and is not kept here.
+/// Writes that can share a round.
 pub(super) trait Round: Sized {
     type Write;
 
     /// A round that this write leads.
-    fn led_by(write: &Self::Write) -> Self;
+    fn led_by(write: Self::Write) -> Self;
 
     /// Whether a write can join.
     fn takes(&self, write: &Self::Write) -> bool;
@@ -46,7 +46,7 @@ struct KeyQueue<R> {
 struct Waiting<R> {
     number: u64,
     round: R,
-    /// `None` once the leader is woken.
+    /// `None` once the round is woken.
     wake: Option<oneshot::Sender<()>>,
 }
 
@@ -91,38 +91,25 @@ impl<R> KeyQueues<R> {
         }
     }
 
-    /// Queues a write. Returns it with a ticket if it leads a round, and `None` if it has joined one.
-    pub(super) fn enter(self, path: KeyPath, write: R::Write) -> Option<(R::Write, Ticket<R>)>
+    /// Queues a write. Returns a ticket if it leads a round, and `None` if it has joined one.
+    pub(super) fn enter(&self, path: KeyPath, write: R::Write) -> Option<Ticket<R>>
     where
         R: Round,
     {
         let mut queues = self.queues.lock();
         queues.rounds += 1;
         let number = queues.rounds;
-        let woken = match queues.by_key.entry(path.clone()) {
-            Entry::Vacant(entry) => {
-                entry.insert(KeyQueue { running: number, waiting: Vec::new() });
-                None
-            }
-            Entry::Occupied(entry) => {
-                let waiting = &mut entry.into_mut().waiting;
-                if let Some(open) = waiting.iter_mut().find(|it| it.round.takes(&write)) {
-                    open.round.add(write);
-                    return None;
-                }
-                let (wake, woken) = oneshot::channel();
-                waiting.push(Waiting { number, round: R::led_by(&write), wake: Some(wake) });
-                Some(woken)
-            }
-        };
+        let free = KeyQueue { running: number, waiting: Vec::new() };
+        let queue = queues.by_key.entry(path.clone()).or_insert(free);
+        if let Some(open) = queue.waiting.iter_mut().find(|it| it.round.takes(&write)) {
+            open.round.add(write);
+            return None;
+        }
+        let (wake, woken) = oneshot::channel();
+        let wake = (queue.running != number).then_some(wake);
+        queue.waiting.push(Waiting { number, round: R::led_by(write), wake });
         drop(queues);
-        Some((write, Ticket { queues: Some(self.queues), path, number, woken }))
-    }
-}
-
-impl<R> Clone for KeyQueues<R> {
-    fn clone(&self) -> Self {
-        Self { queues: Arc::clone(&self.queues) }
+        Some(Ticket { queues: Some(Arc::clone(&self.queues)), path, number, woken: Some(woken) })
     }
 }
 
@@ -133,11 +120,6 @@ impl<R> Default for KeyQueues<R> {
 }
 
 impl<R> Ticket<R> {
-    /// Whether other rounds of the key came first.
-    pub const fn has_to_wait(&self) -> bool {
-        self.woken.is_some()
-    }
-
     /// Waits for the earlier rounds to end, but not beyond `until`.
     pub async fn wait(&mut self, until: Instant) {
         if let Some(woken) = self.woken.take() {
@@ -145,13 +127,22 @@ impl<R> Ticket<R> {
         }
     }
 
-    /// Closes the round, and returns the writes that have joined it. Later rounds wait for this one.
+    /// Closes the round, and returns its writes. Later rounds wait for this one. `None` if an earlier round has taken
+    /// the writes.
     pub fn close(&self) -> Option<R> {
         let mut queues = self.queues.as_ref()?.lock();
         let queue = queues.by_key.get_mut(&self.path)?;
         let round = queue.take(self.number)?;
         queue.running = self.number;
         Some(round)
+    }
+
+    /// Takes the writes of the first waiting round that `fits`, and ends that round's wait.
+    pub fn take_waiting(&self, fits: impl Fn(&R) -> bool) -> Option<R> {
+        let mut queues = self.queues.as_ref()?.lock();
+        let waiting = &mut queues.by_key.get_mut(&self.path)?.waiting;
+        let at = waiting.iter().position(|it| fits(&it.round))?;
+        Some(waiting.remove(at).round)
     }
 }
 
@@ -204,8 +195,8 @@ mod tests {
     impl Round for Numbers {
         type Write = u32;
 
-        fn led_by(write: &u32) -> Self {
-            Self(vec![*write])
+        fn led_by(write: u32) -> Self {
+            Self(vec![write])
         }
 
         fn takes(&self, write: &u32) -> bool {
@@ -220,18 +211,19 @@ mod tests {
     fn enter(queues: &KeyQueues<Numbers>, write: u32) -> Option<Ticket<Numbers>> {
         let bucket = Bucket::new("b").expect("a valid name");
         let path = KeyPath { bucket, key: Key::new(b"k".to_vec()).expect("a valid key") };
-        queues.clone().enter(path, write).map(|(_, ticket)| ticket)
+        queues.enter(path, write)
     }
 
     fn is_woken(ticket: &mut Ticket<Numbers>) -> bool {
-        ticket.woken.as_mut().expect("it had to wait").now_or_never().is_some()
+        ticket.woken.as_mut().expect("it has not waited yet").now_or_never().is_some()
     }
 
     #[tokio::test(start_paused = true)]
     async fn rounds_begin_in_order_and_a_closed_round_takes_no_write() {
         let queues = KeyQueues::default();
-        let first = enter(&queues, 1).expect("it leads");
-        assert!(!first.has_to_wait());
+        let mut first = enter(&queues, 1).expect("it leads");
+        assert!(is_woken(&mut first));
+        first.close();
         let (mut odd, mut even) = (enter(&queues, 3).unwrap(), enter(&queues, 4).unwrap());
         assert!(enter(&queues, 5).is_none() && enter(&queues, 6).is_none());
         assert!(!is_woken(&mut odd));
@@ -247,9 +239,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_round_whose_writes_were_taken_ends_without_waking_the_next_one() {
+        let queues = KeyQueues::default();
+        let first = enter(&queues, 1).unwrap();
+        first.close();
+        let mut even = enter(&queues, 2).unwrap();
+        let mut odd = enter(&queues, 3).unwrap();
+        assert!(enter(&queues, 5).is_none());
+        assert_eq!(first.take_waiting(|it| it.takes(&1)).unwrap().0, [3, 5]);
+        assert!(is_woken(&mut odd) && odd.close().is_none());
+        drop(odd);
+        assert!(!is_woken(&mut even));
+        drop(first);
+        assert!(is_woken(&mut even));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_round_that_hangs_holds_up_only_the_next_one() {
         let queues = KeyQueues::default();
         let hanging = enter(&queues, 1).unwrap();
+        hanging.close();
         let mut second = enter(&queues, 2).unwrap();
         second.wait(Instant::now() + SECOND).await;
         second.close();

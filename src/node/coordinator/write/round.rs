@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use crate::coordinator::Coordinator;
 use crate::coordinator::inbox::Gathered;
 use crate::coordinator::write::bundle::{ExitReason, OwnRecord, PendingWrite, WriteBundle};
 use crate::coordinator::write::queue::{Round, Ticket};
@@ -47,9 +48,10 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest wait of writes that need no turn, for a round that may be held up by its turn or its read.
 const TURNLESS_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The writes that have joined a leader.
+/// Writes that wait in their key's queue.
 pub(in crate::coordinator) struct WriteRound {
     kind: RoundKind,
+    leader: WriteBundle,
     followers: Vec<WriteBundle>,
     /// The memory for parsing the round's edits.
     parsing_bytes: usize,
@@ -71,23 +73,44 @@ struct RoundKind {
 impl Round for WriteRound {
     type Write = WriteBundle;
 
-    fn led_by(leader: &WriteBundle) -> Self {
+    fn led_by(leader: WriteBundle) -> Self {
         let parsing_bytes = leader.writes[0].memory_to_parse();
-        Self { kind: leader.round_kind(), followers: Vec::new(), parsing_bytes }
+        Self { kind: leader.round_kind(), leader, followers: Vec::new(), parsing_bytes }
     }
 
     fn takes(&self, bundle: &WriteBundle) -> bool {
-        self.followers.len() + 1 < MAX_WRITES
-            && bundle.round_kind() == self.kind
-            && self.parsing_bytes + bundle.writes[0].memory_to_parse() <= MAX_PARSING_BYTES
+        bundle.round_kind() == self.kind && self.has_room(1, bundle.writes[0].memory_to_parse())
     }
 
     fn add(&mut self, mut bundle: WriteBundle) {
-        let pending = &mut bundle.writes[0];
-        pending.joined = pending.scope.step("round", None);
-        pending.set_waiting(true);
-        self.parsing_bytes += pending.memory_to_parse();
+        bundle.writes[0].follow();
+        self.parsing_bytes += bundle.writes[0].memory_to_parse();
         self.followers.push(bundle);
+    }
+}
+
+impl WriteRound {
+    const fn has_room(&self, writes: usize, parsing_bytes: usize) -> bool {
+        self.followers.len() + writes < MAX_WRITES
+            && self.parsing_bytes + parsing_bytes <= MAX_PARSING_BYTES
+    }
+}
+
+/// The wait of a round for the earlier rounds of its key.
+struct QueueWait {
+    until: Instant,
+    /// The key, if the writes need no turn.
+    turnless: Option<Place>,
+}
+
+impl QueueWait {
+    /// Keeps the round open until it can begin. A round that closed earlier would leave the next writes to yet another
+    /// one, and rounds would form faster than they end.
+    async fn wait(self, ticket: &mut Ticket<WriteRound>, coordinator: &Coordinator) {
+        let _step = Scope::begin_step("queue", None);
+        let Some(place) = self.turnless else { return ticket.wait(self.until).await };
+        ticket.wait(self.until.min(Instant::now() + TURNLESS_TIMEOUT)).await;
+        drop(timeout_at(self.until, coordinator.replica.locks.lock(place.key())).await);
     }
 }
 
@@ -100,9 +123,26 @@ impl PendingWrite {
         self.write.mutation.content.value().map_or(0, |value| value.memory_bytes())
     }
 
-    /// A write goes alone if it has no ticket: it can't share a round on a busy key, or it reads a sick replica.
+    /// A write goes alone if it can't share a round. It has no ticket if it reads a sick replica.
     pub(super) fn turn_kind(&self) -> TurnKind {
-        if self.ticket.is_some() { TurnKind::Round } else { TurnKind::Alone }
+        if self.ticket.is_some() && self.may_share_round() {
+            TurnKind::Round
+        } else {
+            TurnKind::Alone
+        }
+    }
+
+    /// Lets the key's rounds pass a write that goes alone and has to wait for its turn.
+    pub(super) fn leave_queue_if_alone(&mut self) {
+        if self.turn_kind() == TurnKind::Alone {
+            self.ticket = None;
+        }
+    }
+
+    /// Marks a write that has joined another write's round.
+    fn follow(&mut self) {
+        self.joined = self.scope.step("round", None);
+        self.set_waiting(true);
     }
 
     fn may_share_round(&self) -> bool {
@@ -125,8 +165,8 @@ impl WriteBundle {
     /// Keeps the writes whose keys have no other write under way here. Each other write joins a round, whose leader then
     /// completes it, or goes on alone. A write with companions does neither, because they would wait with it.
     pub(super) fn enter_queues(&mut self) {
-        let coordinator = Arc::clone(&self.coordinator);
-        let tickets = coordinator.queues.enter_free(self.writes.iter().map(PendingWrite::path));
+        let tickets =
+            self.coordinator.queues.enter_free(self.writes.iter().map(PendingWrite::path));
         self.writes.iter_mut().zip(tickets).for_each(|(pending, ticket)| pending.ticket = ticket);
         let mut busy =
             Vec::with_capacity(self.writes.iter().filter(|it| it.ticket.is_none()).count());
@@ -136,16 +176,37 @@ impl WriteBundle {
                 pending.send_back();
                 continue;
             }
-            let (path, may_share) = (pending.path().clone(), pending.may_share_round());
-            let alone = self.with(vec![pending]);
-            if !may_share {
-                alone.write_here();
-            } else if let Some((mut leader, ticket)) = coordinator.queues.clone().enter(path, alone)
-            {
-                leader.writes[0].ticket = Some(ticket);
-                leader.write_here();
+            if pending.may_share_round() {
+                self.queue(pending);
+            } else {
+                self.with(vec![pending]).write_here();
             }
         }
+    }
+
+    /// Adds a write to a waiting round of its key, or starts the task of a new round.
+    fn queue(&self, pending: PendingWrite) {
+        let path = pending.path().clone();
+        let scope = pending.scope.clone();
+        let half_time = pending.write.terms.deadline.saturating_duration_since(Instant::now()) / 2;
+        let wait = QueueWait {
+            until: Instant::now() + QUEUE_TIMEOUT.min(half_time),
+            turnless: (!self.needs_turn(&pending))
+                .then(|| Place::new(pending.set.vnode, path.clone())),
+        };
+        let Some(mut ticket) = self.coordinator.queues.enter(path, self.with(vec![pending])) else {
+            return;
+        };
+        let coordinator = Arc::clone(&self.coordinator);
+        let generation = Arc::clone(&self.generation);
+        let round = async move {
+            generation.interrupt(wait.wait(&mut ticket, &coordinator)).await;
+            if let Some(WriteRound { mut leader, followers, .. }) = ticket.close() {
+                leader.writes[0].ticket = Some(ticket);
+                leader.begin_round(followers).await;
+            }
+        };
+        self.coordinator.runtime.tasks.spawn_in(scope, Box::pin(round));
     }
 
     fn round_kind(&self) -> RoundKind {
@@ -165,24 +226,15 @@ impl WriteBundle {
         self.terms.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Waits for the earlier rounds of the key, takes the turn and reads. Afterwards the bundle has all writes of the
-    /// round.
-    ///
-    /// No write may join once the read has begun. Otherwise the read could miss a write that was acknowledged before
-    /// the late joiner arrived.
-    pub(super) async fn begin_round(&mut self) {
-        let generation = Arc::clone(&self.generation);
-        generation.interrupt(self.wait_in_queue()).await;
-        let joins_late = self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined);
-        let ticket = self.writes[0].ticket.as_ref().expect("only a write with a ticket waits");
-        let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
-        if followers.is_empty() && !joins_late && self.writes[0].left_rounds == 0 {
+    /// Writes a round whose wait in the queue has ended. The bundle has the round's leader.
+    async fn begin_round(mut self, followers: Vec<Self>) {
+        if followers.is_empty() && self.writes[0].left_rounds == 0 {
             // Two overlapping batches leave many such writes, which can share a bundle again.
             let mut pending = self.writes.remove(0);
             (pending.ticket, pending.left_rounds) = (None, 1);
             return self.with(vec![pending]).gather();
         }
-        if generation.has_ended() {
+        if self.generation.has_ended() {
             self.is_round = true;
             self.writes.extend(followers.into_iter().flat_map(|follower| follower.writes));
             for index in 0..self.writes.len() {
@@ -191,13 +243,43 @@ impl WriteBundle {
             }
             return self.handle_exits();
         }
+        self.lead(&followers);
+        self.read_and_store(followers).await;
+    }
+
+    /// Adds the writes that have queued up while the bundle's only write waited for its turn. Otherwise they would wait
+    /// for the turns of all other minters once more. False if there are none.
+    ///
+    /// The read has to begin afterwards. An earlier one could miss a write that was acknowledged before they arrived.
+    pub(super) fn take_waiting_round(&mut self, followers: &mut Vec<Self>) -> bool {
+        let leader = &self.writes[0];
+        let Some(ticket) = leader.ticket.as_ref().filter(|_| leader.may_share_round()) else {
+            return false;
+        };
+        let kind = self.round_kind();
+        let writes = followers.iter().map(|it| &it.writes[0]).chain([leader]);
+        let parsing_bytes = writes.map(PendingWrite::memory_to_parse).sum();
+        let fits =
+            |it: &WriteRound| it.kind == kind && it.has_room(followers.len() + 1, parsing_bytes);
+        let Some(mut waiting) = ticket.take_waiting(fits) else { return false };
+        waiting.leader.writes[0].follow();
+        followers.push(waiting.leader);
+        followers.append(&mut waiting.followers);
+        self.lead(followers);
+        true
+    }
+
+    /// Lets the turn and the read go on for as long as one of the round's clients waits.
+    fn lead(&mut self, followers: &[Self]) {
         self.writes[0].set_waiting(!followers.is_empty());
-        self.share_deadline(&followers);
-        self.pre_read().await;
-        if joins_late && let Some(PendingWrite { ticket: Some(ticket), .. }) = self.writes.first() {
-            followers = followers_of(ticket);
-            self.share_deadline(&followers);
+        for bundle in followers {
+            self.terms.deadline = self.terms.deadline.max(bundle.terms.deadline);
+            self.suspended = self.suspended.min(bundle.suspended);
         }
+    }
+
+    /// Moves the followers into the bundle, after its leader has read.
+    pub(super) fn add_followers(&mut self, followers: Vec<Self>) {
         self.writes.reserve(followers.len());
         for mut bundle in followers {
             let mut pending = bundle.writes.pop().expect("a follower is one write");
@@ -210,24 +292,9 @@ impl WriteBundle {
             }
         }
         debug_assert!(self.writes.len() <= MAX_WRITES, "the record must keep all receipts");
+        self.is_gathered = false;
         self.fail_late_writes();
         self.is_round = self.writes.len() > 1;
-    }
-
-    /// Keeps the round open until it can begin. A round that closed earlier would leave the next writes to yet another
-    /// one, and rounds would form faster than they end.
-    async fn wait_in_queue(&mut self) {
-        let _step = Scope::begin_step("queue", None);
-        let until = Instant::now() + QUEUE_TIMEOUT.min(self.time_left() / 2);
-        let needs_turn = self.needs_turn(&self.writes[0]);
-        let leader = &mut self.writes[0];
-        let ticket = leader.ticket.as_mut().expect("only a write with a ticket waits");
-        if needs_turn {
-            return ticket.wait(until).await;
-        }
-        ticket.wait(until.min(Instant::now() + TURNLESS_TIMEOUT)).await;
-        let place = Place::new(leader.set.vnode, leader.path().clone());
-        drop(timeout_at(until, self.coordinator.replica.locks.lock(place.key())).await);
     }
 
     /// Removes the writes whose own deadlines have passed, and those with another exit reason. The turn stays in the round.
@@ -254,13 +321,6 @@ impl WriteBundle {
     pub(super) fn use_latest_deadline(&mut self) {
         let deadlines = self.writes.iter().map(|pending| pending.write.terms.deadline);
         self.terms.deadline = deadlines.max().unwrap_or(self.terms.deadline);
-    }
-
-    fn share_deadline(&mut self, followers: &[Self]) {
-        for bundle in followers {
-            self.terms.deadline = self.terms.deadline.max(bundle.terms.deadline);
-            self.suspended = self.suspended.min(bundle.suspended);
-        }
     }
 
     /// Gives a follower the result of the leader's read. The follower leaves the round if the read shows that its
@@ -298,8 +358,4 @@ impl WriteBundle {
         pending.set_waiting(false);
         self.with(vec![pending]).start();
     }
-}
-
-fn followers_of(ticket: &Ticket<WriteRound>) -> Vec<WriteBundle> {
-    ticket.close().map(|round| round.followers).unwrap_or_default()
 }
