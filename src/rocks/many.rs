@@ -1,11 +1,38 @@
-//! Multi-key reads, which share one trip to the disk.
+//! Multi-key reads.
+//!
+//! One thread reads all keys while their blocks are in the page cache. Once a read has waited for the disk, the next
+//! keys are read at the same time.
+
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use starling_storage::{BoxFuture, Cached, Space, Store, bytes_of};
 
-use super::RocksStore;
-use super::readers::ValueRead;
+use super::database::Database;
+use super::readers::{SLOW, ValueRead};
+use super::values::Pointer;
+use super::{Inner, RocksStore};
+
+/// Background work reads this many keys at once, which leaves the other slots to clients.
+const BACKGROUND_READS: usize = 4;
+
+/// Keys that are not in memory.
+struct Misses {
+    space: Space,
+    keys: Vec<Bytes>,
+    read: fn(&Inner, &Database, Space, &Bytes) -> ValueRead,
+}
+
+/// The results of consecutive keys that one thread has read.
+struct ReadRun {
+    values: Vec<ValueRead>,
+    /// The last read has waited for the disk.
+    is_slow: bool,
+}
 
 impl RocksStore {
     /// See [`Store::get_first`].
@@ -16,12 +43,12 @@ impl RocksStore {
         enough: usize,
     ) -> BoxFuture<'_, Vec<ValueRead>> {
         let mut found: Vec<ValueRead> = Vec::with_capacity(keys.len());
-        let (mut missed, mut bytes) = (Vec::new(), 0);
+        let (mut places, mut bytes) = (Vec::new(), 0);
         for key in keys {
             found.push(match self.get_cached(space, key) {
                 Ok(Cached::Hit(value)) => Ok(value),
                 Ok(Cached::Miss) => {
-                    missed.push((found.len(), key.clone()));
+                    places.push(found.len());
                     Ok(None)
                 }
                 Err(error) => Err(error),
@@ -31,24 +58,13 @@ impl RocksStore {
                 break;
             }
         }
-        let places: Vec<usize> = missed.iter().map(|(place, _)| *place).collect();
         if places.is_empty() {
             return Box::pin(std::future::ready(found));
         }
-        let reading = self.inner.read_values(space, &keys[places[0]], move |inner, database| {
-            let mut read = Vec::with_capacity(missed.len());
-            for (_, key) in missed {
-                let value = inner.read_one(database, space, &key);
-                bytes += bytes_of(&value);
-                read.push(value);
-                if bytes >= enough {
-                    break;
-                }
-            }
-            Ok(read)
-        });
+        let keys = places.iter().map(|place| keys[*place].clone()).collect();
+        let misses = Misses { space, keys, read: Inner::read_one };
         Box::pin(async move {
-            let read = reading.await.unwrap_or_else(|error| vec![Err(error)]);
+            let read = self.inner.read_misses(misses, enough.saturating_sub(bytes)).await;
             // The result ends at the first key that was not read.
             let end = places.get(read.len()).copied().unwrap_or(found.len());
             for (place, value) in places.into_iter().zip(read) {
@@ -67,17 +83,136 @@ impl RocksStore {
         if keys.is_empty() {
             return Box::pin(std::future::ready(()));
         }
-        let warmed = self.inner.read_values(space, &keys[0].clone(), move |inner, database| {
-            // Read in disk order.
-            keys.sort_unstable();
-            for key in &keys {
-                let _lap = inner.time_read();
-                let bytes = inner.read_stored(database, space, key)?.map_or(0, |it| it.len());
-                inner.large_reads(space).inspect(|reads| reads.note_written(bytes));
-            }
-            Ok(())
-        });
+        // Read in disk order.
+        keys.sort_unstable();
+        let misses = Misses { space, keys, read: Inner::warm_one };
         // Errors are dropped: a later read of the key reports them.
-        Box::pin(async { warmed.await.unwrap_or_default() })
+        Box::pin(async move { drop(self.inner.read_misses(misses, usize::MAX).await) })
+    }
+}
+
+impl Inner {
+    /// Reads the first keys, until their values total `enough` bytes or a read fails. Always reads the first key.
+    async fn read_misses(self: &Arc<Self>, misses: Misses, enough: usize) -> Vec<ValueRead> {
+        let count = misses.keys.len();
+        let misses = Arc::new(misses);
+        let most_at_once = if self.at_home().is_some() {
+            self.concurrent_reads as usize
+        } else {
+            BACKGROUND_READS
+        };
+        let mut read: Vec<ValueRead> = Vec::with_capacity(count);
+        let mut bytes_left = enough;
+        let mut largest_bytes = 1;
+        let mut is_slow = false;
+        loop {
+            let next = read.len();
+            let runs = if is_slow {
+                let at_once = (bytes_left / largest_bytes).clamp(1, most_at_once);
+                let one_each = (next..count).take(at_once).map(|at| at..at + 1);
+                join_all(one_each.map(|key| self.read_run(&misses, key, bytes_left))).await
+            } else {
+                vec![self.read_run(&misses, next..count, bytes_left).await]
+            };
+            // A few reads look slow only because their threads had to wait for a processor.
+            is_slow = 4 * runs.iter().filter(|run| run.is_slow).count() >= runs.len();
+            for value in runs.into_iter().flat_map(|run| run.values) {
+                bytes_left = bytes_left.saturating_sub(bytes_of(&value));
+                largest_bytes = largest_bytes.max(bytes_of(&value));
+                read.push(value);
+            }
+            if read.len() == count || bytes_left == 0 || read[next..].iter().any(Result::is_err) {
+                return read;
+            }
+        }
+    }
+
+    /// Reads keys on one thread, until a read is slow or their values total `enough` bytes.
+    async fn read_run(
+        self: &Arc<Self>,
+        misses: &Arc<Misses>,
+        keys: Range<usize>,
+        enough: usize,
+    ) -> ReadRun {
+        let shared = Arc::clone(misses);
+        let reading =
+            self.read_values(misses.space, &misses.keys[keys.start], move |inner, database| {
+                let mut run = ReadRun { values: Vec::with_capacity(keys.len()), is_slow: false };
+                let mut bytes = 0;
+                for key in &shared.keys[keys] {
+                    let begun = Instant::now();
+                    let value = (shared.read)(inner, database, shared.space, key);
+                    run.is_slow = begun.elapsed() > SLOW;
+                    bytes += bytes_of(&value);
+                    run.values.push(value);
+                    if run.is_slow || bytes >= enough {
+                        break;
+                    }
+                }
+                Ok(run)
+            });
+        reading.await.unwrap_or_else(|error| ReadRun { values: vec![Err(error)], is_slow: false })
+    }
+
+    /// Reads a key into the caches, and returns no value. Blocks.
+    fn warm_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
+        let _lap = self.time_read();
+        let stored = self.read_stored(database, space, key)?.unwrap_or_default();
+        if let Some(reads) = self.large_reads(space)
+            && Pointer::of(space, &stored).is_none()
+        {
+            reads.note_read(stored.len());
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use parking_lot::{Condvar, Mutex};
+
+    use super::*;
+    use crate::RocksOptions;
+
+    async fn read(
+        count: u8,
+        enough: usize,
+        read: fn(&Inner, &Database, Space, &Bytes) -> ValueRead,
+    ) -> Vec<ValueRead> {
+        let dir = tempfile::tempdir().expect("room");
+        let options = RocksOptions { largest_value_bytes: 1_024, ..RocksOptions::default() };
+        let store = RocksStore::open(dir.path(), &options).expect("it opens");
+        let keys = (0..count).map(|number| Bytes::from(vec![number])).collect();
+        store.inner.read_misses(Misses { space: Space::Records, keys, read }, enough).await
+    }
+
+    #[tokio::test]
+    async fn after_a_slow_read_the_other_keys_are_read_at_the_same_time() {
+        static BEGUN: Mutex<u8> = Mutex::new(0);
+        static MORE: Condvar = Condvar::new();
+        let found = read(17, usize::MAX, |_, _, _, key| {
+            if key[0] == 0 {
+                std::thread::sleep(2 * SLOW);
+                return Ok(Some(key.clone()));
+            }
+            let mut begun = BEGUN.lock();
+            *begun += 1;
+            MORE.notify_all();
+            MORE.wait_while_for(&mut begun, |begun| *begun < 16, Duration::from_secs(20));
+            Ok((*begun == 16).then(|| key.clone()))
+        });
+        let expected = (0..17).map(|number| Ok(Some(Bytes::from(vec![number]))));
+        assert_eq!(found.await, expected.collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn slow_reads_stop_at_enough_bytes() {
+        let found = read(100, 10_000, |_, _, _, _| {
+            std::thread::sleep(2 * SLOW);
+            Ok(Some(vec![0; 1_000].into()))
+        });
+        assert_eq!(found.await.len(), 10);
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use starling_storage::{ReadError, Space};
 
 /// A read that takes longer than this is assumed to have waited for the disk.
-const SLOW: Duration = Duration::from_micros(200);
+pub(super) const SLOW: Duration = Duration::from_micros(200);
 /// If a read has waited this long and all threads are busy, one more thread is started: a thread may be hanging.
 pub(super) const PATIENCE: Duration = Duration::from_millis(1);
 /// While reads are fast, one more thread is started per this many queued reads.

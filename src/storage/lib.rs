@@ -361,7 +361,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Reads the keys in order, and stops once their values total `enough` bytes. Always reads the first key. Keys that
-    /// are not in memory are read from disk together.
+    /// are not in memory may be read at the same time, so the result can be a few values longer, or end at an error.
     fn get_first(
         &self,
         space: Space,
@@ -382,7 +382,7 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// Prefetches these keys into memory in one trip to the disk, if the store supports that. It returns nothing: later
+    /// Prefetches these keys into memory, several at a time, if the store supports that. It returns nothing: later
     /// reads get the values and any errors.
     fn warm(&self, _space: Space, _keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
