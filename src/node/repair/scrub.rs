@@ -7,16 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::layout::Place;
 use crate::repair::Repair;
-use crate::repair::indexed::{Indexed, read_page};
+use crate::repair::indexed::{read_records, with_digests};
 use crate::replica::edit::{ChangeOptions, Health, Look};
+use crate::replica::tree_entry::{TreeEntry, decode_digest};
 use crate::replica::trees::PAGE;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::{Recurring, Report, RoundOutcome};
+use starling_protocol::causality::Summary;
 use starling_storage::schema::{parse_record_key, parse_tree_key, vnode_range};
-use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_storage::{ReadError, Space};
 use starling_types::VnodeId;
 
 /// How often a node without vnodes checks whether it has some.
@@ -24,9 +27,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The scrub's read rate limit.
 const BYTES_PER_SECOND: u64 = 16 << 20;
-
-/// How many digests the search for missing records checks between two pauses.
-const LOOKED_UP_TOGETHER: usize = 64;
 
 /// The findings of one vnode's scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,15 +42,20 @@ struct Scrubbed {
 pub(super) struct Scrubbing {
     repair: Arc<Repair>,
     last: Option<VnodeId>,
-    /// When the next vnode is due, once that is decided.
-    due_at: Option<Instant>,
+    /// When the last vnode was due. The next one counts from here, so that the work does not lengthen the interval.
+    last_due: Instant,
     /// The keys whose records the store has found damaged. They go before the next vnode.
     reported: Vec<Bytes>,
 }
 
 impl Scrubbing {
     pub(super) fn new(repair: &Arc<Repair>) -> Self {
-        Self { repair: Arc::clone(repair), last: None, due_at: None, reported: Vec::new() }
+        Self {
+            repair: Arc::clone(repair),
+            last: None,
+            last_due: Instant::now(),
+            reported: Vec::new(),
+        }
     }
 }
 
@@ -59,14 +64,17 @@ impl Recurring for Scrubbing {
     const LOW_PRIORITY: bool = true;
 
     async fn due(&mut self) {
+        let interval = self.repair.runtime.settings.repair.scrub_interval;
         let every = match self.repair.own_vnodes().len() as u32 {
             0 => LOOK_EVERY,
-            count => self.repair.runtime.settings.repair.scrub_interval / count,
+            count => interval / count,
         };
-        let due_at = *self.due_at.get_or_insert_with(|| Instant::now() + every);
+        let due_at = self.last_due + every;
         match timeout_at(due_at, self.repair.disk.store.damaged_records()).await {
             Ok(reported) => self.reported = reported,
-            Err(_) => self.due_at = None,
+            // After a long pause, make up for at most one pass.
+            Err(_) if due_at.elapsed() > interval => self.last_due = Instant::now(),
+            Err(_) => self.last_due = due_at,
         }
     }
 
@@ -138,36 +146,58 @@ impl Repair {
         pace: &mut Pace,
     ) -> Result<Scrubbed, ReadError> {
         let mut found = Scrubbed::default();
-        let mut range = vnode_range(vnode);
-        loop {
-            let from = (&*self.disk, &self.replica.trees);
-            let (records, next) = read_page(from, vnode, &range, |_| true).await?;
-            for record in &records {
-                self.scrub_record(record, &mut found).await?;
-            }
+        let mut digests = self.read_digests(vnode, pace).await?;
+        let mut next = Some(vnode_range(vnode));
+        while let Some(range) = next.filter(|_| !self.is_stopping()) {
+            let records;
+            (records, next) = read_records(&self.disk, vnode, &range, |_| true).await?;
             found.records += records.len() as u64;
-            pace.rest(records.iter().map(|record| record.stored.len() as u64).sum()).await;
-            if self.runtime.phase.borrow().is_over() {
-                return Ok(found);
-            }
-            match next {
-                Some(next) => range = next,
-                None => break,
-            }
+            let bytes = records.iter().map(|(_, stored)| stored.len() as u64).sum();
+            self.scrub_records(records, &mut digests, &mut found).await?;
+            pace.rest(bytes).await;
         }
-        if !self.replica.trees.is_unswept(vnode) {
-            self.drop_orphans(vnode, &mut found, pace).await?;
+        if digests.has_unmatched() && !self.replica.trees.is_unswept(vnode) {
+            self.recheck_unmatched(vnode, &digests, &mut found, pace).await?;
         }
         Ok(found)
     }
 
-    async fn scrub_record(
+    fn is_stopping(&self) -> bool {
+        self.runtime.phase.borrow().is_over()
+    }
+
+    async fn read_digests(&self, vnode: VnodeId, pace: &mut Pace) -> Result<DigestSet, ReadError> {
+        let mut fingerprints = Vec::new();
+        let mut cursor = self.disk.store.cursor(Space::Trees, vnode_range(vnode));
+        while let Some(entries) = cursor.next_page(PAGE).await?.filter(|_| !self.is_stopping()) {
+            fingerprints.extend(entries.iter().map(fingerprint_of_entry));
+            pace.rest(bytes_of_keys(&entries)).await;
+        }
+        Ok(DigestSet::new(fingerprints))
+    }
+
+    async fn scrub_records(
         self: &Arc<Self>,
-        record: &Indexed,
+        records: Vec<(Place, Bytes)>,
+        digests: &mut DigestSet,
         found: &mut Scrubbed,
     ) -> Result<(), ReadError> {
-        if !self.disposal.drop_if_left_over(&record.place).await && !record.is_right() {
-            found.count(self.recheck(&record.place).await?);
+        let shape = self.layout.shape();
+        let mut suspects = Vec::new();
+        for (place, stored) in records {
+            let is_right = Summary::from_stored_bytes(&stored).is_ok_and(|summary| {
+                let digest = TreeEntry::of(&summary).in_tree();
+                digest.is_none_or(|it| digests.match_up(fingerprint(&place.tree_key(shape), it)))
+            });
+            if !self.disposal.drop_if_left_over(&place).await && !is_right {
+                suspects.push((place, stored));
+            }
+        }
+        // Most of them were written after the digests were read.
+        for record in with_digests(&self.replica.trees, suspects).await? {
+            if !record.is_right() {
+                found.count(self.recheck(&record.place).await?);
+            }
         }
         Ok(())
     }
@@ -179,7 +209,7 @@ impl Repair {
         let places = keys.iter().filter_map(|key| parse_record_key(key).ok());
         let places: Vec<Place> = places.map(|(vnode, path)| Place::new(vnode, path)).collect();
         for places in places.chunks(TOGETHER) {
-            if self.runtime.phase.borrow().is_over() {
+            if self.is_stopping() {
                 return;
             }
             join_all(places.iter().map(|place| self.recheck(place))).await;
@@ -203,35 +233,70 @@ impl Repair {
         }
     }
 
-    /// Removes digests of a vnode whose records are gone.
-    async fn drop_orphans(
+    /// Rechecks the keys whose digests have matched no record, and have not changed since. That removes the digests of
+    /// records that are gone.
+    async fn recheck_unmatched(
         self: &Arc<Self>,
         vnode: VnodeId,
+        digests: &DigestSet,
         found: &mut Scrubbed,
         pace: &mut Pace,
     ) -> Result<(), ReadError> {
         let mut cursor = self.disk.store.cursor(Space::Trees, vnode_range(vnode));
-        while let Some(entries) = cursor.next_page(PAGE).await? {
-            for entries in entries.chunks(LOOKED_UP_TOGETHER) {
-                let mut bytes = 0;
-                for (key, _) in entries {
-                    let Ok((_, _, path)) = parse_tree_key(key) else { continue };
-                    let place = Place::new(vnode, path);
-                    // Use a scan, which does not evict clients' data from the caches.
-                    let only = KeyRange::only(place.key().clone());
-                    let there =
-                        self.disk.store.scan(Space::Records, only, ScanLimit::ONE).await?.entries;
-                    match there.first() {
-                        Some((_, stored)) => bytes += stored.len() as u64,
-                        None => found.count(self.recheck(&place).await?),
-                    }
-                }
-                pace.rest(bytes).await;
-                if self.runtime.phase.borrow().is_over() {
-                    return Ok(());
+        while let Some(entries) = cursor.next_page(PAGE).await?.filter(|_| !self.is_stopping()) {
+            for entry in &entries {
+                if digests.is_unmatched(fingerprint_of_entry(entry))
+                    && !self.is_stopping()
+                    && let Ok((_, _, path)) = parse_tree_key(&entry.0)
+                {
+                    found.count(self.recheck(&Place::new(vnode, path)).await?);
                 }
             }
+            pace.rest(bytes_of_keys(&entries)).await;
         }
         Ok(())
     }
+}
+
+/// A vnode's digests, in 9 bytes each. With this set, the scrub reads both digests and records in their own order.
+struct DigestSet {
+    /// Sorted.
+    fingerprints: Vec<u64>,
+    /// For each fingerprint, whether a record has that key and that digest.
+    matched: Vec<bool>,
+}
+
+impl DigestSet {
+    fn new(mut fingerprints: Vec<u64>) -> Self {
+        fingerprints.sort_unstable();
+        Self { matched: vec![false; fingerprints.len()], fingerprints }
+    }
+
+    /// Notes the fingerprint of a record. False if no digest has it.
+    fn match_up(&mut self, fingerprint: u64) -> bool {
+        let Ok(at) = self.fingerprints.binary_search(&fingerprint) else { return false };
+        self.matched[at] = true;
+        true
+    }
+
+    fn has_unmatched(&self) -> bool {
+        self.matched.contains(&false)
+    }
+
+    fn is_unmatched(&self, fingerprint: u64) -> bool {
+        self.fingerprints.binary_search(&fingerprint).is_ok_and(|at| !self.matched[at])
+    }
+}
+
+fn fingerprint(tree_key: &[u8], digest: u64) -> u64 {
+    xxh3_64_with_seed(tree_key, digest)
+}
+
+/// A damaged digest counts as 0, which matches no record.
+fn fingerprint_of_entry((key, value): &(Bytes, Bytes)) -> u64 {
+    fingerprint(key, decode_digest(key, value).unwrap_or(0))
+}
+
+fn bytes_of_keys(entries: &[(Bytes, Bytes)]) -> u64 {
+    entries.iter().map(|(key, _)| key.len() as u64).sum()
 }

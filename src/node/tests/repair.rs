@@ -228,6 +228,37 @@ async fn lost_and_damaged_digests_are_rebuilt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_scrub_finds_the_digests_of_lost_records() {
+    let interval = Duration::from_secs(8);
+    let world = World::new(3).configure(|it| it.repair.scrub_interval = interval).started().await;
+    world.settle().await;
+    let keys = keys(100);
+    write_all(&world, &keys, "v").await;
+    let store = &world.member(3).store;
+    let mut batch = Batch::default();
+    for (key, _) in store.entries(Space::Records).into_iter().step_by(3) {
+        batch.delete(Space::Records, key);
+    }
+    store.commit(batch, Syncing::Always).await.expect("a store in memory");
+    let is_repaired = |world: &World| keys.iter().all(|key| world.is_everywhere(key));
+    world.within(60, "the records are back", is_repaired).await;
+    world.assert_trees_are_right().await;
+}
+
+/// The rate limit makes a pass over these values take two seconds.
+#[tokio::test(start_paused = true)]
+async fn the_work_of_the_scrub_does_not_lengthen_its_interval() {
+    let interval = Duration::from_secs(4);
+    let world = World::new(1).configure(|it| it.repair.scrub_interval = interval).started().await;
+    let value = "x".repeat(1 << 20);
+    for key in keys(32) {
+        world.put(1, &key, &value).seen_nothing().ok().await;
+    }
+    tokio::time::sleep(interval * 5 + interval / 4).await;
+    assert!(world.metric(1, "starling_scrubbed_records_total") >= 5.0 * 32.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_on_fewer_than_n_replicas_reaches_all() {
     let world = without_hints().await;
     world.settle().await;
