@@ -27,9 +27,21 @@ struct Misses {
     read: fn(&Inner, &Database, Space, &Bytes) -> ValueRead,
 }
 
+/// The limits of a [`ReadRun`].
+#[derive(Clone, Copy)]
+struct RunLimits {
+    /// The run ends once its values total this size.
+    enough_bytes: usize,
+    /// A larger value is dropped.
+    value_bytes: usize,
+}
+
 /// The results of consecutive keys that one thread has read.
+#[derive(Default)]
 struct ReadRun {
+    /// Empty if the only value was too large to keep.
     values: Vec<ValueRead>,
+    largest_bytes: usize,
     /// The last read has waited for the disk.
     is_slow: bool,
 }
@@ -107,18 +119,24 @@ impl Inner {
         let mut is_slow = false;
         loop {
             let next = read.len();
+            let limits = RunLimits { enough_bytes: bytes_left, value_bytes: usize::MAX };
             let runs = if is_slow {
                 let at_once = (bytes_left / largest_bytes).clamp(1, most_at_once);
-                let one_each = (next..count).take(at_once).map(|at| at..at + 1);
-                join_all(one_each.map(|key| self.read_run(&misses, key, bytes_left))).await
+                // The results wait for each other, so they have to share the memory.
+                let shared = RunLimits { value_bytes: bytes_left / at_once, ..limits };
+                let read_one = |at| {
+                    self.read_run(&misses, at..at + 1, if at == next { limits } else { shared })
+                };
+                join_all((next..count).take(at_once).map(read_one)).await
             } else {
-                vec![self.read_run(&misses, next..count, bytes_left).await]
+                vec![self.read_run(&misses, next..count, limits).await]
             };
             // A few reads look slow only because their threads had to wait for a processor.
             is_slow = 4 * runs.iter().filter(|run| run.is_slow).count() >= runs.len();
-            for value in runs.into_iter().flat_map(|run| run.values) {
+            largest_bytes = runs.iter().map(|run| run.largest_bytes).fold(largest_bytes, Ord::max);
+            let kept = runs.into_iter().take_while(|run| !run.values.is_empty());
+            for value in kept.flat_map(|run| run.values) {
                 bytes_left = bytes_left.saturating_sub(bytes_of(&value));
-                largest_bytes = largest_bytes.max(bytes_of(&value));
                 read.push(value);
             }
             if read.len() == count || bytes_left == 0 || read[next..].iter().any(Result::is_err) {
@@ -127,31 +145,38 @@ impl Inner {
         }
     }
 
-    /// Reads keys on one thread, until a read is slow or their values total `enough` bytes.
+    /// Reads keys on one thread, until a read is slow or a limit is reached.
     async fn read_run(
         self: &Arc<Self>,
         misses: &Arc<Misses>,
         keys: Range<usize>,
-        enough: usize,
+        limits: RunLimits,
     ) -> ReadRun {
         let shared = Arc::clone(misses);
         let reading =
             self.read_values(misses.space, &misses.keys[keys.start], move |inner, database| {
-                let mut run = ReadRun { values: Vec::with_capacity(keys.len()), is_slow: false };
+                let mut run =
+                    ReadRun { values: Vec::with_capacity(keys.len()), ..ReadRun::default() };
                 let mut bytes = 0;
                 for key in &shared.keys[keys] {
                     let begun = Instant::now();
                     let value = (shared.read)(inner, database, shared.space, key);
                     run.is_slow = begun.elapsed() > SLOW;
+                    run.largest_bytes = run.largest_bytes.max(bytes_of(&value));
+                    if run.largest_bytes > limits.value_bytes {
+                        break;
+                    }
                     bytes += bytes_of(&value);
                     run.values.push(value);
-                    if run.is_slow || bytes >= enough {
+                    if run.is_slow || bytes >= limits.enough_bytes {
                         break;
                     }
                 }
                 Ok(run)
             });
-        reading.await.unwrap_or_else(|error| ReadRun { values: vec![Err(error)], is_slow: false })
+        reading
+            .await
+            .unwrap_or_else(|error| ReadRun { values: vec![Err(error)], ..ReadRun::default() })
     }
 
     /// Reads a key into the caches, and returns no value. Blocks.
@@ -176,6 +201,11 @@ mod tests {
     use super::*;
     use crate::RocksOptions;
 
+    #[expect(clippy::disallowed_methods, reason = "reads run on threads that may block")]
+    fn wait_for_disk() {
+        std::thread::sleep(2 * SLOW);
+    }
+
     async fn read(
         count: u8,
         enough: usize,
@@ -194,7 +224,7 @@ mod tests {
         static MORE: Condvar = Condvar::new();
         let found = read(17, usize::MAX, |_, _, _, key| {
             if key[0] == 0 {
-                std::thread::sleep(2 * SLOW);
+                wait_for_disk();
                 return Ok(Some(key.clone()));
             }
             let mut begun = BEGUN.lock();
@@ -208,11 +238,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_reads_stop_at_enough_bytes() {
-        let found = read(100, 10_000, |_, _, _, _| {
-            std::thread::sleep(2 * SLOW);
-            Ok(Some(vec![0; 1_000].into()))
+    async fn slow_reads_stop_at_enough_bytes_although_the_first_value_is_small() {
+        let found = read(100, 10_000, |_, _, _, key| {
+            wait_for_disk();
+            Ok((key[0] > 0).then(|| vec![key[0]; 1_000].into()))
         });
-        assert_eq!(found.await.len(), 10);
+        let expected = (0..=10).map(|key| Ok((key > 0).then(|| Bytes::from(vec![key; 1_000]))));
+        assert_eq!(found.await, expected.collect::<Vec<_>>());
     }
 }

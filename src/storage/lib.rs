@@ -361,7 +361,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Reads the keys in order, and stops once their values total `enough` bytes. Always reads the first key. Keys that
-    /// are not in memory may be read at the same time, so the result can be a few values longer, or end at an error.
+    /// are not in memory may be read at the same time, so the result can be up to twice as large, or end at an error.
     fn get_first(
         &self,
         space: Space,
