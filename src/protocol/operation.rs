@@ -444,7 +444,7 @@ fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
     let Acks { got, required, n } = reached.acks;
     let advice = if maybe_applied {
         "the write may have been applied; retry it with the same Idempotency-Key or with the context of this \
-         response, or read the key"
+         response, if there is one, or read the key"
     } else {
         "retry, or ask for a lower level"
     };

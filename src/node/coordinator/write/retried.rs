@@ -24,7 +24,7 @@ use starling_protocol::causality::{
     token_cover_after_write,
 };
 use starling_protocol::document::Counters;
-use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
+use starling_protocol::operation::{Acks, EtagSet, OperationError, WriteAnswer};
 use starling_protocol::quorum::{Places, Quorum, RepairMode, ReplicaIndex, majority};
 
 /// The pause before reading again, if none of the responding replicas has the first attempt.
@@ -82,7 +82,12 @@ impl WriteBundle {
             siblings: record.shown(policy).sibling_count(),
             set: record.dots().eq([receipt.dot]).then(|| EtagSet(record.etag_set())),
             context: ContextToken::seal(&cover, pending.path(), current.token_key_of(&self.layout)),
-            acks: found.reached.acks,
+            // The read may have asked further replicas, which need not have the write.
+            acks: Acks {
+                got: pending.required(),
+                required: pending.required(),
+                n: pending.set.n(),
+            },
             epoch: self.layout.state.epoch,
             is_replay: true,
             expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
