@@ -64,7 +64,7 @@ pub use health::{HealthAnswer, HealthAsk, HealthNotice, Resource, Symptom};
 pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
-pub use mint::{ExtendedMint, Mint, Minted};
+pub use mint::{ExtendedMint, Mint, Minted, ProbedHeads};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{

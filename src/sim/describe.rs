@@ -48,7 +48,9 @@ fn ask(ask: &KeyAsk) -> String {
         KeyAsk::LoneTurn { path, .. } => format!("lone turn {}", key(path)),
         KeyAsk::Turn { path, .. } => format!("end of turn {}", key(path)),
         KeyAsk::Merge { path, .. } => format!("merge {}", key(path)),
-        KeyAsk::Mint(extended) | KeyAsk::MintAsLastResort(extended) => {
+        KeyAsk::Mint(extended)
+        | KeyAsk::MintAsLastResort(extended)
+        | KeyAsk::MintAfterRead(extended, _) => {
             let write = &extended.mint.write;
             format!("write {} at {:?}", key(&write.mutation.path), write.level)
         }

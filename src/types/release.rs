@@ -128,6 +128,9 @@ pub const HEALTH_SINCE: FeatureLevel = FeatureLevel(5);
 /// From this level on, the request for a turn shows whether its write goes alone.
 pub const LONE_TURNS_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, a forwarded write carries the heads that its probe has read.
+pub const FEWER_TRIPS_SINCE: FeatureLevel = FeatureLevel(5);
+
 /// From this level on, the minter does a touch of an ordinary key in one step, and with `lww` a touch ranks
 /// like the write that chose its value.
 pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);

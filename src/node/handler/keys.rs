@@ -53,7 +53,7 @@ impl Node {
             if matches!(ask, KeyAsk::LoneTurn { .. }) {
                 turn_kind = TurnKind::Alone;
             }
-            if matches!(ask, KeyAsk::Mint(_)) {
+            if matches!(ask, KeyAsk::Mint(_) | KeyAsk::MintAfterRead(..)) {
                 route = WriteRoute::Forwarded;
             }
             let sorted = match ask {
@@ -76,7 +76,11 @@ impl Node {
                 }
                 KeyAsk::Mint(mint) | KeyAsk::MintAsLastResort(mint) => {
                     let write = self.forwarded_write(*mint, request_id, terms);
-                    write.map(|write| add(&mut writes, (at, count), write))
+                    write.map(|write| add(&mut writes, (at, count), (write, None)))
+                }
+                KeyAsk::MintAfterRead(mint, probed) => {
+                    let write = self.forwarded_write(*mint, request_id, terms);
+                    write.map(|write| add(&mut writes, (at, count), (write, Some(probed))))
                 }
             };
             sorted.unwrap_or_else(|refusal| replies[at] = Err(refusal));
@@ -92,7 +96,7 @@ impl Node {
             Box::pin(self.answer_merges(merges, from, terms, &mut replies)).await;
         }
         if !writes.is_empty() {
-            let (positions, writes): (Vec<usize>, Vec<Write>) = writes.into_iter().unzip();
+            let (positions, writes): (Vec<usize>, Vec<_>) = writes.into_iter().unzip();
             let outcomes =
                 Box::pin(self.coordinator.write_forwarded(&terms.at, writes, route)).await;
             positions.into_iter().zip(outcomes).for_each(|(at, it)| replies[at] = it.map(minted));

@@ -118,7 +118,10 @@ impl Question {
                 return None;
             }
             KeyAsk::Read { .. } | KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. } => true,
-            KeyAsk::Merge { .. } | KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_) => false,
+            KeyAsk::Merge { .. }
+            | KeyAsk::Mint(_)
+            | KeyAsk::MintAsLastResort(_)
+            | KeyAsk::MintAfterRead(..) => false,
         };
         Some((Packing::Bundle { is_read }, ask.length()))
             .filter(|(_, bytes)| *bytes <= LONGEST_PACKED)

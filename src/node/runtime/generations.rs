@@ -2,8 +2,10 @@
 //! and 6).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -13,6 +15,8 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 pub struct Generation {
     /// This node is stepping aside or returning, so writes wait for the next generation.
     pub is_paused: bool,
+    /// `None` for the first generation.
+    begun: Option<Instant>,
     end: CancellationToken,
     mints: TaskTracker,
 }
@@ -23,6 +27,11 @@ pub type MintGuard = TaskTrackerToken;
 impl Generation {
     pub fn has_ended(&self) -> bool {
         self.end.is_cancelled()
+    }
+
+    /// Whether the order of the replicas has changed within this time.
+    pub fn is_younger_than(&self, age: Duration) -> bool {
+        self.begun.is_some_and(|begun| begun.elapsed() < age)
     }
 
     pub async fn ended(&self) {
@@ -90,7 +99,8 @@ impl Generations {
 
 impl Succession {
     fn advance(&mut self, is_paused: bool) {
-        let next = Arc::new(Generation { is_paused, ..Generation::default() });
+        let begun = Some(Instant::now());
+        let next = Arc::new(Generation { is_paused, begun, ..Generation::default() });
         let ended = std::mem::replace(&mut self.current, next);
         ended.end.cancel();
         ended.mints.close();

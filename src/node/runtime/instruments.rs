@@ -185,6 +185,10 @@ pub enum PlantedBug {
     UndoNeverYields,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
+    /// A minter that lacks a part of the probed heads ignores them, and still counts their replicas as read.
+    StaleMinterTrusted,
+    /// The writes of a round share the heads that were probed for the first one.
+    RoundSharesProbe,
     /// All writes of a gathered bundle go on once one of them has read enough.
     BundleSharesRead,
     /// All writes of a gathered bundle are acknowledged once one of them has reached its level.

@@ -91,16 +91,6 @@ async fn below_feature_level_4_each_request_has_its_own_messages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_write_takes_two_round_trips() {
-    let world = started(World::new(3)).await;
-    for key in keys(9).iter().enumerate() {
-        let begun = Instant::now();
-        put(&world, key, false).ok().await;
-        assert_eq!(begun.elapsed(), 4 * HOP);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_silent_replica_holds_up_only_the_writes_that_need_it() {
     for has_intent in [false, true] {
         let (world, keys) = (started(World::new(3)).await, keys(60));

@@ -19,7 +19,7 @@ const HOP: Duration = Duration::from_millis(2);
 
 const PLUS_ONE: &str = r#"{"increment": {"/n": 1}}"#;
 
-fn documents() -> BucketPatch {
+pub(super) fn documents() -> BucketPatch {
     BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() }
 }
 
@@ -36,13 +36,13 @@ async fn started(world: World, size: usize) -> (World, KeyPath, Vec<usize>) {
     (world, key, numbers)
 }
 
-fn edit<'a>(world: &'a World, through: usize, key: &KeyPath, json: &str) -> Request<'a> {
+pub(super) fn edit<'a>(world: &'a World, through: usize, key: &KeyPath, json: &str) -> Request<'a> {
     let mut request = world.put(through, key, json);
     (request.write.kind, request.write.lifespan) = (WriteKind::Edit, Lifespan::Kept);
     request
 }
 
-fn named(mut request: Request<'_>, key: u128) -> Request<'_> {
+pub(super) fn named(mut request: Request<'_>, key: u128) -> Request<'_> {
     request.write.intent = Some(Intent { key, request: 1 });
     request
 }

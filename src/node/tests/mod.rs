@@ -41,6 +41,7 @@ mod record_edits;
 mod recovery;
 mod repair;
 mod replacing;
+mod round_trips;
 mod rounds;
 mod sessions;
 mod sick_nodes;

@@ -139,6 +139,21 @@ async fn each_write_of_a_round_has_its_receipt_and_is_done_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_counts_no_replica_that_it_has_only_read() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let send = |name: u128| {
+        let mut write = named_write(&key, name);
+        write.terms.level = Some(Level::One);
+        world.member(replicas[0]).node.write(write)
+    };
+    let written = join_all([0, 1, 1].map(send)).await;
+    let replay = written[2].as_ref().expect("all are up");
+    assert!(replay.is_replay);
+    assert_eq!((replay.acks.got, replay.acks.required), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_write_is_done_once_although_its_round_pushes_out_its_receipt() {
     for level in [Level::One, Level::Quorum] {
         let world = started(World::new(3), 3).await;
@@ -371,6 +386,24 @@ async fn writes_that_arrive_during_the_wait_for_a_turn_share_that_turn() {
         tokio::join!(biased; join_all((0..10).map(send)), end_turn);
         assert_eq!(commits(&world, replicas[minter]) - before, 1);
         assert_eq!(world.values(1, &key).await, ["v9"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_gives_up_on_its_turn_takes_no_waiting_write_along() {
+    for minter in 0..2 {
+        let world = started(World::new(3), 3).await;
+        let (key, replicas) = hot_key(&world);
+        let giver = &world.member(replicas[0]).node.replica;
+        let _other_turn = giver.turns.take_own_free([&key], &RequestId::from_random(9));
+        let begun = Instant::now();
+        let hasty = world.put(replicas[minter], &key, "hasty").within(100 * HOP).send();
+        let patient = async {
+            sleep(HOP).await;
+            world.put(replicas[minter], &key, "patient").ok().await
+        };
+        drop(tokio::join!(biased; hasty, patient));
+        assert!(begun.elapsed() >= 200 * HOP, "the second write waits for its turn");
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Carried, ExtendedMint, ForwardedWrite, Minted, Part, Refusal};
+use super::{Answer, Carried, ExtendedMint, ForwardedWrite, Minted, Part, ProbedHeads, Refusal};
 use starling_protocol::causality::BodyLengths;
 use starling_protocol::document::Counters;
 use starling_types::{KeyPath, PurgeNumber, ReplicationFactor, RequestId};
@@ -45,6 +45,8 @@ pub enum KeyAsk {
     /// Like [`KeyAsk::Turn`], for a write of a busy key that shares no round. [`Refusal::Later`] if the key gets too many
     /// of them. Since version 16.
     LoneTurn { path: KeyPath, table: ReplicationFactor },
+    /// Like [`KeyAsk::Mint`], with heads that can spare the minter its read. Since version 16.
+    MintAfterRead(Box<ExtendedMint>, Box<ProbedHeads>),
 }
 
 /// A successful response to a [`KeyRequest`]. Each variant means the same as the [`Answer`] of its name.
@@ -67,9 +69,9 @@ impl Bundle {
     /// The writes that the sender forwards.
     pub fn forwarded(&self) -> impl Iterator<Item = &ForwardedWrite> {
         self.requests.iter().filter_map(|request| match &request.ask {
-            KeyAsk::Mint(extended) | KeyAsk::MintAsLastResort(extended) => {
-                Some(&extended.mint.write)
-            }
+            KeyAsk::Mint(extended)
+            | KeyAsk::MintAsLastResort(extended)
+            | KeyAsk::MintAfterRead(extended, _) => Some(&extended.mint.write),
             _ => None,
         })
     }
@@ -92,7 +94,9 @@ impl Bundle {
             Some(KeyAsk::Read { .. }) | None => "read",
             Some(KeyAsk::Turn { .. } | KeyAsk::LoneTurn { .. }) => "turn",
             Some(KeyAsk::Merge { .. }) => "merge",
-            Some(KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_)) => "write",
+            Some(KeyAsk::Mint(_) | KeyAsk::MintAsLastResort(_) | KeyAsk::MintAfterRead(..)) => {
+                "write"
+            }
         }
     }
 }
@@ -106,14 +110,21 @@ impl KeyAsk {
             }
             Self::Merge { path, record, .. } => (path, record.record.len()),
             Self::Mint(extended) | Self::MintAsLastResort(extended) => {
-                let mutation = &extended.mint.write.mutation;
-                (
-                    &mutation.path,
-                    USUAL_BYTES + mutation.content.value().map_or(0, |it| it.memory_bytes()),
-                )
+                (&extended.mint.write.mutation.path, extended.length())
+            }
+            Self::MintAfterRead(extended, probed) => {
+                let heads = probed.heads.as_ref().map_or(0, Bytes::len);
+                (&extended.mint.write.mutation.path, extended.length() + heads)
             }
         };
         USUAL_BYTES + path.key.as_bytes().len() + bytes
+    }
+}
+
+impl ExtendedMint {
+    /// The estimated encoded size, without the key.
+    fn length(&self) -> usize {
+        USUAL_BYTES + self.mint.write.mutation.content.value().map_or(0, |it| it.memory_bytes())
     }
 }
 

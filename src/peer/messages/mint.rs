@@ -1,5 +1,6 @@
 //! A write that the key's first live replica is to mint, and its outcome. Since version 12.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ForwardedWrite, WriteFailure};
@@ -41,4 +42,13 @@ pub struct ExtendedMint {
     pub sender: Option<Sender>,
     /// The request's `Starling-Session` header.
     pub session: Option<Session>,
+}
+
+/// The heads that the sender of a write has read from other replicas while it probed the minter. Since version 16.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProbedHeads {
+    /// The positions of those replicas in the key's replica set.
+    pub replicas: Vec<u8>,
+    /// Their merged heads. `None` if none has the key.
+    pub heads: Option<Bytes>,
 }

@@ -32,7 +32,9 @@ impl KeyAsk {
             Self::Merge { path, table, record } => {
                 Request::Merge { path, table, record, answers: false }
             }
-            Self::Mint(extended) | Self::MintAsLastResort(extended) => match *extended {
+            Self::Mint(extended)
+            | Self::MintAsLastResort(extended)
+            | Self::MintAfterRead(extended, _) => match *extended {
                 ExtendedMint { mint, .. } if level.get() == 0 => {
                     Request::Write(Box::new(mint.write))
                 }

@@ -92,6 +92,8 @@ impl WriteBundle {
         let mint = Box::new(ExtendedMint { mint, kind, sender, session });
         if pending.search.is_last_resort {
             KeyAsk::MintAsLastResort(mint)
+        } else if let Some(probed) = pending.probed_heads() {
+            KeyAsk::MintAfterRead(mint, Box::new(probed))
         } else {
             KeyAsk::Mint(mint)
         }

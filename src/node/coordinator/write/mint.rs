@@ -80,6 +80,8 @@ pub(super) enum MintError {
     NotWhole,
     /// Other replicas have versions of a document that have to be merged here first.
     Lacking,
+    /// The local record lacks a part of the heads that came with the write. They may be older than a purge.
+    BehindProbe,
     Exit(ExitReason),
 }
 
@@ -303,7 +305,7 @@ impl WriteBundle {
                 return pending.exit = Some(ExitReason::MustWait);
             }
             MintError::NoRoom => OperationError::Overloaded,
-            MintError::Lacking | MintError::Refused(Refusal::Later) => {
+            MintError::Lacking | MintError::BehindProbe | MintError::Refused(Refusal::Later) => {
                 return pending.exit = Some(ExitReason::Again);
             }
             MintError::NotWhole => {
@@ -372,6 +374,9 @@ impl Edit for WriteEdit<'_> {
         let is_whole = now.is_whole && !matches!(now.health, Health::Quarantined | Health::Damaged);
         if self.pending().own_record == OwnRecord::Counted && !is_whole {
             return Err(MintError::NotWhole);
+        }
+        if self.pending().pre_read.is_ahead_of(&now.record) {
+            return Err(MintError::BehindProbe);
         }
         if self.pending().is_document {
             return self.next_document(now);

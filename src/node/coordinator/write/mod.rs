@@ -42,7 +42,7 @@ use crate::layout::Layout;
 use crate::operation::Write;
 use crate::peers::calls::CallOptions;
 use crate::runtime::instruments::PlantedBug;
-use starling_peer::messages::Refusal;
+use starling_peer::messages::{ProbedHeads, Refusal};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_telemetry::Scope;
@@ -67,7 +67,7 @@ impl Coordinator {
             Err(error) => return vec![Err(error); writes.len()],
         };
         let _serving = self.runtime.clients.serve_timed();
-        let outcomes = self.coordinate(&layout, writes, WriteRoute::Direct).await;
+        let outcomes = self.coordinate(&layout, writes, Vec::new(), WriteRoute::Direct).await;
         let outcomes = outcomes.into_iter().map(|it| it.expect("no client's write is sent back"));
         outcomes.map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
     }
@@ -76,7 +76,7 @@ impl Coordinator {
     pub async fn write_forwarded(
         self: &Arc<Self>,
         at: &StateStamp,
-        writes: Vec<Write>,
+        writes: Vec<(Write, Option<Box<ProbedHeads>>)>,
         route: WriteRoute,
     ) -> Vec<Result<WriteOutcome, Refusal>> {
         let layout = match self.layout.serving_at(at) {
@@ -98,15 +98,17 @@ impl Coordinator {
             }
             outcome => Ok(outcome),
         };
-        self.coordinate(&layout, writes, route).await.into_iter().map(result_of).collect()
+        let (writes, probed) = writes.into_iter().unzip();
+        self.coordinate(&layout, writes, probed, route).await.into_iter().map(result_of).collect()
     }
 
     /// Starts a bundle, and waits for the outcome of each write. The outcomes arrive by the deadline, unless a disk
-    /// hangs. A forwarded write has none if it is sent back.
+    /// hangs. A forwarded write has none if it is sent back. `probed` is empty, or has an entry for each write.
     async fn coordinate(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         writes: Vec<Write>,
+        probed: Vec<Option<Box<ProbedHeads>>>,
         route: WriteRoute,
     ) -> Vec<Option<WriteOutcome>> {
         let Some(first) = writes.iter().min_by_key(|write| write.terms.deadline) else {
@@ -132,6 +134,12 @@ impl Coordinator {
         };
         let scope = Scope::present();
         let awaited: Vec<_> = writes.into_iter().map(|it| bundle.add(it, origin, &scope)).collect();
+        let added = awaited.iter().zip(probed).filter(|(awaited, _)| awaited.is_ok());
+        for (pending, (_, probed)) in bundle.writes.iter_mut().zip(added) {
+            if let Some(probed) = probed {
+                pending.take_probed_heads(*probed, &self.runtime.instruments);
+            }
+        }
         // A batch is a bundle already.
         if awaited.len() > 1 && !origin.is_forwarded() {
             bundle.start()

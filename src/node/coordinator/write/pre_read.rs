@@ -48,13 +48,17 @@ pub(super) struct PreRead {
     /// The heads that were found on other replicas.
     pub read: Option<Summary>,
     /// The replicas that count towards the level: those whose heads were read, and this one.
-    heard: Places,
+    pub heard: Places,
+    /// Heads have come with the forwarded write. They count only if the local record has everything that they show.
+    pub is_probed: bool,
     /// The replicas that were asked for their heads, and those of them that have responded or failed.
     asked: Places,
     ended: Places,
     /// The replicas' outcomes, if the read driver has read the key.
     reached: Option<Box<Reached>>,
     is_waiting: bool,
+    /// The write goes on without the turn that it has asked for.
+    has_missed_turn: bool,
 }
 
 /// The requests that are under way, each tagged with the write's number and the replica asked.
@@ -98,6 +102,7 @@ impl WriteBundle {
             let needs_own_turn = self.needs_first_replica(&self.writes[index]);
             let needs_turn = self.needs_turn(&self.writes[index]);
             let pending = &mut self.writes[index];
+            pending.forget_probe_before(&self.generation);
             pending
                 .begin_pre_read(index, coordinator.replica.is_whole_in(&vnodes, pending.set.vnode));
             if needs_own_turn {
@@ -168,8 +173,13 @@ impl WriteBundle {
             return self.writes[0].leave_queue_if_alone();
         }
         let has_begun = pre_read.asked != Places::default();
-        let has_grown = !has_begun && exit.is_none() && self.take_waiting_round(followers);
-        if has_grown && !self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined) {
+        // Waiting writes may have enough time left to get their turn.
+        let may_grow = !has_begun && !pre_read.has_missed_turn && exit.is_none();
+        let has_grown = may_grow && self.take_waiting_round(followers);
+        let instruments = &self.coordinator.runtime.instruments;
+        let is_planted = instruments.has(PlantedBug::RunningReadJoined)
+            || instruments.has(PlantedBug::RoundSharesProbe);
+        if has_grown && !is_planted {
             // The heads that came with the turn are still replaced, but they are too old to count for the level.
             let pending = &mut self.writes[0];
             pending.pre_read.heard = pending.own_place();
@@ -236,7 +246,10 @@ impl WriteBundle {
         let mut may_go_on = has_to_wait;
         if has_to_wait {
             self.writes[0].leave_queue_if_alone();
+            // The write ahead may be acknowledged meanwhile, and yet never arrive here.
+            self.forget_first_probe();
             let (pending, until) = (&self.writes[0], self.half_time().deadline);
+            let turns = &self.coordinator.replica.turns;
             let writer = &pending.write.terms.request_id;
             let taking = turns.take_own(pending.path(), writer, pending.turn_kind(), until);
             match Box::pin(self.generation.interrupt(taking)).await {
@@ -244,7 +257,8 @@ impl WriteBundle {
                     self.writes[0].refuse_as_excess();
                     return true;
                 }
-                Some(turn) => taken[0] = turn.ok(),
+                Some(Err(NoTurn::TimedOut)) => self.writes[0].pre_read.has_missed_turn = true,
+                Some(Ok(turn)) => taken[0] = Some(turn),
                 None => may_go_on = false,
             }
         }
@@ -304,13 +318,13 @@ impl WriteBundle {
     }
 
     /// Whether the heads of these replicas are enough for a write.
-    fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
+    pub(super) fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
         let is_met = |quorum: &Quorum| quorum.members.among(heard).count() >= quorum.required;
         !pending.needs_read()
             || self.coordinator.read_quorums(&pending.set, pending.level).iter().all(is_met)
     }
 
-    fn counts(
+    pub(super) fn counts(
         &self,
         PendingWrite { set, level, .. }: &PendingWrite,
         replica: ReplicaIndex,
@@ -344,7 +358,10 @@ impl WriteBundle {
             Err(PeerFailure::Refused(Refusal::Later)) if is_giver => {
                 return pending.refuse_as_excess();
             }
-            _ if is_giver => return self.ask_next_giver(index, open),
+            _ if is_giver => {
+                pending.pre_read.has_missed_turn = true;
+                return self.ask_next_giver(index, open);
+            }
             _ if pending.pre_read.asked.has(replica) => {
                 return pending.pre_read.ended.insert(replica);
             }
@@ -455,7 +472,7 @@ impl PreReadCalls {
 }
 
 impl PreRead {
-    fn add(&mut self, heads: Summary) {
+    pub(super) fn add(&mut self, heads: Summary) {
         match &mut self.read {
             Some(read) => read.merge_in(&heads),
             None => self.read = Some(heads),
@@ -499,7 +516,7 @@ impl PendingWrite {
     }
 
     /// This replica, if it counts towards the level of the read.
-    fn own_place(&self) -> Places {
+    pub(super) fn own_place(&self) -> Places {
         let mut places = Places::default();
         if let (Some(own), OwnRecord::Counted) = (self.set.local, self.own_record) {
             places.insert(own);

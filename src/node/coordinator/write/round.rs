@@ -174,9 +174,7 @@ impl WriteBundle {
         for pending in busy {
             if pending.origin.has_companions {
                 pending.send_back();
-                continue;
-            }
-            if pending.may_share_round() {
+            } else if pending.may_share_round() {
                 self.queue(pending);
             } else {
                 self.with(vec![pending]).write_here();
@@ -271,7 +269,12 @@ impl WriteBundle {
 
     /// Lets the turn and the read go on for as long as one of the round's clients waits.
     fn lead(&mut self, followers: &[Self]) {
-        self.writes[0].set_waiting(!followers.is_empty());
+        if followers.is_empty() {
+            return;
+        }
+        self.writes[0].set_waiting(true);
+        // The probe may be older than the followers.
+        self.forget_first_probe();
         for bundle in followers {
             self.terms.deadline = self.terms.deadline.max(bundle.terms.deadline);
             self.suspended = self.suspended.min(bundle.suspended);
