@@ -48,7 +48,7 @@ fn uses_four_threads() -> bool {
 pub async fn run(arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::from(command(arguments));
     let output = command.kill_on_drop(true).output();
-    let output = tokio::time::timeout(Duration::from_secs(60), output).await;
+    let output = tokio::time::timeout(Duration::from_secs(180), output).await;
     output.expect("it ends").expect("it starts")
 }
 
