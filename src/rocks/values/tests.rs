@@ -375,6 +375,11 @@ async fn moved_records_survive_the_loss_of_the_log() {
             fs::write(file, "").expect("it is writable");
         }
     }
+    // The drop may have cut a flush short. Its file would show that the log was emptied.
+    let inventory = || crate::Inventory::take(&crate::DataFolder::hold(dir.path())?);
+    while let Err(starling_storage::OpenError::Mixed { file, .. }) = inventory() {
+        fs::remove_file(dir.path().join(file)).expect("it is there");
+    }
     let store = open(dir.path()).await;
     store.sync().await.expect("healthy");
     sleep(A_WHILE).await;
