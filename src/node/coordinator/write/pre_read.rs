@@ -192,9 +192,7 @@ impl WriteBundle {
         let set = &pending.set;
         let mut calls = Calls::new(&self.coordinator.peers, self.half_time(), 1);
         for replica in set.indices().filter(|it| reads_slowly(set, *it)) {
-            let table = set.vnode_at(replica).table;
-            let ask = KeyAsk::Read { path: pending.path().clone(), table, part: Part::Heads };
-            calls.ask(set.peer(replica), replica, self.question(pending, ask));
+            calls.ask(set.peer(replica), replica, self.heads_request(pending, replica));
         }
         while let Some((replica, answer)) = calls.next().await {
             if let Ok(Answer::Heads(heads)) = answer
@@ -298,17 +296,8 @@ impl WriteBundle {
             {
                 untried.swap(0, 1);
             }
-            for replica in untried {
-                if self.has_read(pending, expected) {
-                    break;
-                }
-                let (path, table) = (pending.path().clone(), set.vnode_at(replica).table);
-                open.ask(
-                    pending,
-                    replica,
-                    self.question(pending, KeyAsk::Read { path, table, part: Part::Heads }),
-                );
-                expected.insert(replica);
+            for replica in self.replicas_to_read(pending, expected, untried) {
+                open.ask(pending, replica, self.heads_request(pending, replica));
                 asked.insert(replica);
             }
             is_waiting |= asked != pre_read.ended;
@@ -317,8 +306,28 @@ impl WriteBundle {
         (pre_read.asked, pre_read.is_waiting) = (asked, is_waiting);
     }
 
+    /// Takes from `candidates` as many replicas as a write needs to read, beside the `expected` ones.
+    pub(super) fn replicas_to_read(
+        &self,
+        pending: &PendingWrite,
+        mut expected: Places,
+        candidates: impl IntoIterator<Item = ReplicaIndex>,
+    ) -> impl Iterator<Item = ReplicaIndex> {
+        candidates.into_iter().take_while(move |replica| {
+            let is_needed = !self.has_read(pending, expected);
+            expected.insert(*replica);
+            is_needed
+        })
+    }
+
+    pub(super) fn heads_request(&self, pending: &PendingWrite, replica: ReplicaIndex) -> Question {
+        let path = pending.path().clone();
+        let table = pending.set.vnode_at(replica).table;
+        self.question(pending, KeyAsk::Read { path, table, part: Part::Heads })
+    }
+
     /// Whether the heads of these replicas are enough for a write.
-    pub(super) fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
+    fn has_read(&self, pending: &PendingWrite, heard: Places) -> bool {
         let is_met = |quorum: &Quorum| quorum.members.among(heard).count() >= quorum.required;
         !pending.needs_read()
             || self.coordinator.read_quorums(&pending.set, pending.level).iter().all(is_met)

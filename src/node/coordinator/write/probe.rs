@@ -126,20 +126,15 @@ impl WriteBundle {
             }
             let mut expected = Places::default();
             expected.insert(search.minter.expect("a minter is chosen first"));
-            for replica in self.coordinator.candidates(set) {
-                if self.has_read(pending, expected) {
-                    break;
-                }
-                if !expected.has(replica)
-                    && self.counts(pending, replica)
-                    && self.coordinator.is_healthy(set, replica)
-                {
-                    let (path, table) = (pending.path().clone(), set.vnode_at(replica).table);
-                    let ask =
-                        self.question(pending, KeyAsk::Read { path, table, part: Part::Heads });
-                    calls.ask(set.peer(replica), ProbeCall::Heads { write, replica }, ask);
-                    expected.insert(replica);
-                }
+            let mut others = self.coordinator.candidates(set);
+            others.retain(|it| {
+                !expected.has(*it)
+                    && self.counts(pending, *it)
+                    && self.coordinator.is_healthy(set, *it)
+            });
+            for replica in self.replicas_to_read(pending, expected, others) {
+                let ask = self.heads_request(pending, replica);
+                calls.ask(set.peer(replica), ProbeCall::Heads { write, replica }, ask);
             }
         }
     }
