@@ -188,6 +188,13 @@ impl Node {
         if self.runtime.was_paused() {
             return;
         }
+        // A full replica stores no values, so its heads would not show the write of the last turn.
+        if self.disk.refusal() == Some(Refusal::DiskFull) {
+            for (at, _) in asked {
+                replies[at] = Err(Refusal::DiskFull);
+            }
+            return;
+        }
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
         if let ([(at, place)], [false], Some(turn_kind)) = (&asked[..], &given[..], waits_as) {
             let waiting = self.wait_for_turn(place, writer, turn_kind, terms.deadline);

@@ -453,3 +453,22 @@ async fn a_round_keeps_one_hint_for_a_replica_that_is_down() {
     world.start(&[replicas[2]]).await;
     world.within(10, "the hint is delivered", |world| world.is_everywhere(&key)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn writes_meet_although_the_first_replica_is_full() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    world.put(1, &key, "old").level(Level::All).ok().await;
+    world.member(replicas[0]).store.leave_free(Some(0));
+    sleep(Duration::from_secs(1)).await;
+    for after in 0..16 {
+        let conditional = world.put(replicas[1], &key, "v").only_if(Condition::SomethingLive);
+        let plain = async {
+            sleep(HOP * after / 2).await;
+            world.put(replicas[2], &key, "w").ok().await
+        };
+        tokio::join!(biased; conditional.ok(), plain);
+        assert_eq!(world.values(replicas[1], &key).await.len(), 1, "{after}");
+        sleep(Duration::from_secs(2)).await;
+    }
+}

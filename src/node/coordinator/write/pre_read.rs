@@ -2,7 +2,7 @@
 //! "Writes meet").
 //!
 //! The key's first live replica grants the turns, so the second of two concurrent writes sees the first. A plain write
-//! asks that replica for a turn and for its heads. If the replica dies or hangs, the next one is asked. That is safe,
+//! asks that replica for a turn and for its heads. If the replica dies, hangs or is full, the next one is asked. That is safe,
 //! because the request writes nothing. A write with a condition or an `Idempotency-Key` is minted by the first live
 //! replica, and takes its turn there.
 //!
@@ -366,6 +366,9 @@ impl WriteBundle {
             }
             Err(PeerFailure::Refused(Refusal::Later)) if is_giver => {
                 return pending.refuse_as_excess();
+            }
+            Err(PeerFailure::Refused(Refusal::DiskFull)) if is_giver => {
+                return self.ask_next_giver(index, open);
             }
             _ if is_giver => {
                 pending.pre_read.has_missed_turn = true;
