@@ -38,6 +38,8 @@ struct Keys {
     turns: HashMap<KeyPath, KeyTurn>,
     /// The number of keys at which expired turns are next removed.
     many: usize,
+    /// The number of the latest [`Writer::Own`].
+    own_writers: u64,
 }
 
 /// The current turn of a key, and the queue of waiting writers.
@@ -82,9 +84,9 @@ pub enum NoTurn {
 enum Writer {
     /// Another node mints the write. The turn ends when a record of that request arrives.
     Remote(RequestId),
-    /// This node mints the write. An arriving record of the same request is then a read repair, and must not end the
-    /// turn.
-    Own(RequestId),
+    /// This node mints the write, and no arriving record ends its turn. It has a number, because clients may give many
+    /// requests the same id.
+    Own(u64),
 }
 
 /// The turn of a write that this node mints. Dropping it ends the turn.
@@ -157,10 +159,10 @@ impl Turns {
     pub fn take_own_free<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a KeyPath>,
-        writer: &RequestId,
     ) -> Vec<Option<OwnTurn>> {
-        let (writer, now, mut keys) =
-            (Writer::Own(writer.clone()), Instant::now(), self.keys.lock());
+        let now = Instant::now();
+        let mut keys = self.keys.lock();
+        let writer = keys.new_own_writer();
         let own = |path: &KeyPath| OwnTurn {
             keys: Some(Arc::clone(&self.keys)),
             path: path.clone(),
@@ -179,11 +181,12 @@ impl Turns {
     pub async fn take_own(
         &self,
         path: &KeyPath,
-        writer: &RequestId,
         kind: TurnKind,
         deadline: Instant,
     ) -> Result<OwnTurn, NoTurn> {
-        let (keys, writer) = (Some(Arc::clone(&self.keys)), Writer::Own(writer.clone()));
+        let writer = self.keys.lock().new_own_writer();
+        let keys = Some(Arc::clone(&self.keys));
+        // The guard exists during the wait, because the caller may stop waiting just as the turn comes.
         let own = OwnTurn { keys, path: path.clone(), writer: writer.clone() };
         self.wait_for_turn(path, writer, kind, deadline).await.map(|()| own)
     }
@@ -212,11 +215,16 @@ impl Turns {
 
 impl Default for Keys {
     fn default() -> Self {
-        Self { turns: HashMap::new(), many: MANY }
+        Self { turns: HashMap::new(), many: MANY, own_writers: 0 }
     }
 }
 
 impl Keys {
+    const fn new_own_writer(&mut self) -> Writer {
+        self.own_writers += 1;
+        Writer::Own(self.own_writers)
+    }
+
     fn take_if_free(&mut self, path: &KeyPath, writer: &Writer, now: Instant) -> bool {
         if self.turns.len() >= self.many {
             self.turns.retain(|_, turn| turn.until > now || !turn.waiting.is_empty());
@@ -331,8 +339,7 @@ mod tests {
     async fn writers_take_turns_in_the_order_in_which_they_came() {
         let (turns, key) = (Turns::default(), key("k"));
         let late = Instant::now() + 10 * LONGEST;
-        let first =
-            turns.take_own(&key, &writer(1), Round, late).await.expect("nobody else is there");
+        let first = turns.take_own(&key, Round, late).await.expect("nobody else is there");
         assert!(!turns.take_free([&key], &writer(9))[0]);
         let writers = [writer(2), writer(3)];
         let mut second = Box::pin(turns.take(&key, &writers[0], Round, late));
@@ -371,11 +378,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_read_repair_of_the_same_request_does_not_end_an_own_turn() {
         let (turns, key) = (Turns::default(), key("k"));
-        let own = turns.take_own_free([&key], &writer(1)).remove(0).expect("nobody else is there");
+        let own = turns.take_own_free([&key]).remove(0).expect("nobody else is there");
         turns.end([&key], Some(&writer(1)));
         assert!(!turns.take_free([&key], &writer(2))[0]);
         drop(own);
         assert!(turns.take_free([&key], &writer(2))[0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_writer_that_gives_up_ends_no_other_turn() {
+        let (turns, key) = (Turns::default(), key("k"));
+        let _own = turns.take_own_free([&key]);
+        let hasty = turns.take_own(&key, Alone, Instant::now() + LONGEST / 2).await;
+        assert_eq!(hasty.err(), Some(NoTurn::TimedOut));
+        assert!(!turns.take_free([&key], &writer(2))[0]);
     }
 
     #[tokio::test(start_paused = true)]

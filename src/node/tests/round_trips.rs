@@ -151,7 +151,7 @@ async fn a_round_does_not_share_the_probe_of_its_first_write() {
         let [.., outside] = coordinators(&world, &key);
         delay_long(&world, replicas[1], replicas[0]);
         let turns = &world.member(replicas[0]).node.replica.turns;
-        let other_turn = turns.take_own_free([&key], &RequestId::from_random(9));
+        let other_turn = turns.take_own_free([&key]);
         let meanwhile = async {
             // The first write now waits for its turn, with the heads of its probe.
             sleep(4 * ROUND_TRIP).await;

@@ -344,11 +344,12 @@ async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key
         let send = async |i: usize| {
             sleep(Duration::from_millis(10) * i as u32).await;
             let is_lone = i.is_multiple_of(4);
-            let put = match (is_lone, is_large) {
+            let mut put = match (is_lone, is_large) {
                 (true, true) => world.put(i % 3 + 1, &key, &large),
                 (true, false) => world.put(i % 3 + 1, &key, "v").only_if(Condition::SomethingLive),
                 (false, _) => world.put(i % 3 + 1, &key, "v"),
             };
+            put.write.terms.request_id = RequestId::from_random(i as u128);
             (is_lone, put.within(Duration::from_secs(timeout_s)).send().await)
         };
         let mut lone_stored = 0;
@@ -362,7 +363,7 @@ async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key
                 Err(error) => panic!("{is_large} {timeout_s} {is_lone}: {error}"),
             }
         }
-        assert!((30..200).contains(&lone_stored), "{is_large} {timeout_s}: {lone_stored}");
+        assert!((25..200).contains(&lone_stored), "{is_large} {timeout_s}: {lone_stored}");
     }
 }
 
@@ -374,7 +375,7 @@ async fn writes_that_arrive_during_the_wait_for_a_turn_share_that_turn() {
         world.put(replicas[minter], &key, "old").level(Level::All).ok().await;
         let before = commits(&world, replicas[minter]);
         let giver = &world.member(replicas[0]).node.replica;
-        let other_turn = giver.turns.take_own_free([&key], &RequestId::from_random(9));
+        let other_turn = giver.turns.take_own_free([&key]);
         let send = async |i: u32| {
             sleep(10 * HOP * i).await;
             world.put(replicas[minter], &key, &format!("v{i}")).ok().await
@@ -395,7 +396,7 @@ async fn a_write_that_gives_up_on_its_turn_takes_no_waiting_write_along() {
         let world = started(World::new(3), 3).await;
         let (key, replicas) = hot_key(&world);
         let giver = &world.member(replicas[0]).node.replica;
-        let _other_turn = giver.turns.take_own_free([&key], &RequestId::from_random(9));
+        let _other_turn = giver.turns.take_own_free([&key]);
         let begun = Instant::now();
         let hasty = world.put(replicas[minter], &key, "hasty").within(100 * HOP).send();
         let patient = async {

@@ -12,7 +12,7 @@ use crate::layout::Place;
 use crate::operation::{GetAnswer, Service, Write, WriteKind};
 use starling_protocol::causality::Shown;
 use starling_protocol::operation::{Condition, OperationError, WriteAnswer};
-use starling_types::{KeyPath, Level, Release, RequestId};
+use starling_types::{KeyPath, Level, Release};
 
 pub(super) fn touch(key: &KeyPath) -> Write {
     let lifespan = "1h".parse().unwrap();
@@ -155,7 +155,7 @@ async fn a_write_that_restarts_after_its_bucket_has_changed_to_lww_takes_a_turn(
     let minter = &world.member(replicas[0]).node;
     let place = Place::new(minter.layout.get().unwrap().replica_set(&key).vnode, key.clone());
     let earlier_commit = minter.replica.locks.lock(place.key()).await;
-    let turn_of_touch = minter.replica.turns.take_own_free([&key], &RequestId::from_random(1));
+    let turn_of_touch = minter.replica.turns.take_own_free([&key]);
     let lww = serde_json::from_str(r#"{"resolve": "lww"}"#).unwrap();
     let change = world.member(1).node.patch_bucket(key.bucket.clone(), lww);
     let end_touch = async {

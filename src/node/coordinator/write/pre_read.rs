@@ -236,10 +236,8 @@ impl WriteBundle {
         if !self.writes.iter().any(is_due) {
             return false;
         }
-        let (turns, writer) =
-            (&self.coordinator.replica.turns, &self.writes[0].write.terms.request_id);
         let due = self.writes.iter().filter(|it| is_due(it)).map(PendingWrite::path);
-        let mut taken = turns.take_own_free(due, writer);
+        let mut taken = self.coordinator.replica.turns.take_own_free(due);
         let has_to_wait = self.may_wait() && taken[0].is_none();
         let mut may_go_on = has_to_wait;
         if has_to_wait {
@@ -248,8 +246,7 @@ impl WriteBundle {
             self.forget_first_probe();
             let (pending, until) = (&self.writes[0], self.half_time().deadline);
             let turns = &self.coordinator.replica.turns;
-            let writer = &pending.write.terms.request_id;
-            let taking = turns.take_own(pending.path(), writer, pending.turn_kind(), until);
+            let taking = turns.take_own(pending.path(), pending.turn_kind(), until);
             match Box::pin(self.generation.interrupt(taking)).await {
                 Some(Err(NoTurn::Excess)) => {
                     self.writes[0].refuse_as_excess();
