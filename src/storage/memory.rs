@@ -1,4 +1,4 @@
-//! A store in memory, for tests and simulations: deterministic, without threads or clocks.
+//! A store in memory, for tests and simulations: deterministic, and without threads.
 //!
 //! A simulated crash loses every commit that was not yet synced. With [`Durability::Interval`] nothing
 //! syncs by itself: the simulation has to call [`Store::sync`].
@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -47,6 +48,7 @@ struct MemoryState {
     /// How to undo the unsynced batches, oldest first.
     unsynced: Vec<Undo>,
     next_fault: Option<CommitFault>,
+    commit_delay: Duration,
     /// A simulated fault: a scan fails if its page would contain a key in this range.
     unreadable: Option<(Space, KeyRange)>,
     /// The reported free space; `None` for unlimited.
@@ -71,6 +73,11 @@ impl MemoryStore {
     /// Makes the next commit fail.
     pub fn fail_next_commit(&self, fault: CommitFault) {
         self.state.lock().next_fault = Some(fault);
+    }
+
+    /// Delays the end of each commit, as a slow fsync does. Reads see the batch at once.
+    pub fn delay_commits(&self, delay: Duration) {
+        self.state.lock().commit_delay = delay;
     }
 
     /// Makes every page with a key of the range unreadable, as a damaged block does. `None` makes all of
@@ -340,7 +347,14 @@ impl Store for MemoryStore {
         batch: Batch,
         syncing: Syncing,
     ) -> BoxFuture<'static, Result<(), CommitError>> {
-        Box::pin(ready(self.commit_now(&batch, syncing)))
+        let committed = self.commit_now(&batch, syncing);
+        let delay = self.state.lock().commit_delay;
+        Box::pin(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            committed
+        })
     }
 
     fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {

@@ -137,7 +137,7 @@ impl Turns {
                 keys.take_if_free(path, &writer, Instant::now());
                 return Ok(());
             };
-            turn.enqueue(writer, kind, deadline)
+            turn.enqueue(writer.clone(), kind, deadline)
         };
         loop {
             let until = self.keys.lock().turns.get(path).map_or(deadline, |turn| turn.until);
@@ -147,10 +147,13 @@ impl Turns {
                 () = sleep_until(until.min(deadline)) => {}
             }
             let now = Instant::now();
-            self.keys.lock().expire(path, now);
+            let mut keys = self.keys.lock();
+            keys.expire(path, now);
             if now >= deadline {
+                let is_excess = keys.turns.get(path).is_some_and(|turn| turn.is_excess(&writer));
+                let why = if is_excess { NoTurn::Excess } else { NoTurn::TimedOut };
                 // The turn may have come at this very moment.
-                return granted.try_recv().map_err(|_| NoTurn::TimedOut);
+                return granted.try_recv().map_err(|_| why);
             }
         }
     }
@@ -289,10 +292,23 @@ impl KeyTurn {
         granted
     }
 
+    /// Whether a write that goes alone has spent its wait behind others of its kind, while a round waits. Without a turn,
+    /// it would delay that round at the key's lock.
+    fn is_excess(&self, writer: &Writer) -> bool {
+        let Some(waiter) = self.waiting.iter().find(|it| it.writer == *writer) else {
+            return false;
+        };
+        // No turn begins behind a lost writer.
+        let has_turn_begun_since_late = self.until > waiter.late_at + LONGEST;
+        waiter.kind == TurnKind::Alone
+            && self.lone_turns > waiter.lone_turns
+            && has_turn_begun_since_late
+            && self.waiting.iter().any(Waiter::is_waiting_round)
+    }
+
     /// Removes the writer whose turn is next. A round that overtakes refuses the late writes that came earlier.
     fn next_waiter(&mut self) -> Option<Waiter> {
-        let is_round = |it: &Waiter| it.kind == TurnKind::Round && !it.grant.is_closed();
-        let Some(at) = self.waiting.iter().position(is_round) else {
+        let Some(at) = self.waiting.iter().position(Waiter::is_waiting_round) else {
             return self.waiting.pop_front();
         };
         let round = &self.waiting[at];
@@ -306,6 +322,12 @@ impl KeyTurn {
         self.waiting.retain(|overtaken| now < overtaken.late_at);
         self.waiting.append(&mut behind);
         round
+    }
+}
+
+impl Waiter {
+    fn is_waiting_round(&self) -> bool {
+        self.kind == TurnKind::Round && !self.grant.is_closed()
     }
 }
 

@@ -16,6 +16,7 @@ use starling_storage::{CommitFault, Space, Store};
 use starling_types::{KeyPath, Level, RequestId};
 
 const HOP: Duration = Duration::from_millis(2);
+const SLOW_FSYNC: Duration = Duration::from_millis(100);
 
 /// Starts nodes with network latency, so that writes have to wait for one another.
 pub(super) async fn started(world: World, size: usize) -> World {
@@ -30,6 +31,19 @@ async fn far_apart() -> World {
     let world = started(World::new(3), 3).await;
     delay_all(&world, 3, Duration::from_millis(50));
     world
+}
+
+/// Starts nodes whose disks are all slow, and returns a key that each node has written.
+async fn with_slow_disks(size: usize) -> (World, KeyPath) {
+    let world = started(World::new(size), size).await;
+    let (key, _) = hot_key(&world);
+    for node in 1..=size {
+        world.put(node, &key, "old").level(Level::All).ok().await;
+    }
+    for node in 1..=size {
+        world.member(node).store.delay_commits(SLOW_FSYNC);
+    }
+    (world, key)
 }
 
 pub(super) fn delay_all(world: &World, size: usize, hop: Duration) {
@@ -364,6 +378,40 @@ async fn too_many_conditional_or_large_writes_starve_no_plain_write_of_their_key
             }
         }
         assert!((25..200).contains(&lone_stored), "{is_large} {timeout_s}: {lone_stored}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_key_on_slow_disks_needs_a_timeout_of_five_fsyncs() {
+    for (size, per_second) in [(3, 10), (3, 13), (3, 30), (5, 30)] {
+        let (world, key) = with_slow_disks(size).await;
+        let send = async |i: u32| {
+            sleep(Duration::from_secs(1) * i / per_second).await;
+            world.put(i as usize % size + 1, &key, "v").within(5 * SLOW_FSYNC).ok().await
+        };
+        let written = join_all((0..10 * per_second).map(send)).await;
+        assert!(written.iter().all(|it| it.siblings == 1), "{size} {per_second}");
+    }
+}
+
+/// The conditional writes come five times as fast as the disks can store them.
+#[tokio::test(start_paused = true)]
+async fn conditional_writes_that_miss_their_turns_fail_no_plain_write() {
+    for timeout in [10 * SLOW_FSYNC, 15 * SLOW_FSYNC] {
+        let (world, key) = with_slow_disks(3).await;
+        let put = |i: u32| world.put(i as usize % 3 + 1, &key, "v").within(timeout);
+        let plain = async |i: u32| {
+            sleep(SLOW_FSYNC * i).await;
+            put(i).ok().await
+        };
+        let conditional = async |i: u32| {
+            sleep(SLOW_FSYNC * i / 5).await;
+            put(i).only_if(Condition::SomethingLive).send().await
+        };
+        let (_, outcomes) =
+            tokio::join!(biased; join_all((0..60).map(plain)), join_all((0..300).map(conditional)));
+        let stored = outcomes.iter().filter(|it| it.is_ok()).count();
+        assert!(stored >= 20, "{stored} in {timeout:?}");
     }
 }
 

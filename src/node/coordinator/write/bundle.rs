@@ -84,6 +84,8 @@ pub(super) struct PendingWrite {
     pub joined: Option<RunningStep>,
     /// How many rounds this write has dropped out of without being minted.
     pub left_rounds: u8,
+    /// Set once the write has found its key busy. It may wait in the queue and for its turn until then.
+    pub busy_until: Option<Instant>,
     pub session_retries: SessionRetries,
 }
 
@@ -289,6 +291,7 @@ impl WriteBundle {
             exit: None,
             joined: None,
             left_rounds: 0,
+            busy_until: None,
             session_retries: SessionRetries::default(),
         });
         Ok(awaited)
@@ -408,6 +411,13 @@ impl PendingWrite {
             true => Cow::Owned(layout.with_stand_ins(&self.set)),
             false => Cow::Borrowed(&self.set),
         }
+    }
+
+    /// Notes that the key is busy. Returns the end of the write's wait, which leaves it a quarter of its time.
+    pub fn note_busy_key(&mut self) -> Instant {
+        let deadline = self.write.terms.deadline;
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        *self.busy_until.get_or_insert(deadline - time_left / 4)
     }
 
     pub fn set_waiting(&self, waits: bool) {

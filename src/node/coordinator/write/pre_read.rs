@@ -9,6 +9,7 @@
 //! A write that has its turn asks further replicas for their heads, until its level is met. The local record counts
 //! without a request, because the mint reads it. So most bundles need one message to each replica.
 
+use std::iter::once;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -29,6 +30,7 @@ use starling_peer::messages::{Answer, KeyAsk, Part, Refusal, Resource};
 use starling_protocol::causality::Summary;
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
+use starling_storage::schema::record_key;
 use starling_types::{LONE_TURNS_SINCE, Lifespan};
 
 /// The timeout of a request to end a turn. If the request is lost, the turn expires a little later anyway.
@@ -76,6 +78,22 @@ impl WriteBundle {
         CallOptions { deadline, ..self.terms.clone() }
     }
 
+    /// The call options for a turn, and for the reads that follow it at once. A round of a busy key waits longer, because
+    /// the other minters' turns are ahead of it. Without a turn, it would delay them all at the key's lock.
+    fn turn_terms(&mut self) -> CallOptions {
+        let mut terms = self.half_time();
+        if !self.may_wait() || self.writes[0].turn_kind() == TurnKind::Alone {
+            return terms;
+        }
+        let pending = &mut self.writes[0];
+        let key = record_key(pending.set.vnode, pending.path());
+        if self.coordinator.replica.locks.is_any_locked(once(&key[..])) {
+            pending.note_busy_key();
+        }
+        terms.deadline = pending.busy_until.map_or(terms.deadline, |it| it.max(terms.deadline));
+        terms
+    }
+
     /// The call options for the read driver. With a session, the read times out slightly early, so that its error
     /// reaches the forwarding node in time. Otherwise that node would tell the client that the write may have been
     /// applied.
@@ -87,16 +105,17 @@ impl WriteBundle {
         terms
     }
 
-    /// Gets each write its turn and its heads. A write whose turn has not come within half of its time goes on without
-    /// one. If a replica is slow, the writes that don't wait for it go on in a bundle of their own.
+    /// Gets each write its turn and its heads. A write whose turn does not come in time goes on without one. If a replica
+    /// is slow, the writes that don't wait for it go on in a bundle of their own.
     pub(super) async fn pre_read(&mut self, followers: &mut Vec<Self>) {
         let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
-        let new_calls = |it: &Self| {
+        let new_calls = |it: &Self, terms| {
             // Calls about one key may wait.
             let keys = if it.may_wait() { 1 } else { it.writes.len().max(2) };
-            Calls::new(&coordinator.peers, it.half_time(), keys)
+            Calls::new(&coordinator.peers, terms, keys)
         };
-        let mut open = PreReadCalls { calls: new_calls(self), usual: Duration::ZERO };
+        let terms = self.turn_terms();
+        let mut open = PreReadCalls { calls: new_calls(self, terms), usual: Duration::ZERO };
         let vnodes = coordinator.replica.vnodes.view();
         for index in 0..self.writes.len() {
             let needs_own_turn = self.needs_first_replica(&self.writes[index]);
@@ -120,7 +139,7 @@ impl WriteBundle {
                 self.update_round(followers);
             }
             if has_waited || (checked.is_some() && open.calls.is_empty()) {
-                open.calls = new_calls(self);
+                open.calls = new_calls(self, self.half_time());
             }
             (0..self.writes.len()).for_each(|index| self.ask_for_heads(index, &mut open, false));
             let ready = self.writes.iter().filter(|pending| !pending.pre_read.is_waiting).count();
@@ -244,7 +263,8 @@ impl WriteBundle {
             self.writes[0].leave_queue_if_alone();
             // The write ahead may be acknowledged meanwhile, and yet never arrive here.
             self.forget_first_probe();
-            let (pending, until) = (&self.writes[0], self.half_time().deadline);
+            let until = self.turn_terms().deadline;
+            let pending = &self.writes[0];
             let turns = &self.coordinator.replica.turns;
             let taking = turns.take_own(pending.path(), pending.turn_kind(), until);
             match Box::pin(self.generation.interrupt(taking)).await {

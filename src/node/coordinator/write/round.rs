@@ -183,12 +183,11 @@ impl WriteBundle {
     }
 
     /// Adds a write to a waiting round of its key, or starts the task of a new round.
-    fn queue(&self, pending: PendingWrite) {
+    fn queue(&self, mut pending: PendingWrite) {
         let path = pending.path().clone();
         let scope = pending.scope.clone();
-        let half_time = pending.write.terms.deadline.saturating_duration_since(Instant::now()) / 2;
         let wait = QueueWait {
-            until: Instant::now() + QUEUE_TIMEOUT.min(half_time),
+            until: pending.note_busy_key().min(Instant::now() + QUEUE_TIMEOUT),
             turnless: (!self.needs_turn(&pending))
                 .then(|| Place::new(pending.set.vnode, path.clone())),
         };
