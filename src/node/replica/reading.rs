@@ -155,7 +155,7 @@ impl Replica {
         loaded.ok().map(|summary| TreeEntry::of(&summary.unwrap_or_default()))
     }
 
-    /// The record of a key, for operators. Does not count towards R.
+    /// The record of a key, for operators and for the early check of a condition. Does not count towards R.
     pub async fn inspect(&self, place: &Place) -> Option<Record> {
         let loaded = self.load(place, Record::from_stored_bytes).await;
         loaded.ok().map(Option::unwrap_or_default)

@@ -1,15 +1,18 @@
 //! Writes that wait for the same key share a round. Each has the same outcome as if it had run alone.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use super::documents::documents;
 use super::world::{World, address, id, keys, path, terms};
 use crate::PlantedBug;
 use crate::layout::Place;
 use crate::operation::{Service, Write};
+use crate::replica::turns::TurnKind;
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
 use starling_storage::{CommitFault, Space, Store};
@@ -520,4 +523,64 @@ async fn writes_meet_although_the_first_replica_is_full() {
         assert_eq!(world.values(replicas[1], &key).await.len(), 1, "{after}");
         sleep(Duration::from_secs(2)).await;
     }
+}
+
+/// The writes come almost three times as fast as they could read one after the other.
+#[tokio::test(start_paused = true)]
+async fn the_losers_of_races_on_slow_links_do_not_hold_up_their_key() {
+    for bucket in ["b", "docs"] {
+        let world = started(World::new(3), 3).await;
+        let docs = path("docs", "k").bucket;
+        world.member(1).node.patch_bucket(docs, documents()).await.expect("it is empty");
+        world.settle().await;
+        delay_all(&world, 3, Duration::from_millis(20));
+        let key = path(bucket, "hot");
+        let first = world.put(1, &key, "{}").level(Level::All).ok().await;
+        let latest = Cell::new(first.set.expect("it has one version"));
+        let write = async |i: u32| {
+            sleep(Duration::from_millis(15) * i).await;
+            let (begun, seen) = (Instant::now(), latest.get());
+            let put = world.put(i as usize % 3 + 1, &key, &format!(r#"{{"n": {i}}}"#));
+            let outcome = put.only_if(Condition::SetIsOneOf(vec![seen])).send().await;
+            assert!(begun.elapsed() < Duration::from_millis(400), "{:?}", begun.elapsed());
+            match outcome {
+                Ok(won) => latest.set(won.set.expect("it has one version")),
+                Err(OperationError::PreconditionFailed { .. }) => return None,
+                Err(error) => panic!("{error}"),
+            }
+            Some(seen.0)
+        };
+        let won: Vec<_> = join_all((0..200).map(write)).await.into_iter().flatten().collect();
+        assert_eq!(
+            won.iter().collect::<BTreeSet<_>>().len(),
+            won.len(),
+            "one winner for each ETag"
+        );
+        assert!(won.len() >= 15, "{bucket}: {}", won.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_condition_holds_after_it_has_returned_its_turn_waits_for_another_one() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let minter = &world.member(replicas[0]);
+    world.put(replicas[1], &key, "old").level(Level::All).ok().await;
+    // Only the minter misses the value that the condition names.
+    minter.store.fail_next_commit(CommitFault::NotApplied);
+    let set = world.put(replicas[1], &key, "new").ok().await.set.expect("it has one version");
+    let turns = &minter.node.replica.turns;
+    let first_turn = turns.take_own_free([&key]);
+    let begun = Instant::now();
+    let conditional = world.put(replicas[0], &key, "v").only_if(Condition::SetIsOneOf(vec![set]));
+    let others = async {
+        sleep(HOP).await;
+        let next_turn = turns.take_own(&key, TurnKind::Alone, begun + 100 * HOP);
+        let (next_turn, ()) = tokio::join!(biased; next_turn, async { drop(first_turn) });
+        sleep(20 * HOP).await;
+        assert!(next_turn.is_ok());
+        assert_eq!(world.values(replicas[1], &key).await, ["new"]);
+    };
+    tokio::join!(biased; conditional.ok(), others);
+    assert_eq!(world.values(replicas[1], &key).await, ["v"]);
 }

@@ -86,6 +86,8 @@ pub(super) struct PendingWrite {
     pub left_rounds: u8,
     /// Set once the write has found its key busy. It may wait in the queue and for its turn until then.
     pub busy_until: Option<Instant>,
+    /// A write returns a turn only once. Otherwise a stale minter could restart it for ever.
+    pub has_returned_turn: bool,
     pub session_retries: SessionRetries,
 }
 
@@ -184,6 +186,8 @@ pub(super) enum WriteTurn {
     Asked(ReplicaIndex),
     /// This replica granted the turn. It ends when the write arrives there.
     Given(ReplicaIndex),
+    /// The write is expected to fail, so it has returned its turn.
+    Returned,
 }
 
 /// Whether the local record counts toward the read before the write. The mint reads that record under the key's lock.
@@ -292,6 +296,7 @@ impl WriteBundle {
             joined: None,
             left_rounds: 0,
             busy_until: None,
+            has_returned_turn: false,
             session_retries: SessionRetries::default(),
         });
         Ok(awaited)
@@ -362,6 +367,10 @@ impl WriteBundle {
         let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
         (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))
             || self.needs_first_replica(pending)
+    }
+
+    pub(super) fn resolve_of(&self, pending: &PendingWrite) -> Resolve {
+        self.coordinator.layout.bucket_settings(&self.layout, &pending.path().bucket).resolve
     }
 
     pub(super) fn demand_of(&self, pending: &PendingWrite) -> Option<Demand> {

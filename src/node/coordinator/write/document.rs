@@ -20,9 +20,9 @@ use starling_protocol::causality::{
 };
 use starling_protocol::document::{
     Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, JsonRules, NO_ACTOR,
-    Replay, WriteKind, context_holds, memory_for_record, memory_for_source,
+    Replay, WriteKind, memory_for_record, memory_for_source,
 };
-use starling_protocol::operation::{EtagSet, OperationError, Seen};
+use starling_protocol::operation::{EtagSet, OperationError};
 use starling_protocol::quorum::{Places, RepairMode};
 use starling_types::{ActorId, DOCUMENTS_SINCE, Level, TOUCHES_SINCE, YIELDING_SINCE};
 
@@ -135,6 +135,9 @@ impl WriteEdit<'_> {
             }
             _ => {}
         }
+        if self.pending().lacks_turn() && self.pending().holds_for_document(here, self.now_ms) {
+            return Err(MintError::Exit(ExitReason::Again));
+        }
         self.reserve_memory(here)?;
         let mut actor = now.actor.ok_or(Refusal::StoreFailed)?;
         if runtime.instruments.has(PlantedBug::SlotKeptByNewActor) {
@@ -200,20 +203,13 @@ impl WriteEdit<'_> {
         Ok(draft.finish(self.bundle.coordinator.runtime.settings.max_value_bytes)?)
     }
 
-    /// Checks a write's preconditions. In a document bucket, a context from the client is a precondition too.
+    /// Checks a write's preconditions.
     fn check_document(&self, pending: &PendingWrite, here: &Record) -> Result<(), OperationError> {
-        let mutation = &pending.write.mutation;
-        if mutation.conditions.is_empty() && mutation.seen == Seen::OwnRead {
+        if !pending.has_conditions() || pending.holds_for_document(here, self.now_ms) {
             return Ok(());
         }
         let current = here.at(self.now_ms);
         let (is_live, set) = (current.has_live_value(), EtagSet(current.etag_set()));
-        let is_unchanged = mutation.seen == Seen::OwnRead
-            || context_holds(here, &mutation.seen.without_a_read(), self.now_ms);
-        if is_unchanged && mutation.conditions.iter().all(|condition| condition.holds(is_live, set))
-        {
-            return Ok(());
-        }
         let (context, reached) =
             self.rejection_details(&if is_live { Summary::from(here) } else { Summary::absent() });
         let (set, epoch) = (is_live.then_some(set), self.bundle.layout.state.epoch);

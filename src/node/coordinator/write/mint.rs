@@ -370,7 +370,6 @@ impl Edit for WriteEdit<'_> {
     }
 
     fn next(mut self, now: &Stored) -> Result<Next, MintError> {
-        let write = &self.pending().write;
         let is_whole = now.is_whole && !matches!(now.health, Health::Quarantined | Health::Damaged);
         if self.pending().own_record == OwnRecord::Counted && !is_whole {
             return Err(MintError::NotWhole);
@@ -378,11 +377,24 @@ impl Edit for WriteEdit<'_> {
         if self.pending().pre_read.is_ahead_of(&now.record) {
             return Err(MintError::BehindProbe);
         }
-        if self.pending().is_document {
-            return self.next_document(now);
-        }
+        if self.pending().is_document { self.next_document(now) } else { self.next_value(now) }
+    }
+}
+
+impl<'a> WriteEdit<'a> {
+    /// The write, or the first write of a round of edits.
+    pub fn pending(&self) -> &'a PendingWrite {
+        &self.writes[0]
+    }
+
+    /// The new version of an ordinary key.
+    fn next_value(&mut self, now: &Stored) -> Result<Next, MintError> {
+        let write = &self.pending().write;
         refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Exit)?;
         self.check_conditions(&now.record).map_err(|error| MintError::Exit(error.into()))?;
+        if self.pending().lacks_turn() {
+            return Err(MintError::Exit(ExitReason::Again));
+        }
         let content = self.content(&now.record).map_err(|error| MintError::Exit(error.into()))?;
         let seen = self.seen(&now.record);
         let bytes = self.reserve_memory(&now.record)?;
@@ -407,13 +419,6 @@ impl Edit for WriteEdit<'_> {
             value_stamp: touched.map(|head| head.value_stamp),
         };
         Ok(Next::Write { new, seen })
-    }
-}
-
-impl<'a> WriteEdit<'a> {
-    /// The write, or the first write of a round of edits.
-    pub fn pending(&self) -> &'a PendingWrite {
-        &self.writes[0]
     }
 
     /// Reserves the memory for the copies of a large record. Returns the length of the new values.
@@ -520,8 +525,7 @@ impl<'a> WriteEdit<'a> {
     }
 
     fn resolve(&self) -> Resolve {
-        let WriteBundle { coordinator, layout, .. } = self.bundle;
-        coordinator.layout.bucket_settings(layout, &self.pending().path().bucket).resolve
+        self.bundle.resolve_of(self.pending())
     }
 
     /// Whether a write with an `Idempotency-Key` provably replaces no earlier attempt of itself. That holds if this
@@ -550,14 +554,12 @@ impl<'a> WriteEdit<'a> {
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
-        let conditions = &self.pending().write.mutation.conditions;
-        if conditions.is_empty() {
+        if !self.pending().has_conditions() {
             return Ok(());
         }
         let known = self.known(here);
         let versions = known.at(self.now_ms);
-        let (is_live, set) = (versions.shows_value(self.resolve()), EtagSet(versions.etag_set()));
-        if conditions.iter().all(|condition| condition.holds(is_live, set)) {
+        if self.pending().holds_for(&versions, self.resolve()) {
             return Ok(());
         }
         Err(self.precondition_failed(&versions))

@@ -15,6 +15,7 @@
 //! for continue until the deadline.
 
 mod bundle;
+mod conditions;
 mod document;
 mod forward;
 mod mint;

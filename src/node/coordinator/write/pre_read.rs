@@ -281,6 +281,9 @@ impl WriteBundle {
             pending.exit = (turn.is_none() && !may_go_on).then_some(ExitReason::MustWait);
             pending.turn = turn.map_or(WriteTurn::None, WriteTurn::Own);
         }
+        if has_to_wait {
+            Box::pin(self.return_useless_turn()).await;
+        }
         has_to_wait
     }
 
