@@ -353,7 +353,9 @@ impl MemberDriver {
             let is_healthy = |id: MemberId| {
                 peer_with(&layout, id.disk()).is_some_and(|it| it.is_up() && !it.health.is_sick())
             };
-            if self.member.log().state().members.voters.iter().copied().any(is_healthy) {
+            // A voter that has not responded to this leader may be its dead predecessor, and is not worth a wait.
+            let may_succeed = |id: &MemberId| is_healthy(*id) && self.member.matched(*id) > 0;
+            if self.member.log().state().members.voters.iter().any(may_succeed) {
                 self.hands_over_since = since.or_else(|| Some(Instant::now()));
                 self.member.step_aside(is_healthy);
             }

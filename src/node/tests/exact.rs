@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, advance, sleep};
 
 use super::lists::all_of;
-use super::sick_nodes::delay_links;
+use super::sick_nodes::{delay_links, sick_for};
 use super::world::{World, address, id, path};
 use crate::operation::{
     BucketPatch, Follow, FollowError, List, ListError, Patience, Service, Since,
@@ -69,6 +69,25 @@ async fn a_leader_behind_slow_links_hands_over_although_writes_keep_coming() {
             assert!(times.last() < Some(&Duration::from_millis(one_way_ms)), "{case}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sick_new_leader_does_not_wait_to_hand_over_to_its_dead_predecessor() {
+    let world = with_exact_bucket(World::new(3)).await;
+    let first = leader(&world, 1).await.expect("it has a leader");
+    let others: Vec<usize> = (1..=3).filter(|node| *node != first).collect();
+    // A node stays aside for five seconds after its links have recovered.
+    for node in &others {
+        delay_links(&world, *node, Duration::from_millis(50));
+        while !sick_for(&world, first).contains(node) {
+            world.put(*node, &path("other", "k"), "v").ok().await;
+        }
+        delay_links(&world, *node, Duration::from_millis(1));
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(sick_for(&world, first), others);
+    world.network.isolate(&address(first));
+    world.put(others[0], &path("b", "k"), "v").within(Duration::from_secs(1)).ok().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ pub(super) fn delay_links(world: &World, node: usize, by: Duration) {
 }
 
 /// The nodes that `viewer` takes for sick.
-fn sick_for(world: &World, viewer: usize) -> Vec<usize> {
+pub(super) fn sick_for(world: &World, viewer: usize) -> Vec<usize> {
     let layout = world.member(viewer).node.layout.get().unwrap();
     (1..=9).filter(|i| layout.peer(&id(*i)).is_some_and(|it| it.health.is_sick())).collect()
 }
