@@ -225,6 +225,22 @@ async fn leftovers_in_another_table_do_not_block_a_vnode_repair() {
     world.within(30, "the vnode is repaired", |_| !replica.vnodes.is_incomplete(vnode)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_damaged_leftover_does_not_stay_in_quarantine() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let [moved, at_home] = ["moved", "at-home"].map(|bucket| keys_of(bucket, 1).remove(0));
+    let vnode = world.state(1).vnode_of(&at_home);
+    assert_ne!(world.state(1).vnode_of(&moved), vnode);
+    world.member(1).store.damage(Space::Records, record_key(vnode, &moved), "damaged".into());
+    let replica = &world.member(1).node.replica;
+    let place = Place::new(vnode, moved);
+    drop(replica.change(&place, Look, &ChangeOptions::verifying()).await);
+    assert!(replica.quarantine.has(&place));
+    world.within(30, "the quarantine is empty", |_| replica.quarantine.count() == 0).await;
+    assert!(world.member(1).store.entries(Space::Quarantine).is_empty());
+}
+
 fn keys_of(bucket: &str, count: usize) -> Vec<KeyPath> {
     (0..count).map(|i| path(bucket, &format!("key-{i}"))).collect()
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::layout::{Layout, Peer, Place};
 use crate::peers::calls::PeerFailure;
+use crate::replica::Disposal;
 use crate::runtime::runner::Report;
 use crate::transfer::{Refill, Unrepaired};
 use starling_peer::messages::{Answer, Carried, Refusal, Request};
@@ -28,7 +29,7 @@ impl Refill {
         // Log each key only once: a whole data file's keys may be damaged.
         let logged_reason: HashMap<&Bytes, bool> =
             before.iter().map(|unrepaired| (unrepaired.place.key(), unrepaired.is_lost)).collect();
-        let places = self.replica.quarantine.places();
+        let places = self.quarantined_places().await;
         let all = places.len();
         let repair = |place: Place| {
             let refill = Arc::clone(self);
@@ -69,7 +70,7 @@ impl Refill {
         let lost = self.unrepaired().into_iter().filter(|unrepaired| unrepaired.is_lost);
         let lost: HashSet<Bytes> = lost.map(|unrepaired| unrepaired.place.key().clone()).collect();
         let mut released = 0;
-        for place in self.replica.quarantine.places() {
+        for place in self.quarantined_places().await {
             let is_lost = lost.contains(place.key())
                 || !self.repair_key(&place).await.map_err(|_| Refusal::Quarantined)?;
             if is_lost {
@@ -78,6 +79,12 @@ impl Refill {
             }
         }
         Ok(released)
+    }
+
+    /// The keys in quarantine. First drops those that a rolled-back disk has left over from an earlier layout, because
+    /// no replica responds for them.
+    async fn quarantined_places(&self) -> Vec<Place> {
+        Disposal::new(&self.replica).without_leftovers(self.replica.quarantine.places()).await
     }
 
     /// The damaged records that could not be replaced at the last try.
