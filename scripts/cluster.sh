@@ -179,6 +179,8 @@ write_settings() {
         printf 'id = "node-%s"\nhttp = "127.0.0.1:%s"\n' "$i" "$(http_port "$i")"
         printf 'peer = "127.0.0.1:%s"\ndata_dir = "%s/data"\n' "$(peer_port "$i")" "$dir"
         ! is_secure || printf 'auth = "enforce"\n'
+        # The nodes share the machine, so their caches must not each grow with its memory.
+        [[ "$(memory_bounds / | sort -n | sed -n 1p)" -le 2048 ]] || printf 'storage.block_cache_bytes = "256MiB"\n'
         printf '%s\n' "$2"
         ! is_secure || "$BINARY" cert node "node-$i" --dir "$DIR/certs" --force 2>/dev/null
     } >"$dir/starling.toml"

@@ -5,10 +5,12 @@ use std::fmt;
 use serde::Serialize;
 
 use super::load::Loaded;
-use super::memory_limit::MemoryLimit;
+use super::memory_limit::{MemoryLimit, SetBy};
 use super::settings::Settings;
 
 const MIB: u64 = 1 << 20;
+
+const BLOCK_CACHE: &str = "storage.block_cache_bytes";
 
 /// The memory use of an idle node.
 const IDLE_BYTES: u64 = 64 * MIB;
@@ -25,6 +27,29 @@ const MEMORY_PER_CONNECTION: u64 = 256 << 10;
 
 /// The share of the memory that is left to the system, for sockets and files.
 const LEFT_TO_SYSTEM: f64 = 1.0 / 8.0;
+
+/// The default block cache gets a part of the memory above this size.
+const CACHE_GROWS_ABOVE: u64 = 2 << 30;
+
+/// A thread keeps about 2 MiB for its stack and its allocator, and no budget covers that.
+const MEMORY_PER_THREAD: u64 = 128 * MIB;
+
+impl MemoryLimit {
+    /// The bytes that the default block cache gets on top of its usual size. The system's own cache needs memory too.
+    /// Without a control group, so may other programs, and other nodes.
+    pub const fn extra_cache_bytes(self) -> u64 {
+        let part = match self.set_by {
+            SetBy::Cgroup => 4,
+            SetBy::Machine => 8,
+        };
+        self.bytes.saturating_sub(CACHE_GROWS_ABOVE) / part
+    }
+
+    /// The most threads that each of a node's runtimes should have.
+    pub fn most_threads(self) -> usize {
+        usize::try_from(self.bytes / MEMORY_PER_THREAD).unwrap_or(usize::MAX).max(1)
+    }
+}
 
 /// A setting that is a memory budget.
 struct Part<'a> {
@@ -43,7 +68,7 @@ impl<'a> Part<'a> {
         let storage = &mut settings.storage;
         [
             Part {
-                key: "storage.block_cache_bytes",
+                key: BLOCK_CACHE,
                 size: &mut storage.block_cache_bytes,
                 factor: 1.0,
                 least: LEAST_CACHE,
@@ -92,8 +117,8 @@ pub struct MemoryPlan {
 }
 
 impl Loaded {
-    /// Shrinks the default memory budgets until the node fits into `limit`. Budgets that the operator has set stay
-    /// unchanged. Adds a warning if the node still does not fit.
+    /// Shrinks the default memory budgets until the node fits into `limit`, or grows the block cache if there is plenty.
+    /// Budgets that the operator has set stay unchanged. Adds a warning if the node still does not fit.
     pub fn fit_into(&mut self, limit: MemoryLimit) -> MemoryPlan {
         let taken = |parts: &[Part<'_>]| parts.iter().map(Part::taken_bytes).sum::<f64>();
         self.lower_limits(limit);
@@ -108,6 +133,11 @@ impl Loaded {
         let share = ((usable - rest - taken(set)) / taken(unset)).clamp(0.0, 1.0);
         unset.iter_mut().for_each(|part| part.lower_to(share));
         let needed = ((rest + taken(&parts)) / (1.0 - LEFT_TO_SYSTEM)) as u64;
+        if !self.given.contains(BLOCK_CACHE) {
+            let spare = (usable - rest - taken(&parts)) as u64;
+            let extra = limit.extra_cache_bytes().min(spare) / MIB * MIB;
+            self.settings.storage.block_cache_bytes += extra as usize;
+        }
         let settings = &self.settings;
         let plan = MemoryPlan {
             limit,
@@ -166,7 +196,6 @@ mod tests {
     use std::iter::empty;
 
     use super::super::load::Overrides;
-    use super::super::memory_limit::SetBy;
     use super::*;
 
     /// The plan for a limit in MiB, and the warnings.
@@ -185,10 +214,42 @@ mod tests {
     #[test]
     fn with_enough_memory_the_defaults_stay() {
         let mut loaded = Settings::load(None, empty(), Overrides::default()).expect("valid");
-        let limit = MemoryLimit { bytes: 4 << 30, set_by: SetBy::Machine };
+        let limit = MemoryLimit { bytes: 2 << 30, set_by: SetBy::Machine };
         let plan = loaded.fit_into(limit);
         assert_eq!(sizes(&plan), [256, 64, 512]);
         assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+    }
+
+    #[test]
+    fn the_default_cache_grows_with_the_memory() {
+        for (gib, set_by, cache) in [
+            (4, SetBy::Cgroup, 768),
+            (16, SetBy::Cgroup, 3_840),
+            (4, SetBy::Machine, 512),
+            (16, SetBy::Machine, 2_048),
+        ] {
+            let mut loaded = Settings::load(None, empty(), Overrides::default()).expect("valid");
+            let plan = loaded.fit_into(MemoryLimit { bytes: gib << 30, set_by });
+            assert_eq!(sizes(&plan), [cache, 64, 512]);
+            assert_eq!(loaded.settings.storage.block_cache_bytes, cache << 20);
+            assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+        }
+    }
+
+    #[test]
+    fn the_cache_does_not_grow_if_it_is_set_or_other_budgets_need_the_memory() {
+        let (set, _) = plan(16_384, &[("STARLING_STORAGE_BLOCK_CACHE_BYTES", "256MiB")]);
+        assert_eq!(set.block_cache_bytes, 256 << 20);
+        let (crowded, warnings) = plan(16_384, &[("STARLING_MAX_IN_FLIGHT_BYTES", "8GiB")]);
+        assert!((256 << 20..2 << 30).contains(&crowded.block_cache_bytes), "{crowded}");
+        assert!(warnings.is_empty(), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_small_node_has_few_threads() {
+        let threads =
+            |mib: u64| MemoryLimit { bytes: mib * MIB, set_by: SetBy::Cgroup }.most_threads();
+        assert_eq!([64, 512, 8_192].map(threads), [1, 4, 64]);
     }
 
     #[test]

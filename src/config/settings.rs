@@ -215,7 +215,7 @@ pub struct StorageSettings {
     /// `storage.min_free_bytes`: with less free disk space, writes are refused with 507. Default 256 MiB.
     pub min_free_bytes: u64,
     /// `storage.block_cache_bytes`: memory for caching blocks of the store's files. An eighth of it caches single
-    /// records instead. Default 256 MiB, or less if the node has little memory.
+    /// records instead. The default follows the node's memory: 256 MiB with 2 GiB.
     pub block_cache_bytes: usize,
     /// `storage.memtable_bytes`: memory for data not yet written to files. Default 64 MiB, or less
     /// where the node has little memory.

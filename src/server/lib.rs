@@ -52,7 +52,7 @@ use self::samples::{
 };
 use self::security::{open_credentials, peer_options, warn_of_open_ports};
 use self::sites::HttpSites;
-use starling_config::Settings;
+use starling_config::{MemoryLimit, Settings};
 use starling_http::{HttpLimits, Observer, Opening, Origins, Port};
 use starling_node::operation::Service;
 use starling_node::{AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, StartError};
@@ -287,10 +287,11 @@ impl Rests {
     }
 }
 
-/// The number of threads per runtime: half the processors, and at least one. There are two runtimes, one for requests
-/// and one for background work. The store's own threads need the other processors.
+/// The number of threads per runtime: half the processors, or fewer if the memory is small. There are two runtimes, one
+/// for requests and one for background work. The store's own threads need the other processors.
 pub fn threads() -> usize {
-    std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
+    let half = std::thread::available_parallelism().map_or(1, |processors| processors.get() / 2);
+    half.clamp(1, MemoryLimit::of_this_process().map_or(usize::MAX, MemoryLimit::most_threads))
 }
 
 /// Threads for repair and streams.

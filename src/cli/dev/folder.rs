@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{NodePlan, Plan};
 use crate::site;
-use starling_config::{Overrides, Settings};
+use starling_config::{MemoryLimit, Overrides, Settings};
 use starling_types::SiteName;
 
 /// The marker file. Only a folder that has it is ever emptied. It records the cluster's parameters, and is locked while
@@ -264,6 +264,11 @@ fn settings_of(
     table.insert("data_dir".into(), data_dir.into());
     // This keeps the pid file correct if the node is restarted by hand.
     table.insert("pid_file".into(), pid_file.into());
+    // The nodes share the machine, so their caches must not each grow with its memory.
+    if MemoryLimit::of_this_process().is_some_and(|limit| limit.extra_cache_bytes() > 0) {
+        let cache = ("block_cache_bytes".to_owned(), toml::Value::from("256MiB"));
+        table.insert("storage".into(), toml::Value::Table([cache].into_iter().collect()));
+    }
     let founders = || plan.nodes_of(node.site.as_ref());
     let founder = |node: &NodePlan| {
         let id = ("id".to_owned(), toml::Value::from(node.id.clone()));
