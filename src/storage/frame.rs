@@ -5,6 +5,7 @@
 //! mistaken for a newer format.
 
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,9 +31,13 @@ pub enum FrameError {
 /// # Panics
 /// If the value has no postcard form (a map of unknown length). No persisted type is like that.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Bytes {
+    const HAS_FORM: &str = "persisted types have a length before they are written";
+    // A buffer that grows would copy a large value again.
+    let length = postcard::serialize_with_flavor(value, Size::default()).expect(HAS_FORM);
+    let mut framed = Vec::with_capacity(1 + length + CHECKSUM_BYTES);
+    framed.push(version);
     // Unlike `to_extend`, `to_io` copies a large value in one piece.
-    let mut framed = postcard::to_io(value, vec![version])
-        .expect("persisted types have a length before they are written");
+    let mut framed = postcard::to_io(value, framed).expect(HAS_FORM);
     framed.extend_from_slice(&xxh3_64(&framed).to_be_bytes());
     framed.into()
 }

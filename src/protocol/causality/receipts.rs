@@ -101,16 +101,20 @@ impl Receipts {
 
     /// Adds another replica's receipts. Returns whether anything changed.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
-        let has = |receipt: &Receipt| {
-            self.0.binary_search_by_key(&receipt.order(), Receipt::order).is_ok()
+        // Both lists are sorted, so one pass finds the new receipts.
+        let mut own = self.0.iter().peekable();
+        let is_new = |receipt: &&Receipt| {
+            while own.next_if(|it| it.order() < receipt.order()).is_some() {}
+            own.peek() != Some(receipt)
         };
-        if other.0.iter().all(has) {
+        let new: Vec<Receipt> = other.0.iter().filter(is_new).copied().collect();
+        let Some(latest) = new.last() else { return false };
+        if self.0.len() == MOST && latest.order() < self.0[0].order() {
             return false;
         }
-        let before = self.0.clone();
-        self.0.extend_from_slice(&other.0);
+        self.0.extend(new);
         self.settle();
-        self.0 != before
+        true
     }
 
     /// Sorts, deduplicates and truncates.
@@ -144,10 +148,10 @@ impl Receipts {
             let intent = Intent { key, request: reader.u64()? };
             receipts.push(Receipt { stamp: HlcStamp::new(wall_ms, logical), dot, intent });
         }
-        let read = Self(receipts);
-        let mut settled = read.clone();
-        settled.settle();
-        if settled == read { Ok(read) } else { Err(Malformed::NotCanonical) }
+        if count > MOST || !receipts.is_sorted_by(|one, next| one.order() < next.order()) {
+            return Err(Malformed::NotCanonical);
+        }
+        Ok(Self(receipts))
     }
 }
 
