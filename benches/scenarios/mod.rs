@@ -3,7 +3,6 @@
 //! `cargo bench --bench cluster -- --scenario=NAME` runs any of them. The other targets that use this module are the same
 //! program with another default.
 
-mod etcd;
 mod growth;
 mod hints;
 mod join;
@@ -15,6 +14,7 @@ mod rates;
 mod repair;
 mod ring_change;
 mod stored;
+mod table;
 mod together;
 mod topology;
 
@@ -22,11 +22,12 @@ use anyhow::Context as _;
 
 type Scenario = fn() -> anyhow::Result<()>;
 
-const SCENARIOS: [(&str, Scenario); 10] = [
+const SCENARIOS: [(&str, Scenario); 11] = [
     ("cluster", rates::of_three_nodes),
     ("node", rates::of_one_node),
     ("http", rates::of_a_bare_hop),
-    ("etcd", etcd::main),
+    ("table", table::main),
+    ("relay", table::relay::main),
     ("growth", growth::main),
     ("overload", overload::main),
     ("join", join::main),
