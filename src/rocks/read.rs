@@ -99,10 +99,24 @@ pub(super) fn get(
     space: Space,
     key: &[u8],
 ) -> Result<Option<Bytes>, ReadError> {
+    get_at(database, None, space, key)
+}
+
+/// Like [`get`], in a snapshot if there is one.
+pub(super) fn get_at(
+    database: &Database,
+    snapshot: Option<&rocksdb::Snapshot<'_>>,
+    space: Space,
+    key: &[u8],
+) -> Result<Option<Bytes>, ReadError> {
     prepare(database, space);
+    let mut options = checked();
+    if let Some(snapshot) = snapshot {
+        options.set_snapshot(snapshot);
+    }
     let value = database
         .db()
-        .get_pinned_cf_opt(database.family(space), key, &checked())
+        .get_pinned_cf_opt(database.family(space), key, &options)
         .map_err(|error| read_error(database, space, &error))?;
     Ok(value.as_deref().map(Bytes::copy_from_slice))
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::values::Pin;
 use super::{Inner, read};
 use starling_storage::{BoxFuture, KeyRange, Page, ReadError, ScanLimit, Snapshot, Space};
@@ -25,6 +27,21 @@ impl RocksSnapshot {
 }
 
 impl Snapshot for RocksSnapshot {
+    /// Unlike a scan, a look-up uses the filters, and reads only the file that has the key.
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        assert!(space != Space::Records || self.pin.is_some(), "this snapshot has no records");
+        let number = self.number;
+        self.inner.read_values(space, &key.clone(), move |inner, database| {
+            let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;
+            let stored = read::get_at(database, Some(&snapshot), space, &key)?;
+            let found = stored.map(|it| database.values().resolve(space, it)).transpose()?;
+            if let Some(reads) = inner.large_reads(space) {
+                reads.note_read(found.as_ref().map_or(0, Bytes::len));
+            }
+            Ok(found)
+        })
+    }
+
     fn scan(
         &self,
         space: Space,

@@ -227,6 +227,15 @@ pub type Entries = Vec<(Bytes, Bytes)>;
 /// A point-in-time view of a store. While it exists, the store can't free the disk space of data that was replaced
 /// after the snapshot was taken.
 pub trait Snapshot: Send + Sync + 'static {
+    /// Reads the value of a key. It waits for no disk if [`Store::warm`] has just read the key.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        let page = self.scan(space, KeyRange::only(key), ScanLimit::ONE);
+        Box::pin(async move { Ok(page.await?.entries.pop().map(|(_, value)| value)) })
+    }
+
     /// The first page of a range, in key order.
     ///
     /// # Errors
@@ -369,6 +378,7 @@ pub trait Store: Send + Sync + 'static {
         enough: usize,
     ) -> BoxFuture<'_, Vec<Result<Option<Bytes>, ReadError>>> {
         Box::pin(async move {
+            self.warm(space, keys.clone()).await;
             let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
             for key in keys {
                 let value = self.get(space, key).await;

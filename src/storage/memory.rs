@@ -3,7 +3,7 @@
 //! A simulated crash loses every commit that was not yet synced. With [`Durability::Interval`] nothing
 //! syncs by itself: the simulation has to call [`Store::sync`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,12 +49,38 @@ struct MemoryState {
     unsynced: Vec<Undo>,
     next_fault: Option<CommitFault>,
     commit_delay: Duration,
+    cold: ColdKeys,
     /// A simulated fault: a scan fails if its page would contain a key in this range.
     unreadable: Option<(Space, KeyRange)>,
     /// The reported free space; `None` for unlimited.
     free_bytes: Option<u64>,
     closed: bool,
     statistics: StoreStatistics,
+}
+
+/// The keys that count as not cached, and the time that it takes to read them. Snapshots share them with their store.
+#[derive(Clone, Debug, Default)]
+struct ColdKeys {
+    keys: Arc<Mutex<BTreeSet<(usize, Bytes)>>>,
+    delay: Duration,
+}
+
+impl ColdKeys {
+    fn has(&self, space: Space, key: &[u8]) -> bool {
+        !self.delay.is_zero()
+            && self.keys.lock().contains(&(space as usize, Bytes::copy_from_slice(key)))
+    }
+
+    /// Reads keys at the same time.
+    async fn read(self, space: Space, keys: Vec<Bytes>) {
+        if keys.iter().any(|key| self.has(space, key)) {
+            tokio::time::sleep(self.delay).await;
+            let mut cold = self.keys.lock();
+            for key in keys {
+                cold.remove(&(space as usize, key));
+            }
+        }
+    }
 }
 
 /// The state before a batch.
@@ -78,6 +104,14 @@ impl MemoryStore {
     /// Delays the end of each commit, as a slow fsync does. Reads see the batch at once.
     pub fn delay_commits(&self, delay: Duration) {
         self.state.lock().commit_delay = delay;
+    }
+
+    /// Empties the cache: the next look-up of each stored key takes this long. Scans are not delayed.
+    pub fn evict_all(&self, delay: Duration) {
+        let mut state = self.state.lock();
+        let maps = state.maps.iter().enumerate();
+        let keys = maps.flat_map(|(space, map)| map.keys().map(move |key| (space, key.clone())));
+        state.cold = ColdKeys { keys: Arc::new(Mutex::new(keys.collect())), delay };
     }
 
     /// Makes every page with a key of the range unreadable, as a damaged block does. `None` makes all of
@@ -281,9 +315,18 @@ fn readable(
 struct MemorySnapshot {
     maps: Maps,
     unreadable: Option<(Space, KeyRange)>,
+    cold: ColdKeys,
 }
 
 impl Snapshot for MemorySnapshot {
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        Box::pin(async move {
+            self.cold.clone().read(space, vec![key.clone()]).await;
+            let mut page = self.scan(space, KeyRange::only(key), ScanLimit::ONE).await?;
+            Ok(page.entries.pop().map(|(_, value)| value))
+        })
+    }
+
     fn scan(
         &self,
         space: Space,
@@ -312,7 +355,7 @@ impl Store for MemoryStore {
             return Err(ReadError::Closed);
         }
         let (maps, unreadable) = (state.maps.clone(), state.unreadable.clone());
-        Ok(Arc::new(MemorySnapshot { maps, unreadable }))
+        Ok(Arc::new(MemorySnapshot { maps, unreadable, cold: state.cold.clone() }))
     }
 
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
@@ -320,16 +363,26 @@ impl Store for MemoryStore {
         if state.closed {
             return Err(ReadError::Closed);
         }
+        if state.cold.has(space, key) {
+            return Ok(Cached::Miss);
+        }
         state.statistics.cache_hits += 1;
         Ok(Cached::Hit(state.maps[space as usize].get(key).cloned()))
     }
 
     fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
-        let answer = self.get_cached(space, &key).map(|cached| match cached {
-            Cached::Hit(value) => value,
-            Cached::Miss => None,
-        });
-        Box::pin(ready(answer))
+        match self.get_cached(space, &key) {
+            Ok(Cached::Hit(value)) => Box::pin(ready(Ok(value))),
+            Ok(Cached::Miss) => Box::pin(async move {
+                self.warm(space, vec![key.clone()]).await;
+                self.get(space, key).await
+            }),
+            Err(error) => Box::pin(ready(Err(error))),
+        }
+    }
+
+    fn warm(&self, space: Space, keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
+        Box::pin(self.state.lock().cold.clone().read(space, keys))
     }
 
     fn walk(

@@ -29,7 +29,7 @@ use self::gathered_reads::ReadBundle;
 use self::inbox::Inbox;
 pub use self::list::KeyDigests;
 pub use self::pulled::{PulledMergeError, PurgeNumbers};
-use self::write::{KeyQueues, WriteBundle, WriteRound};
+use self::write::{BusyKeys, KeyQueues, WriteBundle, WriteRound};
 pub use self::write::{WriteOutcome, WriteRoute};
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
@@ -110,6 +110,7 @@ pub struct Coordinator {
     reads: Inbox<ReadBundle>,
     writes: Inbox<WriteBundle>,
     queues: KeyQueues<WriteRound>,
+    busy_keys: BusyKeys,
     reach: Reach,
     links: Arc<Links>,
     recent_reads: RecentReads<Context>,
@@ -130,6 +131,7 @@ impl Coordinator {
             reads: Inbox::default(),
             writes: Inbox::default(),
             queues: KeyQueues::default(),
+            busy_keys: BusyKeys::default(),
             reach: Reach::new(parts),
             links: Arc::clone(links),
             recent_reads: RecentReads::default(),

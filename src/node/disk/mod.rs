@@ -7,6 +7,7 @@ mod copies;
 mod deleted_runs;
 pub mod directory;
 pub mod files;
+pub mod prefetch;
 pub mod releases;
 mod renewal;
 pub mod skipping;

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::disk::prefetch::next_to_warm;
 use starling_peer::messages::{ExactPage, IndexPageEnd, IndexRange};
 use starling_protocol::causality::Value;
 use starling_protocol::exact::{
@@ -165,7 +166,8 @@ impl StateCopy<'_> {
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot_without_records()?;
         let (mut found, mut bytes, mut memory) = (Vec::with_capacity(keys.len()), 0, 0);
-        for key in keys {
+        for (index, key) in keys.iter().enumerate() {
+            self.warm_ahead(index, keys).await;
             let state = self.key_in(&*snapshot, key).await?;
             bytes += state.head.bytes.unwrap_or_default();
             memory += state.memory_bytes();
@@ -192,10 +194,16 @@ impl StateCopy<'_> {
         snapshot: &dyn Snapshot,
         name: RowName,
     ) -> Result<Option<StateRow>, ExactStoreError> {
-        let page = snapshot
-            .scan(Space::Exact, KeyRange::only(self.keys.row(&name)), ScanLimit::ONE)
-            .await?;
-        page.entries.first().map(|(_, stored)| decode(stored)).transpose()
+        let stored = snapshot.get(Space::Exact, self.keys.row(&name)).await?;
+        stored.map(|stored| decode(&stored)).transpose()
+    }
+
+    /// Prefetches the values of the next keys, in a loop that reads them one by one and is now at `index`.
+    async fn warm_ahead(self, index: usize, keys: &[Key]) {
+        let row = |key: &Key| self.keys.row(&RowName::Value(key.clone()));
+        if let Some(next) = next_to_warm(index, keys) {
+            self.store.warm(Space::Exact, next.iter().map(row).collect()).await;
+        }
     }
 
     /// The declarations of the indexes, and their progress.
@@ -225,7 +233,9 @@ impl StateCopy<'_> {
         }
         let (entries, limit) = self.index_entries(&*snapshot, range, limit + 1).await?;
         let (mut keys, mut bytes) = (Vec::with_capacity(entries.len()), 0);
-        for (_, key) in entries.iter().take(limit).cloned() {
+        let named: Vec<Key> = entries.iter().take(limit).map(|(_, key)| key.clone()).collect();
+        for (index, key) in named.iter().cloned().enumerate() {
+            self.warm_ahead(index, &named).await;
             let Some(StateRow::Value(head, value)) =
                 self.row_in(&*snapshot, RowName::Value(key.clone())).await?
             else {
@@ -310,19 +320,19 @@ impl StateCopy<'_> {
         let head = head.entries.first().map(|(_, stored)| decode_head(stored)).transpose()?;
         let StateHead { revision, complete_after, .. } = head.unwrap_or_default();
         let list = snapshot.scan(Space::Exact, self.keys.changes_after(after), PAGE).await?;
+        let changes: Vec<(u64, Key)> =
+            list.entries.iter().map(parse_change).collect::<Result<_, _>>()?;
+        let wanted = changes.iter().filter(|(_, key)| key.as_bytes().starts_with(prefix));
+        let wanted: Vec<Key> = wanted.take(limit).map(|(_, key)| key.clone()).collect();
         let (mut keys, mut bytes, mut read_to) = (Vec::new(), 0, after);
         let mut has_more = list.next.is_some();
-        for (row, stored) in &list.entries {
+        for (changed_at, key) in changes {
             if keys.len() >= limit || bytes >= PAGE_BYTES {
                 has_more = true;
                 break;
             }
-            let (Some(changed_at), StateRow::Change(key)) =
-                (CopyKeys::revision_of_change(row), decode(stored)?)
-            else {
-                return Err(ExactStoreError::Damaged);
-            };
             if key.as_bytes().starts_with(prefix) {
+                self.warm_ahead(keys.len(), &wanted).await;
                 // Each read of a snapshot needs another thread, and most keys have not changed since.
                 let mut state = self.key(&key).await?;
                 if state.head.revision != changed_at {
@@ -399,6 +409,14 @@ impl StateCopy<'_> {
             machine.head.applied = entry.at;
         }
         Ok(machine.head.applied != before)
+    }
+}
+
+/// The revision and the key of an entry in the list of changes.
+fn parse_change((row, stored): &(Bytes, Bytes)) -> Result<(u64, Key), ExactStoreError> {
+    match (CopyKeys::revision_of_change(row), decode(stored)?) {
+        (Some(revision), StateRow::Change(key)) => Ok((revision, key)),
+        _ => Err(ExactStoreError::Damaged),
     }
 }
 

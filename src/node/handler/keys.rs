@@ -2,7 +2,7 @@
 //!
 //! The requests of a bundle are handled together: one pass over the disk, and one commit. Unless the bundle may wait,
 //! none of them waits for a turn or for memory, because that would block the others. Instead the response tells the
-//! coordinator to retry that key alone.
+//! coordinator to retry that key alone. Likewise, the cached keys of one client don't wait long for another's disk reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 use crate::Node;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
 use crate::coordinator::{WriteOutcome, WriteRoute};
-use crate::layout::Place;
+use crate::disk::prefetch::COLD_WAIT;
+use crate::layout::{Layout, Place};
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallOptions;
@@ -24,7 +25,7 @@ use starling_peer::messages::{
     Minted, Part, Refusal, Reply,
 };
 use starling_protocol::causality::{DecodeError, Record, Summary};
-use starling_types::{KeyPath, NodeId, PurgeNumber, RequestId};
+use starling_types::{FEWER_TRIPS_SINCE, KeyPath, NodeId, PurgeNumber, RequestId};
 
 /// The approximate limit for the records in the response to a bundle.
 const MAX_RECORD_BYTES: usize = 1 << 20;
@@ -49,6 +50,7 @@ impl Node {
         let (mut reads, mut turns, mut merges, mut writes) = Default::default();
         let mut route = WriteRoute::LastResort;
         let mut turn_kind = TurnKind::Round;
+        let is_gathered = count > 1 && requests.iter().any(|it| it.request_id.is_some());
         for (at, KeyRequest { ask, request_id }) in requests.into_iter().enumerate() {
             if matches!(ask, KeyAsk::LoneTurn { .. }) {
                 turn_kind = TurnKind::Alone;
@@ -87,10 +89,15 @@ impl Node {
         }
         // A bundle has turns and reads, or one of the other kinds.
         if !turns.is_empty() {
-            self.answer_turns(turns, may_wait.then_some(turn_kind), terms, &mut replies).await;
+            let waits_as = may_wait.then_some(turn_kind);
+            turns = self.give_turns(turns, waits_as, terms, &mut replies).await;
+        }
+        if !turns.is_empty() || !(reads.is_empty() || may_wait) {
+            let patience = is_gathered.then(|| patience_of(&layout, from)).flatten();
+            self.read_together(&turns, &mut reads, patience, terms, &mut replies).await;
         }
         if !reads.is_empty() {
-            self.answer_reads(reads, may_wait, terms, &mut replies).await;
+            self.read_singly(reads, terms, &mut replies).await;
         }
         if !merges.is_empty() {
             Box::pin(self.answer_merges(merges, from, terms, &mut replies)).await;
@@ -104,31 +111,54 @@ impl Node {
         replies
     }
 
-    /// Reads in one pass, and then one by one the keys that need more than a look-up. The coordinator checks whole
-    /// records itself, and asks again for one that is damaged or did not fit.
-    async fn answer_reads(
+    /// Reads the heads for turns and the records for reads, in one pass. Leaves in `reads` the keys that need more than a
+    /// look-up. The coordinator checks whole records itself, and asks again for one that is damaged or did not fit. It
+    /// also asks again for the heads of a turn that came without them.
+    async fn read_together(
         &self,
-        mut reads: OfKind<(Place, Part)>,
-        may_wait: bool,
+        turns: &OfKind<Place>,
+        reads: &mut OfKind<(Place, Part)>,
+        patience: Option<Duration>,
         terms: &CallOptions,
         replies: &mut [KeyReply],
     ) {
-        if !may_wait {
-            let (mut share, mut bytes) = (Growing::default(), 0);
-            let answer = |index: usize, stored: Option<Bytes>, purge| {
-                let (at, (_, part)) = reads[index];
-                let length = stored.as_ref().filter(|_| part == Part::Record).map_or(0, Bytes::len);
-                if share.has_room(&self.runtime.memory.peers, length) {
-                    replies[at] = part_of(stored, part, purge).map_err(|_| Refusal::TooLate);
+        let (mut share, mut bytes) = (Growing::default(), 0);
+        let answer = |index: usize, stored: Option<Bytes>, purge| {
+            let Some(index) = index.checked_sub(turns.len()) else {
+                if let Ok(summary) = summary_of(stored) {
+                    replies[turns[index].0] = Ok(KeyAnswer::Turn(Some(Ok(heads_of(&summary)))));
                 }
-                bytes += length;
-                bytes <= MAX_RECORD_BYTES
+                return true;
             };
-            self.replica.read_many(&terms.at, reads.iter().map(|(_, it)| &it.0), answer).await;
-            reads.retain(|(at, (_, part))| replies[*at].is_err() && *part != Part::Record);
+            let (at, (_, part)) = reads[index];
+            let length = stored.as_ref().filter(|_| part == Part::Record).map_or(0, Bytes::len);
+            if share.has_room(&self.runtime.memory.peers, length) {
+                replies[at] = part_of(stored, part, purge).map_err(|_| Refusal::TooLate);
+            }
+            bytes += length;
+            bytes <= MAX_RECORD_BYTES
+        };
+        let places = turns.iter().map(|(_, place)| place).chain(reads.iter().map(|(_, it)| &it.0));
+        let reading = self.replica.read_many(&terms.at, places, patience, answer);
+        let cold = if turns.is_empty() {
+            reading.await
+        } else {
+            timeout(READ_TIMEOUT, reading).await.unwrap_or_default()
+        };
+        for index in cold.into_iter().filter_map(|index| index.checked_sub(turns.len())) {
+            replies[reads[index].0] = Err(Refusal::Later);
         }
+        let is_open = |at: usize| matches!(replies[at], Err(Refusal::TooLate));
+        reads.retain(|(at, (_, part))| is_open(*at) && *part != Part::Record);
+    }
+
+    async fn read_singly(
+        &self,
+        reads: OfKind<(Place, Part)>,
+        terms: &CallOptions,
+        replies: &mut [KeyReply],
+    ) {
         match &reads[..] {
-            [] => {}
             [(at, (place, part))] => replies[*at] = self.answer_read(place, *part, terms).await,
             several => {
                 let read = several.iter().map(|(_, it)| self.answer_read(&it.0, it.1, terms));
@@ -174,33 +204,33 @@ impl Node {
         Ok(part_of(stored, part, purge).map_err(|_| Refusal::StoreFailed)?.into())
     }
 
-    /// Grants the turns that are free, and returns the heads of their keys. If they can't be read at once, the
-    /// coordinator asks for them separately. With `waits_as`, a single request waits for its turn.
-    async fn answer_turns(
+    /// Grants the turns that are free, and returns those. With `waits_as`, a single request waits for its turn.
+    async fn give_turns(
         &self,
         mut asked: OfKind<Place>,
         waits_as: Option<TurnKind>,
         terms: &CallOptions,
         replies: &mut [KeyReply],
-    ) {
-        let (Some(writer), turns) = (&terms.request_id, &self.replica.turns) else { return };
+    ) -> OfKind<Place> {
+        let turns = &self.replica.turns;
+        let Some(writer) = &terms.request_id else { return Vec::new() };
         // The writers have long asked another replica, so each of these turns would block its key until it expires.
         if self.runtime.was_paused() {
-            return;
+            return Vec::new();
         }
         // A full replica stores no values, so its heads would not show the write of the last turn.
         if self.disk.refusal() == Some(Refusal::DiskFull) {
             for (at, _) in asked {
                 replies[at] = Err(Refusal::DiskFull);
             }
-            return;
+            return Vec::new();
         }
         let mut given = turns.take_free(asked.iter().map(|(_, place)| &place.path), writer);
         if let ([(at, place)], [false], Some(turn_kind)) = (&asked[..], &given[..], waits_as) {
             let waiting = self.wait_for_turn(place, writer, turn_kind, terms.deadline);
             if let Err(refusal) = Box::pin(waiting).await {
                 replies[*at] = Err(refusal);
-                return;
+                return Vec::new();
             }
             given[0] = true;
         }
@@ -210,14 +240,7 @@ impl Node {
             replies[*at] = Ok(KeyAnswer::Turn(is_given.then_some(Err(Refusal::TooLate))));
             is_given
         });
-        let answer = |index: usize, stored: Option<Bytes>, _| {
-            if let Ok(summary) = summary_of(stored) {
-                replies[asked[index].0] = Ok(KeyAnswer::Turn(Some(Ok(heads_of(&summary)))));
-            }
-            true
-        };
-        let read = self.replica.read_many(&terms.at, asked.iter().map(|(_, place)| place), answer);
-        drop(timeout(READ_TIMEOUT, read).await);
+        asked
     }
 
     /// Waits for a key's turn, unless this node steps aside first.
@@ -289,6 +312,13 @@ impl Node {
         };
         Ok(Write { mutation, kind, intent, sender, lifespan, terms })
     }
+}
+
+/// How long the cached keys of a gathered bundle wait for the others. The coordinator asks for those again, which is not
+/// worth it while the wait is shorter than a round trip. `None` if it may be too old to ask again.
+fn patience_of(layout: &Layout, coordinator: &NodeId) -> Option<Duration> {
+    let round_trip = layout.peer(coordinator)?.latency.round_trip();
+    (layout.state.features.level() >= FEWER_TRIPS_SINCE).then(|| round_trip.max(COLD_WAIT))
 }
 
 /// Adds the request at a position of a bundle of `count`.

@@ -89,9 +89,11 @@ impl NodeHealth {
 
     /// Calls a peer, and adopts the notice in its response.
     async fn call(&self, peer: &Peer, ask: HealthAsk) -> Option<HealthAnswer> {
+        let begun = Instant::now();
+        let is_ping = matches!(ask, HealthAsk::Ping);
         let outgoing = Outgoing {
             to: Some(peer.incarnation),
-            ..Outgoing::control(Request::Health(ask), Instant::now() + CALL_TIMEOUT)
+            ..Outgoing::control(Request::Health(ask), begun + CALL_TIMEOUT)
         };
         let address = peer.address();
         let answer = tokio::select! {
@@ -100,6 +102,9 @@ impl NodeHealth {
             () = self.runtime.phase.wait_for(Phase::is_over) => return None,
         };
         let Ok(Answer::Health(answer)) = answer else { return None };
+        if is_ping {
+            peer.latency.note_ping(begun.elapsed());
+        }
         self.peers.adopt_notice(peer, answer.notice);
         Some(answer)
     }

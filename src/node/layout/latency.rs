@@ -27,6 +27,8 @@ pub struct Latency {
     contact: Mutex<LastContact>,
     window: Mutex<Window>,
     p95_us: AtomicU64,
+    /// The time of the latest ping; 0 before the first.
+    round_trip_us: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +49,8 @@ impl Default for Latency {
     fn default() -> Self {
         let window = Window { samples_us: [0; WINDOW], count: 0 };
         let p95_us = AtomicU64::new(INITIAL.as_micros() as u64);
-        Self { contact: Mutex::default(), window: Mutex::new(window), p95_us }
+        let round_trip_us = AtomicU64::new(0);
+        Self { contact: Mutex::default(), window: Mutex::new(window), p95_us, round_trip_us }
     }
 }
 
@@ -84,6 +87,15 @@ impl Latency {
     pub fn has_responded_within(&self, age: Duration) -> bool {
         let responded = self.contact.lock().responded;
         responded.is_some_and(|at| at.elapsed() <= age)
+    }
+
+    pub fn note_ping(&self, took: Duration) {
+        self.round_trip_us.store(took.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// The latency of the link alone; zero if it is unknown.
+    pub fn round_trip(&self) -> Duration {
+        Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
     }
 
     /// Records a latency sample.

@@ -53,6 +53,8 @@ pub struct Calls<T: Send + 'static> {
 enum Arrived<T> {
     One(T, Answered),
     Many(Vec<(T, Answered)>),
+    /// The other requests have to be sent again, because their records were not cached.
+    Partly(Vec<(T, Answered)>, Box<Message<T>>),
 }
 
 /// Requests to one node that are sent together.
@@ -258,6 +260,10 @@ impl<T: Send + 'static> Calls<T> {
             match self.open.next().await? {
                 Arrived::One(tag, answer) => return Some((tag, answer)),
                 Arrived::Many(answers) => self.arrived = answers.into_iter(),
+                Arrived::Partly(answers, rest) => {
+                    self.arrived = answers.into_iter();
+                    self.unsent.push(*rest);
+                }
             }
         }
     }
@@ -298,7 +304,9 @@ impl<T: Send + 'static> Calls<T> {
             while let Some(arrived) = open.next().await {
                 match arrived {
                     Arrived::One(tag, answer) => note(tag, answer),
-                    Arrived::Many(all) => all.into_iter().for_each(|(tag, one)| note(tag, one)),
+                    Arrived::Many(all) | Arrived::Partly(all, _) => {
+                        all.into_iter().for_each(|(tag, one)| note(tag, one));
+                    }
                 }
             }
         });
@@ -313,6 +321,10 @@ impl<T: Send + 'static> Drop for Calls<T> {
 
 impl<T> Message<T> {
     async fn send(self, peers: Arc<Peers>, terms: CallOptions) -> Arrived<T> {
+        let is_gathered = self.keys.iter().any(|it| it.request_id.is_some());
+        if is_gathered && self.packing == (Packing::Bundle { is_read: true }) {
+            return self.send_gathered_reads(&peers, &terms).await;
+        }
         let Self { peer, packing, tags, keys: requests, lists, .. } = self;
         let answers = match packing {
             Packing::Bundle { .. } => {
@@ -321,6 +333,30 @@ impl<T> Message<T> {
             Packing::List(_) => Box::pin(call_lists(&peers, &terms, &peer, lists)).await,
         };
         Arrived::Many(tags.into_iter().zip(answers).collect())
+    }
+
+    /// Sends the reads of several clients. The replica may put off those that wait for its disk.
+    async fn send_gathered_reads(mut self, peers: &Arc<Peers>, terms: &CallOptions) -> Arrived<T> {
+        let bundle = Bundle { requests: self.keys.clone(), may_wait: false };
+        let answers = call_bundle(peers, terms, &self.peer, bundle).await;
+        let asked = std::mem::take(&mut self.tags).into_iter().zip(std::mem::take(&mut self.keys));
+        let mut answered = Vec::with_capacity(answers.len());
+        for ((tag, request), answer) in asked.zip(answers) {
+            if matches!(answer, Err(PeerFailure::Refused(Refusal::Later)))
+                && matches!(request.ask, KeyAsk::Read { .. })
+            {
+                self.tags.push(tag);
+                self.keys.push(request);
+            } else {
+                answered.push((tag, answer));
+            }
+        }
+        if self.tags.is_empty() {
+            return Arrived::Many(answered);
+        }
+        // A full message takes no further request. That might be of a cached key.
+        self.bytes = MAX_BYTES;
+        Arrived::Partly(answered, Box::new(self))
     }
 }
 

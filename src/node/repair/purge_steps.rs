@@ -11,7 +11,7 @@ use crate::repair::Repair;
 use crate::repair::purge::CHANGES_AT_ONCE;
 use crate::replica::edit::Look;
 use crate::replica::edit::{ChangeOptions, Changed, Edit, Health, Next, Stored};
-use crate::replica::reading::warm;
+use crate::replica::reading::warm_with_rows;
 use crate::replica::tree_entry::{Deleted, TreeEntry};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
@@ -182,7 +182,7 @@ impl Repair {
             let edits = keys.iter().map(|key| (Place::new(vnode, key.0.clone()), edit(key)));
             let edits: Vec<(Place, E)> = edits.collect();
             // Read from disk before the locks are taken, so that clients don't wait for it.
-            warm(&self.replica, edits.iter().map(|(place, _)| place)).await;
+            warm_with_rows(&self.replica, edits.iter().map(|(place, _)| place)).await;
             let (changed, done) = self.replica.change_all(edits, &ChangeOptions::at(*at)).await;
             let is_durable = done.await.is_ok();
             all.extend(changed.into_iter().map(|changed| changed.ok().filter(|_| is_durable)));

@@ -240,6 +240,9 @@ impl Replica {
         if changing.batch.is_empty() {
             return self.already_there(&changing.changes, terms);
         }
+        if changing.hinted.len() > 1 {
+            Box::pin(self.hints.warm(&changing.hinted)).await;
+        }
         for (place, targets) in &changing.hinted {
             Box::pin(self.hints.add_for_absent(&mut changing.hints, place, targets)).await;
         }

@@ -8,6 +8,7 @@ use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
 use crate::replica::holds::HELD;
+use crate::replica::reading::warm_with_rows;
 use crate::replica::tree_entry::leaf_of;
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
@@ -88,8 +89,7 @@ impl Disposal {
 
     /// Drops records in one batch. Skips the check of their index entries, which would sort a memtable for each key.
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
-        let keys = places.iter().map(|place| place.key().clone()).collect();
-        self.replica.disk.store.warm(Space::Records, keys).await;
+        warm_with_rows(&self.replica, places.iter()).await;
         let drop_all = |layout: Arc<Layout>| self.drop_by(ChangeOptions::at(layout.stamp), places);
         self.replica.layout.in_ring_of(layout, drop_all).await
     }

@@ -230,6 +230,10 @@ impl HintStore {
 
     /// Like [`Self::remove`], for several hints in one batch.
     pub async fn remove_all(&self, brought: &[(&KeptHint, Unchanged)]) -> bool {
+        if brought.len() > 1 {
+            let hints = brought.iter().map(|(kept, _)| kept.key.clone()).collect();
+            self.replica.disk.store.warm(Space::Hints, hints).await;
+        }
         let keys = brought.iter().map(|(kept, _)| &kept.place.key()[..]);
         let _guard = self.replica.locks.lock_all(keys).await;
         let mut gone = Vec::with_capacity(brought.len());

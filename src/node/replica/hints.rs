@@ -232,6 +232,15 @@ pub(super) fn is_damaged(key: &[u8], value: &[u8]) -> bool {
 }
 
 impl Hints {
+    /// Prefetches the hints that [`Self::add_for_absent`] reads for these keys and replicas.
+    pub(super) async fn warm(&self, absent: &[(Place, Vec<NodeId>)]) {
+        let mut keys = Vec::with_capacity(absent.len());
+        for (place, targets) in absent {
+            keys.extend(targets.iter().map(|it| hint_key(Some(it), place.vnode, &place.path)));
+        }
+        self.disk.store.warm(Space::Hints, keys).await;
+    }
+
     /// Adds hints for replicas that are known to be unavailable for a write. Needs the key's lock.
     pub(super) async fn add_for_absent(
         &self,

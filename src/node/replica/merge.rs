@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeOptions, Edit, Next, Stored};
-use crate::replica::reading::warm;
+use crate::replica::reading::warm_with_rows;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Carried, Refusal, Reply};
 use starling_protocol::causality::{Liveness, Record, decode_with_digest};
@@ -143,7 +143,7 @@ impl Replica {
             .collect();
         // Read from disk before the locks are taken, so that clients don't wait for it.
         let places = edits.iter().flat_map(|(_, edits)| edits).map(|(place, _)| place);
-        warm(self, places).await;
+        warm_with_rows(self, places).await;
         edits.iter().for_each(|(_, edits)| self.observe(edits, from));
         let terms = ChangeOptions { syncing, ..ChangeOptions::for_clients(*at, deadline) };
         let replica = Arc::clone(self);
@@ -182,7 +182,7 @@ impl Replica {
             Box::pin(tokio::time::sleep(Duration::from_millis(ms))).await;
         }
         // Read from disk before the locks are taken, so that others don't wait for it.
-        warm(self, edits.iter().map(|(place, _)| place)).await;
+        warm_with_rows(self, edits.iter().map(|(place, _)| place)).await;
         let terms = ChangeOptions::for_clients(*at, deadline);
         let keys = edits.iter().map(|(place, _)| &place.key()[..]);
         // A hanging disk may never release the locks.

@@ -1,9 +1,13 @@
 //! Reading this node's own copy of a key.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
+use tokio::time::timeout;
 
+use crate::disk::prefetch::next_to_warm;
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeOptions, Look};
@@ -92,16 +96,19 @@ impl Replica {
     /// Reads many keys in one pass, for reads that count towards R. `take` gets a key's index, its stored record and the
     /// purge number under which that was read, and returns whether to go on. Keys that have to be read individually
     /// are left out.
+    ///
+    /// If some keys are cached, they wait for the others only for `patience`. Returns the indexes of those others.
     pub async fn read_many<'a>(
         &self,
         at: &StateStamp,
-        places: impl ExactSizeIterator<Item = &'a Place>,
+        places: impl Iterator<Item = &'a Place>,
+        patience: Option<Duration>,
         mut take: impl FnMut(usize, Option<Bytes>, PurgeNumber) -> bool,
-    ) {
+    ) -> Vec<usize> {
         let (findings, vnodes) = (self.vnodes.findings(), self.vnodes.view());
         let has_quarantine = self.quarantine.count() > 0;
-        let (mut keys, mut counted) =
-            (Vec::with_capacity(places.len()), Vec::with_capacity(places.len()));
+        let mut keys = Vec::with_capacity(places.size_hint().0);
+        let mut counted = Vec::with_capacity(keys.capacity());
         for (index, place) in places.enumerate() {
             if self.is_whole_in(&vnodes, place.vnode)
                 && !(has_quarantine && self.quarantine.has(place))
@@ -111,24 +118,60 @@ impl Replica {
             }
         }
         drop(vnodes);
+        // Vnodes may have been dropped, or records found damaged, while they were read.
+        let still_counts =
+            || self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_ok();
         let mut done = 0;
         while done < keys.len() {
-            let found = self
-                .disk
-                .store
-                .get_first(Space::Records, keys[done..].to_vec(), READ_AT_ONCE)
-                .await;
-            // Vnodes may have been dropped, or records found damaged, while they were read.
-            if self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_err() {
-                return;
+            let Some(found) = self.read_first(&keys[done..], patience, done > 0).await else {
+                break;
+            };
+            if !still_counts() {
+                return Vec::new();
             }
             for (&(index, purge), found) in counted[done..].iter().zip(found) {
                 done += 1;
                 if found.is_ok_and(|stored| !take(index, stored, purge)) {
-                    return;
+                    return Vec::new();
                 }
             }
         }
+        let mut cold = Vec::new();
+        for (key, &(index, purge)) in keys.iter().zip(&counted).skip(done) {
+            if let Ok(Cached::Hit(stored)) = self.disk.store.get_cached(Space::Records, key) {
+                if !(still_counts() && take(index, stored, purge)) {
+                    break;
+                }
+            } else {
+                cold.push(index);
+            }
+        }
+        cold
+    }
+
+    /// Reads the first of these records. `None` if that takes longer than `patience` while a record is ready: an earlier
+    /// one, or one of these that is cached.
+    async fn read_first(
+        &self,
+        keys: &[Bytes],
+        patience: Option<Duration>,
+        has_earlier: bool,
+    ) -> Option<Vec<Result<Option<Bytes>, ReadError>>> {
+        let mut reading = self.disk.store.get_first(Space::Records, keys.to_vec(), READ_AT_ONCE);
+        if let Some(patience) = patience {
+            if let Ok(found) = timeout(patience, &mut reading).await {
+                return Some(found);
+            }
+            if has_earlier || keys.iter().any(|key| self.is_cached(key)) {
+                return None;
+            }
+        }
+        Some(reading.await)
+    }
+
+    /// Whether the record under this key can be read without the disk.
+    pub fn is_cached(&self, key: &[u8]) -> bool {
+        matches!(self.disk.store.get_cached(Space::Records, key), Ok(Cached::Hit(_)))
     }
 
     /// The stored record of a key, to be sent to other nodes. Does not count towards R.
@@ -229,4 +272,24 @@ pub async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
     }
     let keys = places.map(|place| place.key().clone()).collect();
     replica.disk.store.warm(Space::Records, keys).await;
+}
+
+/// Prefetches the next records, in a loop that reads `places` one by one and is now at `index`.
+pub async fn warm_ahead(replica: &Replica, index: usize, places: &[Place]) {
+    if let Some(next) = next_to_warm(index, places) {
+        warm(replica, next.iter()).await;
+    }
+}
+
+/// Like [`warm`], and also prefetches the keys' rows in their buckets' lists of changes.
+pub async fn warm_with_rows<'a>(
+    replica: &Replica,
+    places: impl Iterator<Item = &'a Place> + Clone,
+) {
+    let rows = replica.key_rows_of(places.clone());
+    if rows.is_empty() {
+        return warm(replica, places).await;
+    }
+    let of_rows = replica.disk.store.warm(Space::Changes, rows);
+    Box::pin(join(warm(replica, places), of_rows)).await;
 }

@@ -185,6 +185,8 @@ pub enum PlantedBug {
     UndoNeverYields,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
+    /// A replica that mints a write on arrival looks for its `Idempotency-Key` only in its own record.
+    OnlyOwnReceiptsChecked,
     /// A minter that lacks a part of the probed heads ignores them, and still counts their replicas as read.
     StaleMinterTrusted,
     /// The writes of a round share the heads that were probed for the first one.
@@ -427,7 +429,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -465,6 +467,8 @@ impl PlantedBug {
         Self::RoundSharesContext,
         Self::BundleSharesRead,
         Self::BundleSharesAcknowledgement,
+        Self::OnlyOwnReceiptsChecked,
+        Self::StaleMinterTrusted,
     ];
 }
 

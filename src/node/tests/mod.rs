@@ -9,6 +9,7 @@ mod batches;
 mod buckets;
 mod bundles;
 mod clocks;
+mod cold_reads;
 mod comparing;
 mod deletes;
 mod documents;

@@ -65,9 +65,9 @@ async fn each_kind_of_request_takes_the_round_trips_of_the_manual() {
     let world = started(World::new(SIZE)).await;
     let key = path("b", "k");
     let document = path("docs", "k");
-    for (level, plain, with_context, at_first_replica, read) in [
-        (Level::Quorum, [2, 2, 3], [1, 1, 2], [2, 3, 3], [1, 1, 1]),
-        (Level::One, [0, 1, 1], [0, 0, 1], [0, 2, 2], [0, 0, 1]),
+    for (level, plain, with_context, with_key, at_first_replica, read) in [
+        (Level::Quorum, [2, 2, 3], [1, 1, 2], [2, 2, 3], [2, 3, 3], [1, 1, 1]),
+        (Level::One, [0, 1, 1], [0, 0, 1], [0, 1, 2], [0, 2, 2], [0, 0, 1]),
     ] {
         let put = |through| world.put(through, &key, "v").level(level);
         let counts = count(&world, &key, async |i, _| _ = put(i).ok().await).await;
@@ -75,13 +75,13 @@ async fn each_kind_of_request_takes_the_round_trips_of_the_manual() {
         let send = async |i, it: &WriteAnswer| _ = put(i).context(&it.context).ok().await;
         assert_eq!(count(&world, &key, send).await, with_context, "{level}");
         let send = async |i, it: &WriteAnswer| _ = once(put(i), it).ok().await;
-        assert_eq!(count(&world, &key, send).await, at_first_replica, "{level}");
+        assert_eq!(count(&world, &key, send).await, with_key, "{level}");
         let send = async |i, it: &WriteAnswer| _ = once(put(i).context(&it.context), it).ok().await;
-        assert_eq!(count(&world, &key, send).await, at_first_replica, "{level}");
+        assert_eq!(count(&world, &key, send).await, with_key, "{level}");
         let send = async |i, it: &WriteAnswer| {
             once(world.delete(i, &key).level(level), it).ok().await;
         };
-        assert_eq!(count(&world, &key, send).await, at_first_replica, "{level}");
+        assert_eq!(count(&world, &key, send).await, with_key, "{level}");
         let send = async |i, _: &_| _ = put(i).only_if(Condition::SomethingLive).ok().await;
         assert_eq!(count(&world, &key, send).await, at_first_replica, "{level}");
         let send = async |i, _: &_| {
@@ -126,6 +126,39 @@ async fn a_busy_key_is_no_slower_than_below_feature_level_5() {
 fn delay_long(world: &World, one: usize, other: usize) {
     let long = Duration::from_millis(400);
     world.network.delay(&address(one), &address(other), long..=long);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_through_a_replica_that_has_missed_the_first_attempt_is_not_done_again() {
+    needs_rule(PlantedBug::OnlyOwnReceiptsChecked, async |world| {
+        let (key, replicas) = hot_key(&world);
+        delay_all(&world, 3, HOP);
+        delay_long(&world, replicas[1], replicas[2]);
+        let send = |through| named(world.put(through, &key, "v").seen_nothing(), 1).ok();
+        let first = send(replicas[1]).await;
+        let again = send(replicas[2]).await;
+        again.is_replay && again.version == first.version
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn simultaneous_attempts_through_all_nodes_make_one_version() {
+    let world = started(World::new(SIZE)).await;
+    let key = path("b", "k");
+    let answers = join_all((1..=SIZE).map(|i| named(world.put(i, &key, "v"), 1).ok())).await;
+    assert!(answers.iter().all(|it| it.version == answers[0].version), "{answers:?}");
+    assert_eq!(answers.iter().filter(|it| !it.is_replay).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_no_longer_busy_is_minted_on_arrival_again() {
+    let world = started(World::new(SIZE)).await;
+    let key = path("b", "k");
+    join_all((0..20).map(|i| named(world.put(i % SIZE + 1, &key, "v"), i as u128).ok())).await;
+    sleep(Duration::from_secs(1)).await;
+    let send = async |i, it: &WriteAnswer| _ = once(world.put(i, &key, "v"), it).ok().await;
+    assert_eq!(count(&world, &key, send).await, [2, 2, 3]);
 }
 
 #[tokio::test(start_paused = true)]

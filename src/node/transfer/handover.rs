@@ -17,6 +17,7 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::RecordSource;
 use crate::replica::former_of_this;
 use crate::replica::holds::HELD;
+use crate::replica::reading::warm_ahead;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
 use crate::runtime::runner::Report;
@@ -299,8 +300,10 @@ impl Handover {
             return Err(PeerFailure::WrongAnswer.into());
         };
         let (mut records, mut size, mut bytes) = (Vec::new(), 0, entries.len() as u64 * 32);
-        for path in lacking {
-            let carried = match self.replica.carried(&Place::new(from, path.clone())).await {
+        let places: Vec<Place> = lacking.into_iter().map(|path| Place::new(from, path)).collect();
+        for (index, place) in places.iter().enumerate() {
+            warm_ahead(&self.replica, index, &places).await;
+            let carried = match self.replica.carried(place).await {
                 Ok(Some(carried)) => carried,
                 // Gone or damaged here: the peer gets the record from other replicas, if there is one.
                 Ok(None) | Err(Refusal::Quarantined) => continue,
@@ -308,7 +311,7 @@ impl Handover {
                 Err(refusal) => return Err(PeerFailure::Refused(refusal).into()),
             };
             size += carried.record.len();
-            records.push((path, carried));
+            records.push((place.path.clone(), carried));
             if size >= RECORD_BYTES {
                 bytes += size as u64;
                 size = 0;

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::layout::{Layout, Place};
 use crate::replica::edit::{ChangeOptions, Look};
+use crate::replica::reading::warm_ahead;
 use crate::replica::tree_entry::{Deleted, DeletedKind, decode_digest, leaf_of};
 use crate::runtime::instruments::{Instruments, PlantedBug};
 use crate::transfer::Source;
@@ -228,15 +229,19 @@ impl Source {
         let range = records_between(vnode, after.as_ref(), None);
         let page = self.disk.store.scan(Space::Deletes, range, PAGE).await;
         let page = page.map_err(|_| Refusal::StoreFailed)?;
-        let (mut records, mut last) = (Vec::new(), None);
+        let (mut places, mut last) = (Vec::new(), None);
         for (key, value) in &page.entries {
             let Ok((_, path)) = parse_record_key(key) else { continue };
             last = Some(path.clone());
-            if !may_be_husk(value) || !self.goes_to(&layout, vnode, &path, to) {
-                continue;
+            if may_be_husk(value) && self.goes_to(&layout, vnode, &path, to) {
+                places.push(Place::new(vnode, path));
             }
-            if let Some(carried) = self.replica.carried(&Place::new(vnode, path.clone())).await? {
-                records.push((path, carried.record));
+        }
+        let mut records = Vec::with_capacity(places.len());
+        for (index, place) in places.iter().enumerate() {
+            warm_ahead(&self.replica, index, &places).await;
+            if let Some(carried) = self.replica.carried(place).await? {
+                records.push((place.path.clone(), carried.record));
             }
         }
         Ok(Page { records, purge, next: page.next.and(last) })
@@ -245,11 +250,13 @@ impl Source {
     async fn answer_fetch(self: &Arc<Self>, vnode: VnodeId, paths: Vec<KeyPath>) -> Reply {
         let mut records = Vec::new();
         let mut bytes = 0;
-        for path in paths {
+        let places: Vec<Place> = paths.into_iter().map(|path| Place::new(vnode, path)).collect();
+        for (index, place) in places.iter().enumerate() {
             if bytes >= RECORD_BYTES {
                 break;
             }
-            let carried = self.replica.carried(&Place::new(vnode, path)).await?;
+            warm_ahead(&self.replica, index, &places).await;
+            let carried = self.replica.carried(place).await?;
             bytes += carried.as_ref().map_or(0, |carried| carried.record.len());
             records.push(carried);
         }

@@ -160,6 +160,10 @@ pub(super) struct MinterSearch {
     pub minter: Option<ReplicaIndex>,
     /// The minter was chosen although it is sick.
     pub is_last_resort: bool,
+    /// This node mints a write with an `Idempotency-Key`, although it is not the first live replica.
+    pub mints_on_arrival: bool,
+    /// The write was to be minted on arrival, and has found its key busy.
+    pub is_left_to_first_replica: bool,
     /// Replicas that have provably not begun the write.
     pub passed: Places,
     /// The outcomes of the replicas in `passed`.
@@ -358,6 +362,7 @@ impl WriteBundle {
     pub(super) fn needs_first_replica(&self, pending: &PendingWrite) -> bool {
         let write = &pending.write;
         (write.is_conditional() || write.intent.is_some() || pending.is_document)
+            && !pending.search.mints_on_arrival
             && self.writes_meet()
     }
 
@@ -366,6 +371,7 @@ impl WriteBundle {
     pub(super) fn needs_turn(&self, pending: &PendingWrite) -> bool {
         let replaces_current = pending.write.mutation.seen == Seen::OwnRead;
         (self.writes_meet() && (replaces_current || (pending.is_lww && pending.needs_majority())))
+            || pending.search.mints_on_arrival
             || self.needs_first_replica(pending)
     }
 

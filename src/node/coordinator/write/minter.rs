@@ -22,6 +22,8 @@ impl WriteBundle {
     /// Chooses a minter for each write. A write that can't get one is marked with an `ExitReason`.
     pub(super) fn choose_minters(&mut self) {
         for index in 0..self.writes.len() {
+            self.writes[index].search.mints_on_arrival =
+                self.may_mint_on_arrival(&self.writes[index]);
             match self.minter_of(&self.writes[index]) {
                 Ok(ChosenMinter { replica, is_sick }) => {
                     let search = &mut self.writes[index].search;

@@ -14,6 +14,7 @@
 //! Each bundle runs in its own task, so a client's disconnect does not cancel it. Sends that the client did not wait
 //! for continue until the deadline.
 
+mod arrival;
 mod bundle;
 mod conditions;
 mod document;
@@ -32,6 +33,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(super) use self::arrival::BusyKeys;
 pub(super) use self::bundle::WriteBundle;
 use self::bundle::{ExitReason, PendingWrite, WriteOrigin, unbegun};
 pub use self::bundle::{WriteOutcome, WriteRoute};
@@ -269,6 +271,9 @@ impl WriteBundle {
     }
 
     async fn store(&mut self) {
+        if self.writes.len() > 1 && !self.is_round {
+            Box::pin(self.warm_own_records()).await;
+        }
         if !self.writes.is_empty() {
             let unfinished = self.generation.begin_mint();
             let (minted, committed, _sending) = self.mint().await;

@@ -3,8 +3,8 @@
 //!
 //! The key's first live replica grants the turns, so the second of two concurrent writes sees the first. A plain write
 //! asks that replica for a turn and for its heads. If the replica dies, hangs or is full, the next one is asked. That is safe,
-//! because the request writes nothing. A write with a condition or an `Idempotency-Key` is minted by the first live
-//! replica, and takes its turn there.
+//! because the request writes nothing. A write with an `Idempotency-Key` does the same while its key is not busy. A write
+//! with a condition is minted by the first live replica, and takes its turn there.
 //!
 //! A write that has its turn asks further replicas for their heads, until its level is met. The local record counts
 //! without a request, because the mint reads it. So most bundles need one message to each replica.
@@ -111,7 +111,8 @@ impl WriteBundle {
         let (coordinator, begun) = (self.coordinator.clone(), Instant::now());
         let new_calls = |it: &Self, terms| {
             // Calls about one key may wait.
-            let keys = if it.may_wait() { 1 } else { it.writes.len().max(2) };
+            let may_wait = it.may_wait() && !it.writes[0].search.mints_on_arrival;
+            let keys = if may_wait { 1 } else { it.writes.len().max(2) };
             Calls::new(&coordinator.peers, terms, keys)
         };
         let terms = self.turn_terms();
@@ -380,6 +381,9 @@ impl WriteBundle {
                 pending.turn = WriteTurn::Given(replica);
                 heads.ok().and_then(summary_of)
             }
+            Ok(Answer::Turn(None)) if is_giver && pending.search.mints_on_arrival => {
+                return self.leave_to_first_replica(index);
+            }
             Ok(Answer::Turn(None)) if is_giver => {
                 (pending.turn, pending.exit) = (WriteTurn::None, Some(ExitReason::MustWait));
                 None
@@ -445,6 +449,12 @@ impl WriteBundle {
                 () => Err(ExitReason::MustWait),
             };
             let pending = &mut self.writes[index];
+            if pending.search.mints_on_arrival
+                && self.coordinator.runtime.instruments.has(PlantedBug::OnlyOwnReceiptsChecked)
+            {
+                pending.exit = outcome.err();
+                continue;
+            }
             let now_ms = || self.coordinator.runtime.shared_ms();
             let refuse = |read| refuse_known(read, &pending.write, now_ms);
             pending.exit =

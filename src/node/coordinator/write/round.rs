@@ -163,7 +163,8 @@ impl PendingWrite {
 
 impl WriteBundle {
     /// Keeps the writes whose keys have no other write under way here. Each other write joins a round, whose leader then
-    /// completes it, or goes on alone. A write with companions does neither, because they would wait with it.
+    /// completes it, or goes on alone. A write with companions does neither, because they would wait with it. Nor does
+    /// one that was to be minted on arrival.
     pub(super) fn enter_queues(&mut self) {
         let tickets =
             self.coordinator.queues.enter_free(self.writes.iter().map(PendingWrite::path));
@@ -174,6 +175,10 @@ impl WriteBundle {
         for pending in busy {
             if pending.origin.has_companions {
                 pending.send_back();
+            } else if pending.search.mints_on_arrival {
+                let mut alone = self.with(vec![pending]);
+                alone.leave_to_first_replica(0);
+                alone.handle_exits();
             } else if pending.may_share_round() {
                 self.queue(pending);
             } else {

@@ -9,9 +9,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Feed;
 use super::moves::ROW_FORMAT;
+use crate::disk::prefetch::next_to_warm;
 use crate::layout::{Layout, Place};
 use crate::replica::Replica;
-use crate::replica::reading::warm;
+use crate::replica::reading::warm_with_rows;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{ChangesAnswer, ChangesAsk, Refusal};
 use starling_protocol::causality::{Liveness, Summary, encode_summary};
@@ -32,9 +33,6 @@ const OPEN_BATCHES: Duration = Duration::from_millis(150);
 
 /// The maximum size of one call's scan.
 const LOOKED_AT: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
-
-/// How many records are loaded into memory at once.
-const WARMED: usize = 64;
 
 impl Replica {
     /// Handles a change feed request in the cluster state `at`.
@@ -191,11 +189,11 @@ impl Replica {
         places: Vec<Place>,
     ) -> Result<Vec<Option<HeldKey>>, Refusal> {
         let mut held = Vec::with_capacity(places.len());
-        for places in places.chunks(WARMED) {
-            warm(self, places.iter()).await;
-            for place in places {
-                held.push(self.held_key(feed, place).await.ok());
+        for (index, place) in places.iter().enumerate() {
+            if let Some(next) = next_to_warm(index, &places) {
+                warm_with_rows(self, next.iter()).await;
             }
+            held.push(self.held_key(feed, place).await.ok());
         }
         if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(held) }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Feed, Feeds};
@@ -208,6 +209,19 @@ impl Replica {
         };
         let (vnode, key) = (place.vnode, place.path.key.clone());
         Ok(Some(Box::new(EntryMove { feed, vnode, key, before, change })))
+    }
+
+    /// The keys of the rows that [`Self::key_row`] reads for these places.
+    pub(in crate::replica) fn key_rows_of<'a>(
+        &self,
+        places: impl Iterator<Item = &'a Place>,
+    ) -> Vec<Bytes> {
+        let Some(layout) = self.layout.get() else { return Vec::new() };
+        let row = |place: &Place| {
+            let feed = self.feeds.of(&layout, &place.path.bucket)?;
+            Some(feed.rows.key(place.vnode, &place.path.key))
+        };
+        places.filter_map(row).collect()
     }
 
     /// A key's row; the default if it has none. A damaged row counts as none, and marks the list as damaged.

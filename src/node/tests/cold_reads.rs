@@ -1,0 +1,177 @@
+//! Keys that are not cached are read at the same time, and a cached key does not wait for them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep};
+
+use super::documents::named;
+use super::rounds::delay_all;
+use super::world::{World, keys, path, reading, terms, values_of};
+use crate::operation::{IndexQuery, List, QueryParts, Selection, Service};
+use starling_storage::Space;
+use starling_types::{IndexName, KeyPath, Level, Order, Release, RequestId};
+
+const HOP: Duration = Duration::from_millis(1);
+
+/// Short enough that no read is sent to another replica, and long enough to hide the round trips.
+const DISK_READ: Duration = Duration::from_millis(40);
+
+/// Not the first of the simultaneous requests, which goes alone.
+const CACHED: usize = 10;
+
+const VALUE: &str = r#"{"t": 1}"#;
+
+/// Three nodes that have these keys, in a bucket with these properties.
+async fn filled(world: World, properties: Json, keys: &[KeyPath]) -> World {
+    let world = world.started().await;
+    world.settle().await;
+    let patch = serde_json::from_value(properties).expect("a patch");
+    world.member(1).node.patch_bucket(keys[0].bucket.clone(), patch).await.expect("it is empty");
+    world.settle().await;
+    for key in keys {
+        world.put(1, key, VALUE).ok().await;
+    }
+    world.settle().await;
+    delay_all(&world, 3, HOP);
+    world
+}
+
+fn evict(world: &World, nodes: &[usize]) {
+    for node in nodes {
+        world.member(*node).store.evict_all(DISK_READ);
+    }
+}
+
+async fn disk_reads_in_a_row<T>(work: impl Future<Output = T>) -> (u128, T) {
+    let begun = Instant::now();
+    let result = work.await;
+    (begun.elapsed().as_millis() / DISK_READ.as_millis(), result)
+}
+
+async fn write_batch(world: &World, keys: &[KeyPath]) {
+    let writes = keys.iter().map(|key| world.put(1, key, VALUE).write).collect();
+    for outcome in world.member(1).node.write_all(writes).await {
+        outcome.expect("a quorum is up");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_read_their_keys_at_the_same_time() {
+    for properties in [json!({}), json!({"changes": true})] {
+        let keys = keys(60);
+        let world = filled(World::new(3), properties.clone(), &keys).await;
+        evict(&world, &[1, 2, 3]);
+        let gets = keys.iter().map(|key| reading(key, Level::Quorum)).collect();
+        let (reads, found) = disk_reads_in_a_row(world.member(1).node.get_all(gets)).await;
+        assert!(found.iter().all(|it| values_of(it.as_ref().unwrap()) == [VALUE]));
+        assert_eq!(reads, 1, "{properties}");
+        evict(&world, &[1, 2, 3]);
+        // The read before the write, the mint, and the merge.
+        let (reads, ()) = disk_reads_in_a_row(write_batch(&world, &keys)).await;
+        assert!((1..=3).contains(&reads), "{properties}: {reads}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_of_an_index_reads_its_keys_at_the_same_time() {
+    for is_exact in [false, true] {
+        let keys = keys(60);
+        let properties = json!({"exact": is_exact, "indexes": {"i": {"fields": ["/t"]}}});
+        let world = filled(World::new(3), properties, &keys).await;
+        evict(&world, &[1, 2, 3]);
+        let selection = Selection {
+            bucket: keys[0].bucket.clone(),
+            prefix: Bytes::new(),
+            start: Bytes::new(),
+            end: None,
+            order: Order::Ascending,
+        };
+        let list =
+            List { selection, limit: 100, with_values: true, cursor: None, terms: terms(None) };
+        let query = IndexQuery::new(IndexName::new("i").unwrap(), &QueryParts::default()).unwrap();
+        let (reads, page) = disk_reads_in_a_row(world.member(1).node.find(list, query)).await;
+        assert_eq!(page.unwrap().keys.len(), keys.len());
+        assert!((1..=3).contains(&reads), "exact: {is_exact}: {reads}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hints_are_written_and_delivered_with_overlapping_reads() {
+    let keys = keys(400);
+    let mut world = filled(World::new(3), json!({}), &keys).await;
+    world.crash(3);
+    sleep(Duration::from_secs(10)).await;
+    write_batch(&world, &keys).await;
+    evict(&world, &[1, 2]);
+    let (reads, ()) = disk_reads_in_a_row(write_batch(&world, &keys)).await;
+    assert!((1..=4).contains(&reads), "{reads}");
+    assert_eq!(world.count(1, Space::Hints), keys.len());
+    evict(&world, &[1]);
+    world.start(&[3]).await;
+    let delivered = async {
+        while world.count(1, Space::Hints) == keys.len() {
+            sleep(HOP).await;
+        }
+        disk_reads_in_a_row(async {
+            while world.count(1, Space::Hints) > 0 {
+                sleep(HOP).await;
+            }
+        })
+        .await
+    };
+    let (reads, ()) = delivered.await;
+    assert!(reads <= 16, "{reads}");
+}
+
+/// Sends a request for each of 20 keys at once, of which only [`CACHED`] is cached on the nodes `cold_on`. Returns the
+/// disk reads that each has waited for.
+async fn beside_cold_keys(
+    world: World,
+    cold_on: &[usize],
+    send: impl AsyncFn(&World, usize, &KeyPath),
+) -> Vec<u128> {
+    let keys = keys(20);
+    let world = filled(world, json!({}), &keys).await;
+    world.put(2, &path("b", "draws-an-actor"), VALUE).ok().await;
+    evict(&world, cold_on);
+    world.get_at(1, &keys[CACHED], Level::All).await.expect("all are up");
+    let requests =
+        keys.iter().enumerate().map(|(i, key)| disk_reads_in_a_row(send(&world, i, key)));
+    join_all(requests).await.into_iter().map(|(reads, ())| reads).collect()
+}
+
+async fn get(world: &World, _: usize, key: &KeyPath) {
+    assert_eq!(world.values(1, key).await, [VALUE]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cached_get_does_not_wait_for_simultaneous_cold_ones() {
+    for cold_on in [&[1, 2, 3][..], &[1], &[2, 3]] {
+        let reads = beside_cold_keys(World::new(3), cold_on, get).await;
+        assert_eq!(reads[CACHED], 0, "{cold_on:?}");
+        assert!(reads.iter().all(|it| *it <= 1) && reads.contains(&1), "{cold_on:?}: {reads:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn below_feature_level_5_a_replica_responds_to_all_reads_of_a_bundle() {
+    let reads = beside_cold_keys(World::new(3).running(Release::FIFTH), &[1, 2, 3], get).await;
+    assert_eq!(reads, [1; 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cached_put_does_not_wait_for_simultaneous_cold_ones() {
+    for cold_on in [&[1, 2, 3][..], &[1], &[2, 3]] {
+        let put = async |world: &World, i: usize, key: &KeyPath| {
+            let mut put = named(world.put(1, key, "new"), i as u128);
+            put.write.terms.request_id = RequestId::from_random(i as u128 + 100);
+            assert_eq!(put.ok().await.siblings, 1);
+        };
+        let reads = beside_cold_keys(World::new(3), cold_on, put).await;
+        assert_eq!(reads[CACHED], 0, "{cold_on:?}");
+        assert!(reads.iter().all(|it| *it <= 3) && reads[1] > 0, "{cold_on:?}: {reads:?}");
+    }
+}
