@@ -25,13 +25,14 @@ use starling_types::VnodeId;
 /// How often a node without vnodes checks whether it has some.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The scrub's read rate limit.
+/// The scrub's read rate limit, unless its interval needs more.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// The findings of one vnode's scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Scrubbed {
     records: u64,
+    bytes: u64,
     /// Records that did not match their checksum.
     corrupt: u64,
     /// Digests that did not match their record.
@@ -44,6 +45,8 @@ pub(super) struct Scrubbing {
     last: Option<VnodeId>,
     /// When the last vnode was due. The next one counts from here, so that the work does not lengthen the interval.
     last_due: Instant,
+    /// The size of the largest vnode so far, by which the rate is chosen.
+    largest_bytes: u64,
     /// The keys whose records the store has found damaged. They go before the next vnode.
     reported: Vec<Bytes>,
 }
@@ -54,8 +57,18 @@ impl Scrubbing {
             repair: Arc::clone(repair),
             last: None,
             last_due: Instant::now(),
+            largest_bytes: 0,
             reported: Vec::new(),
         }
+    }
+
+    /// A pace at which each of this many vnodes takes at most half of its share of the interval.
+    fn pace(&self, vnodes: usize) -> Pace {
+        let runtime = &self.repair.runtime;
+        let pass_bytes = self.largest_bytes as f64 * vnodes as f64;
+        let needed =
+            (2.0 * pass_bytes / runtime.settings.repair.scrub_interval.as_secs_f64()) as u64;
+        Pace::new(runtime, BYTES_PER_SECOND.max(needed)).at_least(needed)
     }
 }
 
@@ -97,8 +110,11 @@ impl Recurring for Scrubbing {
         }
         self.last = Some(vnode);
         report.at(format!("vnode {} of {}", place + 1, vnodes.len()));
-        match self.repair.scrub(vnode).await {
-            Ok(()) => RoundOutcome::Done,
+        match self.repair.scrub(vnode, self.pace(vnodes.len())).await {
+            Ok(bytes) => {
+                self.largest_bytes = self.largest_bytes.max(bytes);
+                RoundOutcome::Done
+            }
             Err(error) => RoundOutcome::Failed(format!("vnode {vnode}: {error}")),
         }
     }
@@ -119,8 +135,8 @@ impl Repair {
         self.layout.get().expect("only a serving node scrubs").own_vnodes()
     }
 
-    async fn scrub(self: &Arc<Self>, vnode: VnodeId) -> Result<(), ReadError> {
-        let mut pace = Pace::new(&self.runtime, BYTES_PER_SECOND);
+    /// Scrubs a vnode, and returns the size of its records.
+    async fn scrub(self: &Arc<Self>, vnode: VnodeId, mut pace: Pace) -> Result<u64, ReadError> {
         match self.scrub_vnode(vnode, &mut pace).await {
             Ok(found) => {
                 self.runtime.metrics.scrubbed(found.records);
@@ -128,7 +144,7 @@ impl Repair {
                     tracing::error!(%vnode, ?found, "the scrub has found damage");
                     self.runtime.due.compare_soon();
                 }
-                Ok(())
+                Ok(found.bytes)
             }
             Err(error) => {
                 tracing::error!(%vnode, %error, "scrubbing failed");
@@ -152,7 +168,8 @@ impl Repair {
             let records;
             (records, next) = read_records(&self.disk, vnode, &range, |_| true).await?;
             found.records += records.len() as u64;
-            let bytes = records.iter().map(|(_, stored)| stored.len() as u64).sum();
+            let bytes: u64 = records.iter().map(|(_, stored)| stored.len() as u64).sum();
+            found.bytes += bytes;
             self.scrub_records(records, &mut digests, &mut found).await?;
             pace.rest(bytes).await;
         }

@@ -245,17 +245,19 @@ async fn the_scrub_finds_the_digests_of_lost_records() {
     world.assert_trees_are_right().await;
 }
 
-/// The rate limit makes a pass over these values take two seconds.
+/// At the usual rate limit, a pass over these values takes two seconds.
 #[tokio::test(start_paused = true)]
 async fn the_work_of_the_scrub_does_not_lengthen_its_interval() {
-    let interval = Duration::from_secs(4);
-    let world = World::new(1).configure(|it| it.repair.scrub_interval = interval).started().await;
-    let value = "x".repeat(1 << 20);
-    for key in keys(32) {
-        world.put(1, &key, &value).seen_nothing().ok().await;
+    for interval in [Duration::from_secs(4), Duration::from_secs(1)] {
+        let world =
+            World::new(1).configure(|it| it.repair.scrub_interval = interval).started().await;
+        let value = "x".repeat(1 << 20);
+        for key in keys(32) {
+            world.put(1, &key, &value).seen_nothing().ok().await;
+        }
+        tokio::time::sleep(interval * 5 + interval / 4).await;
+        assert!(world.metric(1, "starling_scrubbed_records_total") >= 5.0 * 32.0, "{interval:?}");
     }
-    tokio::time::sleep(interval * 5 + interval / 4).await;
-    assert!(world.metric(1, "starling_scrubbed_records_total") >= 5.0 * 32.0);
 }
 
 #[tokio::test(start_paused = true)]
