@@ -1,13 +1,14 @@
 //! Gathers simultaneous requests into bundles (correctness, section 3, "Bundles").
 //!
-//! The first request starts a task. That task lets the other tasks run once, and then starts whatever has arrived. No
-//! timer runs, so a lone request does not wait for others.
+//! The first request starts a task. That task lets the other tasks and threads run, and then starts whatever has arrived.
+//! No timer runs, so a lone request does not wait for others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::layout::Layout;
@@ -99,11 +100,32 @@ impl<B: Gathered> Inbox<B> {
             let (waiting, others) = (Arc::clone(&self.0), runtime.instruments.let_others_run());
             let starting = async move {
                 others.await;
+                waiting.let_other_threads_add().await;
                 let all = std::mem::take(&mut *waiting.bundles.lock());
                 waiting.was_shared.store(all[0].is_shared, Ordering::Relaxed);
                 all.into_iter().for_each(|open| open.bundle.start());
             };
             runtime.tasks.spawn_in(Scope::default(), Box::pin(starting));
+        }
+    }
+}
+
+impl<B> Waiting<B> {
+    /// Waits for as long as other threads keep adding requests. One yield covers only the tasks of this thread.
+    async fn let_other_threads_add(&self) {
+        let metrics = Handle::current().metrics();
+        // The count is odd while a thread sleeps.
+        let is_awake = |worker: &usize| metrics.worker_park_unpark_count(*worker).is_multiple_of(2);
+        let mut last_bytes = 0;
+        while (0..metrics.num_workers()).filter(is_awake).count() > 1 {
+            let bytes = self.bundles.lock().iter().map(|open| open.bytes).sum();
+            if bytes == last_bytes || bytes >= MAX_BYTES {
+                return;
+            }
+            last_bytes = bytes;
+            // Those threads may be waiting for this processor.
+            std::thread::yield_now();
+            tokio::task::yield_now().await;
         }
     }
 }
