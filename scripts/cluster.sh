@@ -170,6 +170,12 @@ join_setting() {
     printf ']'
 }
 
+# Prints the memory that a node finds: that of the machine, or of its control group. Nothing where the system does not tell.
+memory_limit_mib() {
+    [[ -r /proc/meminfo ]] || return 0
+    { awk '$1 == "MemTotal:" { print int($2 / 1024) }' /proc/meminfo && memory_bounds / | sed 1d; } | sort -n | sed -n 1p
+}
+
 # write_settings I PEERS: writes the settings of node I. PEERS is the output of founders_setting or join_setting.
 write_settings() {
     local i="$1" dir
@@ -180,7 +186,7 @@ write_settings() {
         printf 'peer = "127.0.0.1:%s"\ndata_dir = "%s/data"\n' "$(peer_port "$i")" "$dir"
         ! is_secure || printf 'auth = "enforce"\n'
         # The nodes share the machine, so their caches must not each grow with its memory.
-        [[ "$(memory_bounds / | sort -n | sed -n 1p)" -le 2048 ]] || printf 'storage.block_cache_bytes = "256MiB"\n'
+        [[ "$(memory_limit_mib)" -le 2048 ]] || printf 'storage.block_cache_bytes = "256MiB"\n'
         printf '%s\n' "$2"
         ! is_secure || "$BINARY" cert node "node-$i" --dir "$DIR/certs" --force 2>/dev/null
     } >"$dir/starling.toml"

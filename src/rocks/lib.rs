@@ -563,7 +563,7 @@ impl Store for RocksStore {
         keys: Vec<Bytes>,
         enough: usize,
     ) -> BoxFuture<'_, Vec<ValueRead>> {
-        self.find_first(space, &keys, enough)
+        self.find_first(space, keys, enough)
     }
 
     fn warm(&self, space: Space, keys: Vec<Bytes>) -> BoxFuture<'_, ()> {

@@ -51,40 +51,13 @@ impl RocksStore {
     pub(super) fn find_first(
         &self,
         space: Space,
-        keys: &[Bytes],
+        keys: Vec<Bytes>,
         enough: usize,
     ) -> BoxFuture<'_, Vec<ValueRead>> {
-        let mut found: Vec<ValueRead> = Vec::with_capacity(keys.len());
-        let (mut places, mut bytes) = (Vec::new(), 0);
-        for key in keys {
-            found.push(match self.get_cached(space, key) {
-                Ok(Cached::Hit(value)) => Ok(value),
-                Ok(Cached::Miss) => {
-                    places.push(found.len());
-                    Ok(None)
-                }
-                Err(error) => Err(error),
-            });
-            bytes += found.last().map_or(0, bytes_of);
-            if bytes >= enough {
-                break;
-            }
+        if keys.is_empty() {
+            return Box::pin(std::future::ready(Vec::new()));
         }
-        if places.is_empty() {
-            return Box::pin(std::future::ready(found));
-        }
-        let keys = places.iter().map(|place| keys[*place].clone()).collect();
-        let misses = Misses { space, keys, read: Inner::read_one };
-        Box::pin(async move {
-            let read = self.inner.read_misses(misses, enough.saturating_sub(bytes)).await;
-            // The result ends at the first key that was not read.
-            let end = places.get(read.len()).copied().unwrap_or(found.len());
-            for (place, value) in places.into_iter().zip(read) {
-                found[place] = value;
-            }
-            found.truncate(end);
-            found
-        })
+        Box::pin(self.inner.read_misses(Misses { space, keys, read: Inner::read_one }, enough))
     }
 
     /// See [`Store::warm`].

@@ -76,9 +76,12 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
-    /// The part of `block_cache_bytes` that caches single records.
+    /// The part of `block_cache_bytes` that caches single records. The deletion of a range empties that cache, and commits
+    /// wait meanwhile, so it has a limit.
     pub(super) const fn record_cache_bytes(&self) -> usize {
-        self.block_cache_bytes / 8
+        const MAX_BYTES: usize = 256 * MIB;
+        let eighth = self.block_cache_bytes / 8;
+        if eighth < MAX_BYTES { eighth } else { MAX_BYTES }
     }
 }
 

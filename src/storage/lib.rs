@@ -369,8 +369,8 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// Reads the keys in order, and stops once their values total `enough` bytes. Always reads the first key. Keys that
-    /// are not in memory may be read at the same time, so the result can be up to twice as large, or end at an error.
+    /// Reads keys that [`Store::get_cached`] has missed, and stops once their values total `enough` bytes. Always reads the
+    /// first key. The keys may be read at the same time, so the result can be up to twice as large, or end at an error.
     fn get_first(
         &self,
         space: Space,

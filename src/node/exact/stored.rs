@@ -19,7 +19,7 @@ use starling_protocol::exact::{
 use starling_protocol::index::positions_after;
 use starling_storage::schema::CopyKeys;
 use starling_storage::{
-    Batch, CommitError, KeyRange, ReadError, ScanLimit, Snapshot, Space, Store, frame,
+    Batch, Cached, CommitError, KeyRange, ReadError, ScanLimit, Snapshot, Space, Store, frame,
 };
 use starling_types::{GroupId, Key, Order};
 
@@ -198,12 +198,17 @@ impl StateCopy<'_> {
         stored.map(|stored| decode(&stored)).transpose()
     }
 
-    /// Prefetches the values of the next keys, in a loop that reads them one by one and is now at `index`.
+    /// Prefetches the values or deletions of the next keys, in a loop that reads them one by one and is now at `index`.
     async fn warm_ahead(self, index: usize, keys: &[Key]) {
-        let row = |key: &Key| self.keys.row(&RowName::Value(key.clone()));
-        if let Some(next) = next_to_warm(index, keys) {
-            self.store.warm(Space::Exact, next.iter().map(row).collect()).await;
-        }
+        let Some(next) = next_to_warm(index, keys) else { return };
+        let value_row = |key: &Key| self.keys.row(&RowName::Value(key.clone()));
+        self.store.warm(Space::Exact, next.iter().map(value_row).collect()).await;
+        let has_no_value = |key: &&Key| {
+            matches!(self.store.get_cached(Space::Exact, &value_row(key)), Ok(Cached::Hit(None)))
+        };
+        let key_row = |key: &Key| self.keys.row(&RowName::Key(key.clone()));
+        let deletions = next.iter().filter(has_no_value).map(key_row).collect();
+        self.store.warm(Space::Exact, deletions).await;
     }
 
     /// The declarations of the indexes, and their progress.

@@ -112,8 +112,7 @@ impl Node {
     }
 
     /// Reads the heads for turns and the records for reads, in one pass. Leaves in `reads` the keys that need more than a
-    /// look-up. The coordinator checks whole records itself, and asks again for one that is damaged or did not fit. It
-    /// also asks again for the heads of a turn that came without them.
+    /// look-up. The coordinator checks whole records itself, and asks again for one that is damaged or did not fit.
     async fn read_together(
         &self,
         turns: &OfKind<Place>,
@@ -145,8 +144,14 @@ impl Node {
         } else {
             timeout(READ_TIMEOUT, reading).await.unwrap_or_default()
         };
-        for index in cold.into_iter().filter_map(|index| index.checked_sub(turns.len())) {
-            replies[reads[index].0] = Err(Refusal::Later);
+        for index in cold {
+            if let Some((at, place)) = turns.get(index) {
+                // Without these heads, the write could miss that of the last turn.
+                self.replica.turns.end([&place.path], terms.request_id.as_ref());
+                replies[*at] = Err(Refusal::Later);
+            } else {
+                replies[reads[index - turns.len()].0] = Err(Refusal::Later);
+            }
         }
         let is_open = |at: usize| matches!(replies[at], Err(Refusal::TooLate));
         reads.retain(|(at, (_, part))| is_open(*at) && *part != Part::Record);
@@ -317,7 +322,12 @@ impl Node {
 /// How long the cached keys of a gathered bundle wait for the others. The coordinator asks for those again, which is not
 /// worth it while the wait is shorter than a round trip. `None` if it may be too old to ask again.
 fn patience_of(layout: &Layout, coordinator: &NodeId) -> Option<Duration> {
-    let round_trip = layout.peer(coordinator)?.latency.round_trip();
+    let peer = layout.peer(coordinator)?;
+    let mut round_trip = peer.latency.round_trip();
+    if round_trip.is_zero() && !Arc::ptr_eq(peer, layout.this()) {
+        // A node of a large cluster pings only some of its peers.
+        round_trip = layout.others().map(|it| it.latency.round_trip()).max()?;
+    }
     (layout.state.features.level() >= FEWER_TRIPS_SINCE).then(|| round_trip.max(COLD_WAIT))
 }
 

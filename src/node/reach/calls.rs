@@ -335,16 +335,14 @@ impl<T> Message<T> {
         Arrived::Many(tags.into_iter().zip(answers).collect())
     }
 
-    /// Sends the reads of several clients. The replica may put off those that wait for its disk.
+    /// Sends the reads and the requests for turns of several clients. The replica may put off those that wait for its disk.
     async fn send_gathered_reads(mut self, peers: &Arc<Peers>, terms: &CallOptions) -> Arrived<T> {
         let bundle = Bundle { requests: self.keys.clone(), may_wait: false };
         let answers = call_bundle(peers, terms, &self.peer, bundle).await;
         let asked = std::mem::take(&mut self.tags).into_iter().zip(std::mem::take(&mut self.keys));
         let mut answered = Vec::with_capacity(answers.len());
         for ((tag, request), answer) in asked.zip(answers) {
-            if matches!(answer, Err(PeerFailure::Refused(Refusal::Later)))
-                && matches!(request.ask, KeyAsk::Read { .. })
-            {
+            if matches!(answer, Err(PeerFailure::Refused(Refusal::Later))) {
                 self.tags.push(tag);
                 self.keys.push(request);
             } else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::disk::prefetch::next_to_warm;
 use crate::layout::Place;
@@ -107,66 +107,52 @@ impl Replica {
     ) -> Vec<usize> {
         let (findings, vnodes) = (self.vnodes.findings(), self.vnodes.view());
         let has_quarantine = self.quarantine.count() > 0;
-        let mut keys = Vec::with_capacity(places.size_hint().0);
-        let mut counted = Vec::with_capacity(keys.capacity());
-        for (index, place) in places.enumerate() {
-            if self.is_whole_in(&vnodes, place.vnode)
+        let counts = |place: &Place| {
+            self.is_whole_in(&vnodes, place.vnode)
                 && !(has_quarantine && self.quarantine.has(place))
-            {
-                keys.push(place.key().clone());
-                counted.push((index, vnodes.purge_number(place.vnode)));
-            }
-        }
-        drop(vnodes);
+        };
         // Vnodes may have been dropped, or records found damaged, while they were read.
         let still_counts =
             || self.refuse_if_found_since(findings).and(self.layout.refuse_stale(at)).is_ok();
+        let (mut keys, mut misses) = (Vec::new(), Vec::new());
+        let mut until = None;
+        for (index, place) in places.enumerate().filter(|(_, place)| counts(place)) {
+            let purge = vnodes.purge_number(place.vnode);
+            match self.disk.store.get_cached(Space::Records, place.key()) {
+                Ok(Cached::Hit(stored)) => {
+                    if !(still_counts() && take(index, stored, purge)) {
+                        return Vec::new();
+                    }
+                    until = until.or_else(|| Some(Instant::now() + patience?));
+                }
+                Ok(Cached::Miss) => {
+                    keys.push(place.key().clone());
+                    misses.push((index, purge));
+                }
+                Err(_) => {}
+            }
+        }
+        drop(vnodes);
         let mut done = 0;
         while done < keys.len() {
-            let Some(found) = self.read_first(&keys[done..], patience, done > 0).await else {
-                break;
+            let reading =
+                self.disk.store.get_first(Space::Records, keys[done..].to_vec(), READ_AT_ONCE);
+            let found = match until {
+                Some(until) => timeout_at(until, reading).await,
+                None => Ok(reading.await),
             };
+            let Ok(found) = found else { break };
             if !still_counts() {
                 return Vec::new();
             }
-            for (&(index, purge), found) in counted[done..].iter().zip(found) {
+            for (&(index, purge), found) in misses[done..].iter().zip(found) {
                 done += 1;
                 if found.is_ok_and(|stored| !take(index, stored, purge)) {
                     return Vec::new();
                 }
             }
         }
-        let mut cold = Vec::new();
-        for (key, &(index, purge)) in keys.iter().zip(&counted).skip(done) {
-            if let Ok(Cached::Hit(stored)) = self.disk.store.get_cached(Space::Records, key) {
-                if !(still_counts() && take(index, stored, purge)) {
-                    break;
-                }
-            } else {
-                cold.push(index);
-            }
-        }
-        cold
-    }
-
-    /// Reads the first of these records. `None` if that takes longer than `patience` while a record is ready: an earlier
-    /// one, or one of these that is cached.
-    async fn read_first(
-        &self,
-        keys: &[Bytes],
-        patience: Option<Duration>,
-        has_earlier: bool,
-    ) -> Option<Vec<Result<Option<Bytes>, ReadError>>> {
-        let mut reading = self.disk.store.get_first(Space::Records, keys.to_vec(), READ_AT_ONCE);
-        if let Some(patience) = patience {
-            if let Ok(found) = timeout(patience, &mut reading).await {
-                return Some(found);
-            }
-            if has_earlier || keys.iter().any(|key| self.is_cached(key)) {
-                return None;
-            }
-        }
-        Some(reading.await)
+        misses[done..].iter().map(|(index, _)| *index).collect()
     }
 
     /// Whether the record under this key can be read without the disk.

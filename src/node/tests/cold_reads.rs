@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::named;
 use super::rounds::delay_all;
-use super::world::{World, keys, path, reading, terms, values_of};
+use super::world::{World, address, id, keys, path, reading, terms, values_of};
 use crate::operation::{IndexQuery, List, QueryParts, Selection, Service};
 use starling_storage::Space;
 use starling_types::{IndexName, KeyPath, Level, Order, Release, RequestId};
@@ -173,5 +173,33 @@ async fn a_cached_put_does_not_wait_for_simultaneous_cold_ones() {
         let reads = beside_cold_keys(World::new(3), cold_on, put).await;
         assert_eq!(reads[CACHED], 0, "{cold_on:?}");
         assert!(reads.iter().all(|it| *it <= 3) && reads[1] > 0, "{cold_on:?}: {reads:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_with_a_cold_key_sees_the_write_of_the_last_turn() {
+    let keys = keys(20);
+    let world = filled(World::new(3), json!({}), &keys).await;
+    let first_replica = |key| world.member(1).node.place_of(key).expect("it serves").1[0].clone();
+    let keys: Vec<&KeyPath> = keys.iter().filter(|key| first_replica(key) == id(2)).collect();
+    for other in [1, 3] {
+        let long = Duration::from_secs(60);
+        world.network.delay(&address(2), &address(other), long..=long);
+    }
+    for key in &keys {
+        world.put(2, key, "only at the first replica").level(Level::One).ok().await;
+    }
+    delay_all(&world, 3, HOP);
+    evict(&world, &[2]);
+    world.get_at(2, keys[2], Level::One).await.expect("it has a copy");
+    let puts = keys.iter().enumerate().map(|(i, key)| {
+        let mut put = world.put(1, key, "last").level(Level::One);
+        put.write.terms.request_id = RequestId::from_random(i as u128 + 100);
+        put.ok()
+    });
+    join_all(puts).await;
+    sleep(DISK_READ).await;
+    for key in keys {
+        assert_eq!(values_of(&world.get_at(2, key, Level::One).await.unwrap()), ["last"]);
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::{documents, edit, named};
 use super::rounds::{delay_all, hot_key};
-use super::world::{Request, World, address, assert_finds, id, needs_rule, path, reading};
+use super::world::{Request, World, address, assert_finds, id, keys, needs_rule, path, reading};
 use crate::PlantedBug;
 use crate::operation::Service;
 use starling_protocol::operation::{Condition, OperationError, WriteAnswer};
@@ -149,6 +149,23 @@ async fn simultaneous_attempts_through_all_nodes_make_one_version() {
     let answers = join_all((1..=SIZE).map(|i| named(world.put(i, &key, "v"), 1).ok())).await;
     assert!(answers.iter().all(|it| it.version == answers[0].version), "{answers:?}");
     assert_eq!(answers.iter().filter(|it| !it.is_replay).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_whose_keys_are_busy_is_forwarded_in_a_few_messages() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    delay_all(&world, 3, HOP);
+    let keys = keys(300);
+    let forwards = || world.metric(1, "starling_replica_calls_total");
+    let batch = |name: u128| {
+        let writes = keys.iter().map(|key| named(world.put(1, key, "v"), name).write).collect();
+        world.member(1).node.write_all(writes)
+    };
+    let before = forwards();
+    let (first, second) = tokio::join!(biased; batch(1), batch(2));
+    assert!(first.iter().chain(&second).all(Result::is_ok));
+    assert!(forwards() - before < 50.0, "{} calls", forwards() - before);
 }
 
 #[tokio::test(start_paused = true)]

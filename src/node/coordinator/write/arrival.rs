@@ -1,7 +1,7 @@
 //! Lets a replica mint a write with an `Idempotency-Key` where it has arrived (correctness, section 2, "Writes meet").
 //!
 //! Such a write takes a turn, as a plain one does, and so saves the forward to the first live replica. But a busy key is
-//! faster with one minter. So the write never waits: if its key is busy, it is forwarded after all.
+//! faster with one minter. So if the write finds its key busy, it is forwarded after all.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::poll_immediate;
 use tokio::time::{Instant, timeout};
 
 use crate::coordinator::Reports;
@@ -103,16 +104,19 @@ impl WriteBundle {
         // If the generation has ended, the mint is refused.
         let mut warming = pin!(generation.interrupt(warm_with_rows(&replica, places.iter())));
         if self.is_gathered {
-            if timeout(COLD_WAIT, &mut warming).await.is_ok() {
+            if poll_immediate(&mut warming).await.is_some() {
                 return;
             }
             let are_cached: Vec<bool> =
                 places.iter().map(|it| replica.is_cached(it.key())).collect();
             if are_cached.contains(&true) && are_cached.contains(&false) {
-                let mut are_cached = are_cached.into_iter();
-                let cold =
-                    self.writes.extract_if(.., |_| are_cached.next() == Some(false)).collect();
-                return self.split_off(cold);
+                if timeout(COLD_WAIT, warming).await.is_err() {
+                    let mut are_cached = are_cached.into_iter();
+                    let cold =
+                        self.writes.extract_if(.., |_| are_cached.next() == Some(false)).collect();
+                    self.split_off(cold);
+                }
+                return;
             }
         }
         warming.await;

@@ -169,16 +169,18 @@ impl WriteBundle {
         let tickets =
             self.coordinator.queues.enter_free(self.writes.iter().map(PendingWrite::path));
         self.writes.iter_mut().zip(tickets).for_each(|(pending, ticket)| pending.ticket = ticket);
+        for index in 0..self.writes.len() {
+            if self.writes[index].ticket.is_none() && self.writes[index].search.mints_on_arrival {
+                self.leave_to_first_replica(index);
+            }
+        }
+        self.handle_exits();
         let mut busy =
             Vec::with_capacity(self.writes.iter().filter(|it| it.ticket.is_none()).count());
         busy.extend(self.writes.extract_if(.., |it| it.ticket.is_none()));
         for pending in busy {
             if pending.origin.has_companions {
                 pending.send_back();
-            } else if pending.search.mints_on_arrival {
-                let mut alone = self.with(vec![pending]);
-                alone.leave_to_first_replica(0);
-                alone.handle_exits();
             } else if pending.may_share_round() {
                 self.queue(pending);
             } else {
