@@ -47,6 +47,7 @@ mod writer;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -120,6 +121,8 @@ struct Inner {
     writes: Arc<WriteCounters>,
     reads: ReadCounters,
     hit_rate: HitRate,
+    /// The last keys that were read together for clients have waited for the disk.
+    were_misses_slow: AtomicBool,
 }
 
 impl RocksStore {
@@ -196,6 +199,7 @@ impl RocksStore {
             writes,
             reads: ReadCounters::default(),
             hit_rate: HitRate::default(),
+            were_misses_slow: AtomicBool::new(false),
         };
         Ok(Self { inner: Arc::new(inner), recovery, doubts })
     }

@@ -1,10 +1,11 @@
 //! Multi-key reads.
 //!
 //! One thread reads all keys while their blocks are in the page cache. Once a read has waited for the disk, the next
-//! keys are read at the same time.
+//! keys are read at the same time, and so are those of the next call.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -81,15 +82,13 @@ impl Inner {
     async fn read_misses(self: &Arc<Self>, misses: Misses, enough: usize) -> Vec<ValueRead> {
         let count = misses.keys.len();
         let misses = Arc::new(misses);
-        let most_at_once = if self.at_home().is_some() {
-            self.concurrent_reads as usize
-        } else {
-            BACKGROUND_READS
-        };
+        let is_for_clients = self.at_home().is_some();
+        let most_at_once =
+            if is_for_clients { self.concurrent_reads as usize } else { BACKGROUND_READS };
         let mut read: Vec<ValueRead> = Vec::with_capacity(count);
         let mut bytes_left = enough;
         let mut largest_bytes = 1;
-        let mut is_slow = false;
+        let mut is_slow = is_for_clients && self.were_misses_slow.load(Ordering::Relaxed);
         loop {
             let next = read.len();
             let limits = RunLimits { enough_bytes: bytes_left, value_bytes: usize::MAX };
@@ -106,6 +105,10 @@ impl Inner {
             };
             // A few reads look slow only because their threads had to wait for a processor.
             is_slow = 4 * runs.iter().filter(|run| run.is_slow).count() >= runs.len();
+            // One slow read says too little about the disk.
+            if is_for_clients && (runs.len() > 1 || !is_slow) {
+                self.were_misses_slow.store(is_slow, Ordering::Relaxed);
+            }
             largest_bytes = runs.iter().map(|run| run.largest_bytes).fold(largest_bytes, Ord::max);
             let kept = runs.into_iter().take_while(|run| !run.values.is_empty());
             for value in kept.flat_map(|run| run.values) {
@@ -167,6 +170,7 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::time::Duration;
 
     use parking_lot::{Condvar, Mutex};
@@ -179,16 +183,21 @@ mod tests {
         std::thread::sleep(2 * SLOW);
     }
 
-    async fn read(
-        count: u8,
-        enough: usize,
-        read: fn(&Inner, &Database, Space, &Bytes) -> ValueRead,
-    ) -> Vec<ValueRead> {
-        let dir = tempfile::tempdir().expect("room");
+    type ReadKey = fn(&Inner, &Database, Space, &Bytes) -> ValueRead;
+
+    fn open(dir: &Path) -> RocksStore {
         let options = RocksOptions { largest_value_bytes: 1_024, ..RocksOptions::default() };
-        let store = RocksStore::open(dir.path(), &options).expect("it opens");
+        RocksStore::open(dir, &options).expect("it opens")
+    }
+
+    fn misses(count: u8, read: ReadKey) -> Misses {
         let keys = (0..count).map(|number| Bytes::from(vec![number])).collect();
-        store.inner.read_misses(Misses { space: Space::Records, keys, read }, enough).await
+        Misses { space: Space::Records, keys, read }
+    }
+
+    async fn read(count: u8, enough: usize, read: ReadKey) -> Vec<ValueRead> {
+        let dir = tempfile::tempdir().expect("room");
+        open(dir.path()).inner.read_misses(misses(count, read), enough).await
     }
 
     #[tokio::test]
@@ -208,6 +217,28 @@ mod tests {
         });
         let expected = (0..17).map(|number| Ok(Some(Bytes::from(vec![number]))));
         assert_eq!(found.await, expected.collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn after_slow_reads_the_next_call_reads_all_keys_at_the_same_time() {
+        static BEGUN: Mutex<u8> = Mutex::new(0);
+        static MORE: Condvar = Condvar::new();
+        let dir = tempfile::tempdir().expect("room");
+        let store = open(dir.path());
+        let slow = misses(8, |_, _, _, _| {
+            wait_for_disk();
+            Ok(None)
+        });
+        store.inner.read_misses(slow, usize::MAX).await;
+        let meeting = misses(8, |_, _, _, key| {
+            let mut begun = BEGUN.lock();
+            *begun += 1;
+            MORE.notify_all();
+            MORE.wait_while_for(&mut begun, |begun| *begun < 8, Duration::from_secs(20));
+            Ok((*begun == 8).then(|| key.clone()))
+        });
+        let found = store.inner.read_misses(meeting, usize::MAX).await;
+        assert!(found.iter().all(|it| matches!(it, Ok(Some(_)))), "{found:?}");
     }
 
     #[tokio::test]

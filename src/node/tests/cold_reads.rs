@@ -60,7 +60,7 @@ async fn write_batch(world: &World, keys: &[KeyPath]) {
 
 #[tokio::test(start_paused = true)]
 async fn batches_read_their_keys_at_the_same_time() {
-    for properties in [json!({}), json!({"changes": true})] {
+    for (properties, most) in [(json!({}), 2), (json!({"changes": true}), 3)] {
         let keys = keys(60);
         let world = filled(World::new(3), properties.clone(), &keys).await;
         evict(&world, &[1, 2, 3]);
@@ -69,9 +69,21 @@ async fn batches_read_their_keys_at_the_same_time() {
         assert!(found.iter().all(|it| values_of(it.as_ref().unwrap()) == [VALUE]));
         assert_eq!(reads, 1, "{properties}");
         evict(&world, &[1, 2, 3]);
-        // The read before the write, the mint, and the merge.
+        // The read before the write, and the merge of keys that a replica has not read.
         let (reads, ()) = disk_reads_in_a_row(write_batch(&world, &keys)).await;
-        assert!((1..=3).contains(&reads), "{properties}: {reads}");
+        assert!((1..=most).contains(&reads), "{properties}: {reads}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_minter_reads_its_record_while_another_replica_reads_the_heads() {
+    let keys = keys(1);
+    let world = filled(World::new(3), json!({}), &keys).await;
+    for through in 1..=3 {
+        evict(&world, &[1, 2, 3]);
+        let (reads, _) = disk_reads_in_a_row(world.put(through, &keys[0], VALUE).ok()).await;
+        assert_eq!(reads, 1, "through node {through}");
+        world.settle().await;
     }
 }
 
@@ -172,7 +184,7 @@ async fn a_cached_put_does_not_wait_for_simultaneous_cold_ones() {
         };
         let reads = beside_cold_keys(World::new(3), cold_on, put).await;
         assert_eq!(reads[CACHED], 0, "{cold_on:?}");
-        assert!(reads.iter().all(|it| *it <= 3) && reads[1] > 0, "{cold_on:?}: {reads:?}");
+        assert!(reads.iter().all(|it| *it <= 2) && reads[1] > 0, "{cold_on:?}: {reads:?}");
     }
 }
 

@@ -1,24 +1,20 @@
 //! A client's write as an edit of this node's record. A write that has its dot is *minted*.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures_util::future::poll_immediate;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::coordinator::Reports;
 use crate::coordinator::write::bundle::{ExitReason, OwnRecord, PendingWrite, WriteBundle};
 use crate::coordinator::write::document::DocumentOutcome;
 use crate::coordinator::write::retried::refuse_known;
-use crate::disk::prefetch::COLD_WAIT;
 use crate::layout::Place;
 use crate::memory::{Growing, OPERATION_BYTES, PATIENCE, SMALL_BYTES, Share};
 use crate::operation::{Write, WriteKind};
 use crate::peers::calls::PeerFailure;
 use crate::replica::edit::{ChangeOptions, Changed, Committing, Edit, Health, Next, Stored, Wrote};
-use crate::replica::reading::warm_with_rows;
 use crate::replica::sending::SendGuard;
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{Carried, Refusal};
@@ -94,34 +90,6 @@ impl From<Refusal> for MintError {
 }
 
 impl WriteBundle {
-    /// Prefetches the local records of several keys. Requests whose records are cached don't wait long for the others,
-    /// which then go on in a bundle of their own.
-    pub(super) async fn warm_own_records(&mut self) {
-        let replica = Arc::clone(&self.coordinator.replica);
-        let generation = Arc::clone(&self.generation);
-        let place_of = |it: &PendingWrite| Place::new(it.set.vnode, it.path().clone());
-        let places: Vec<Place> = self.writes.iter().map(place_of).collect();
-        // If the generation has ended, the mint is refused.
-        let mut warming = pin!(generation.interrupt(warm_with_rows(&replica, places.iter())));
-        if self.is_gathered {
-            if poll_immediate(&mut warming).await.is_some() {
-                return;
-            }
-            let are_cached: Vec<bool> =
-                places.iter().map(|it| replica.is_cached(it.key())).collect();
-            if are_cached.contains(&true) && are_cached.contains(&false) {
-                if timeout(COLD_WAIT, warming).await.is_err() {
-                    let mut are_cached = are_cached.into_iter();
-                    let cold =
-                        self.writes.extract_if(.., |_| are_cached.next() == Some(false)).collect();
-                    self.split_off(cold);
-                }
-                return;
-            }
-        }
-        warming.await;
-    }
-
     /// Mints the writes in one batch. Returns the new versions of the writes that have no exit reason, in their order.
     pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing, SendGuard) {
         debug_assert!(self.writes.iter().all(PendingWrite::is_minted_here), "others are forwarded");

@@ -21,6 +21,7 @@ mod document;
 mod forward;
 mod mint;
 mod minter;
+mod own_records;
 mod pre_read;
 mod probe;
 mod queue;
@@ -252,7 +253,12 @@ impl WriteBundle {
 
     /// Takes the turns, reads, mints and replicates. `followers` share the round of the bundle's only write.
     async fn read_and_store(&mut self, mut followers: Vec<Self>) {
-        self.pre_read(&mut followers).await;
+        let prefetch = self.prefetch_own_records();
+        tokio::select! {
+            biased;
+            () = self.pre_read(&mut followers) => {}
+            never = prefetch => match never {},
+        }
         if !followers.is_empty() {
             self.add_followers(followers);
         }
