@@ -14,11 +14,11 @@ use tokio::time::{Instant, timeout};
 use crate::Node;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
 use crate::coordinator::{WriteOutcome, WriteRoute};
-use crate::disk::prefetch::COLD_WAIT;
 use crate::layout::{Layout, Place};
 use crate::memory::Growing;
 use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallOptions;
+use crate::replica::reading::COLD_WAIT;
 use crate::replica::turns::{NoTurn, TurnKind};
 use starling_peer::messages::{
     Bundle, Carried, ExtendedMint, ForwardedWrite, KeyAnswer, KeyAsk, KeyReply, KeyRequest, Mint,

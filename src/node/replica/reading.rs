@@ -24,6 +24,10 @@ use starling_types::{PurgeNumber, VnodeId};
 /// each record.
 const READ_AT_ONCE: usize = 1 << 20;
 
+/// How long cached keys wait for the disk reads of other requests in their bundle. A fast disk is done by then, so
+/// that the bundle stays whole.
+pub const COLD_WAIT: Duration = Duration::from_millis(2);
+
 /// Why a stored record could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {

@@ -8,9 +8,8 @@ use futures_util::future::poll_immediate;
 use tokio::time::timeout;
 
 use crate::coordinator::write::bundle::{PendingWrite, WriteBundle};
-use crate::disk::prefetch::COLD_WAIT;
 use crate::layout::Place;
-use crate::replica::reading::warm_with_rows;
+use crate::replica::reading::{COLD_WAIT, warm_with_rows};
 use starling_storage::Space;
 use starling_storage::schema::record_key;
 
