@@ -459,7 +459,9 @@ impl Store for RocksStore {
                     // Don't count background reads: they are mostly cold, and would distort the hit rate of clients'
                     // reads.
                     let rate = self.inner.at_home().map(|_| &self.inner.hit_rate);
-                    if rate.is_some_and(|rate| !rate.is_worth_a_look()) {
+                    if rate
+                        .is_some_and(|rate| !rate.is_worth_a_look() && !self.inner.is_disk_slow())
+                    {
                         Cached::Miss
                     } else {
                         let cached = read()?;

@@ -78,6 +78,11 @@ impl RocksStore {
 }
 
 impl Inner {
+    /// Whether clients' reads wait for the disk. A key that is taken for a miss would then queue behind them.
+    pub(super) fn is_disk_slow(&self) -> bool {
+        self.were_misses_slow.load(Ordering::Relaxed) || self.readers.are_slow()
+    }
+
     /// Reads the first keys, until their values total `enough` bytes or a read fails. Always reads the first key.
     async fn read_misses(self: &Arc<Self>, misses: Misses, enough: usize) -> Vec<ValueRead> {
         let count = misses.keys.len();
@@ -177,6 +182,7 @@ mod tests {
 
     use super::*;
     use crate::RocksOptions;
+    use starling_storage::{Batch, Syncing};
 
     #[expect(clippy::disallowed_methods, reason = "reads run on threads that may block")]
     fn wait_for_disk() {
@@ -239,6 +245,27 @@ mod tests {
         });
         let found = store.inner.read_misses(meeting, usize::MAX).await;
         assert!(found.iter().all(|it| matches!(it, Ok(Some(_)))), "{found:?}");
+    }
+
+    #[tokio::test]
+    async fn while_the_disk_is_slow_a_key_in_memory_is_found_at_any_hit_rate() {
+        let dir = tempfile::tempdir().expect("room");
+        let store = open(dir.path());
+        let mut batch = Batch::default();
+        batch.put(Space::Records, Bytes::from("key"), Bytes::from("value"));
+        store.commit(batch, Syncing::Later).await.expect("it is stored");
+        let slow = misses(8, |_, _, _, _| {
+            wait_for_disk();
+            Ok(None)
+        });
+        store.inner.read_misses(slow, usize::MAX).await;
+        for _ in 0..1_000 {
+            store.inner.hit_rate.count(false);
+        }
+        for _ in 0..3 {
+            store.inner.records.forget(None);
+            assert!(matches!(store.get_cached(Space::Records, b"key"), Ok(Cached::Hit(Some(_)))));
+        }
     }
 
     #[tokio::test]

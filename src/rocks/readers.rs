@@ -93,6 +93,10 @@ impl ReadersState {
 }
 
 impl Readers {
+    pub(super) fn are_slow(&self) -> bool {
+        self.state.lock().is_slow
+    }
+
     /// Queues a read. If one more thread is needed, returns a `Shift` for the caller to run on it.
     pub(super) fn push(self: &Arc<Self>, wanted: Wanted) -> Option<Shift> {
         let mut state = self.state.lock();
