@@ -32,20 +32,25 @@ pub struct StateMachine {
     group: GroupId,
     /// The caller keeps `applied` and `members` up to date.
     pub head: StateHead,
-    /// The rows that were loaded or changed; `None` for a row that does not exist.
-    rows: BTreeMap<RowName, Option<StateRow>>,
-    changed: BTreeSet<RowName>,
+    /// The rows that were loaded or changed.
+    rows: BTreeMap<RowName, KnownRow>,
     /// The number of values indexed incompletely, because they are not JSON or an array was truncated.
     pub skipped_values: u64,
     /// The approximate size of the changed index rows.
     pub index_bytes: u64,
 }
 
+#[derive(Debug)]
+struct KnownRow {
+    /// `None` for a row that does not exist. It is boxed, because each insertion into a map moves its neighbours.
+    content: Option<Box<StateRow>>,
+    is_changed: bool,
+}
+
 impl StateMachine {
     /// A machine for the state with this head.
     pub fn new(group: GroupId, head: StateHead) -> Self {
-        let (rows, changed) = (BTreeMap::new(), BTreeSet::new());
-        Self { group, head, rows, changed, skipped_values: 0, index_bytes: 0 }
+        Self { group, head, rows: BTreeMap::new(), skipped_values: 0, index_bytes: 0 }
     }
 
     /// The rows to load before a command can be applied. Ask again after loading them, until there are none.
@@ -88,7 +93,7 @@ impl StateMachine {
 
     /// Supplies a row that the caller has read from the store.
     pub fn load(&mut self, name: RowName, row: Option<StateRow>) {
-        self.rows.insert(name, row);
+        self.rows.insert(name, KnownRow { content: row.map(Box::new), is_changed: false });
     }
 
     /// Applies a command. Returns a transaction's response, unless it is a late duplicate of a finished request.
@@ -117,18 +122,22 @@ impl StateMachine {
     }
 
     /// Returns the head, and each changed row with its new content.
-    pub fn into_changes(mut self) -> (StateHead, Vec<(RowName, Option<StateRow>)>) {
-        let with_row = |name: RowName| self.rows.remove_entry(&name);
-        (self.head, self.changed.into_iter().filter_map(with_row).collect())
+    pub fn into_changes(self) -> (StateHead, Vec<(RowName, Option<StateRow>)>) {
+        let mut changes = Vec::with_capacity(self.rows.len());
+        for (name, row) in self.rows {
+            if row.is_changed {
+                changes.push((name, row.content.map(|content| *content)));
+            }
+        }
+        (self.head, changes)
     }
 
     fn row(&self, name: &RowName) -> Option<&StateRow> {
-        self.rows.get(name)?.as_ref()
+        self.rows.get(name)?.content.as_deref()
     }
 
     fn set(&mut self, name: RowName, row: Option<StateRow>) {
-        self.changed.insert(name.clone());
-        self.rows.insert(name, row);
+        self.rows.insert(name, KnownRow { content: row.map(Box::new), is_changed: true });
     }
 
     fn set_dated(&mut self, dated: Dated) {
@@ -215,11 +224,12 @@ impl StateMachine {
     /// for. Returns false if it no longer waits for this request either.
     fn enter_in_session(&mut self, request: &RequestNumber, time_ms: u64) -> bool {
         let (session, name) = (request.session, RowName::Session(request.session));
-        let (dated_ms, lowest, mut receipts) = match self.rows.get_mut(&name) {
-            Some(Some(StateRow::Session { lowest_open, .. })) if request.number < *lowest_open => {
+        let known = self.rows.get_mut(&name).and_then(|row| row.content.as_deref_mut());
+        let (dated_ms, lowest, mut receipts) = match known {
+            Some(StateRow::Session { lowest_open, .. }) if request.number < *lowest_open => {
                 return false;
             }
-            Some(Some(StateRow::Session { dated_ms, lowest_open, receipts })) => {
+            Some(StateRow::Session { dated_ms, lowest_open, receipts }) => {
                 (Some(*dated_ms), *lowest_open, std::mem::take(receipts))
             }
             _ => (None, 0, BTreeSet::new()),

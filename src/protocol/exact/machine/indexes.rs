@@ -134,7 +134,7 @@ impl StateMachine {
         // Don't load the rows of a removed index: the store still has them until the caller stores this machine's
         // changes.
         needed.retain(|name| {
-            name.index().is_none_or(|id| !self.changed.contains(&RowName::WholeIndex(id)))
+            name.index().is_none_or(|id| !self.rows.contains_key(&RowName::WholeIndex(id)))
         });
     }
 
@@ -351,7 +351,6 @@ impl StateMachine {
 
     fn remove_rows_of(&mut self, id: IndexId) {
         self.rows.retain(|name, _| name.index() != Some(id));
-        self.changed.retain(|name| name.index() != Some(id));
         self.set(RowName::WholeIndex(id), None);
     }
 }
