@@ -12,6 +12,7 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use super::record_cache::has_cached_keys;
 use super::{Inner, options, read};
 use starling_storage::{CommitError, EngineError, Entries, NotAppliedCause, PreparedFile, Space};
 
@@ -79,7 +80,7 @@ impl Inner {
             let _adding = database.adding_files().lock();
             let add =
                 || database.db().ingest_external_file_cf_opts(family, &options, vec![&file.path]);
-            Ok(if file.space == Space::Records { inner.records.change_all(add) } else { add() })
+            Ok(if has_cached_keys(file.space) { inner.records.change_all(add) } else { add() })
         });
         let added = added.await.map_err(|error| failed(&error))?;
         added.map_err(|error| failed(&error)).inspect_err(|_| self.monitor.suspect())

@@ -81,7 +81,7 @@ use monitor::Monitor;
 use options::SharedOptions;
 use queue::{Queue, Waiting};
 use readers::{HitRate, Readers, Shift, ValueRead, Wanted};
-use record_cache::{Known, RecordCache};
+use record_cache::{CacheKey, Known, RecordCache};
 use set_aside::SetAside;
 use starling_types::{FeatureLevel, Order};
 use statistics::ReadCounters;
@@ -398,18 +398,15 @@ impl Inner {
         Ok(found)
     }
 
-    /// Looks a key up in RocksDB, and caches the result if the key is in `Space::Records`. Blocks.
+    /// Looks a key up in RocksDB, and caches the result if the key is of a kind that is cached. Blocks.
     fn read_stored(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
-        let known = (space == Space::Records).then(|| self.records.get(key));
-        let since = match known {
-            Some(Known::Value(value)) => return Ok(value),
-            Some(Known::Nothing(since)) => Some(since),
-            None => None,
+        let Some(cached) = CacheKey::of(space, key) else { return read::get(database, space, key) };
+        let since = match self.records.get(cached) {
+            Known::Value(value) => return Ok(value),
+            Known::Nothing(since) => since,
         };
         let found = read::get(database, space, key)?;
-        if let Some(since) = since {
-            self.records.keep(&since, key, found.as_ref());
-        }
+        self.records.keep(&since, cached, found.as_ref());
         Ok(found)
     }
 
@@ -452,13 +449,14 @@ impl Store for RocksStore {
             Some(reads) if reads.are_likely() => Ok(Cached::Miss),
             _ => read::get_cached(database, space, key, &self.inner.memory_only),
         };
-        let cached = match space {
-            Space::Records => match self.inner.records.get(key) {
+        let cached = match CacheKey::of(space, key) {
+            Some(key) => match self.inner.records.get(key) {
                 Known::Value(value) => Cached::Hit(value),
                 Known::Nothing(since) => {
                     // Don't count background reads: they are mostly cold, and would distort the hit rate of clients'
                     // reads.
-                    let rate = self.inner.at_home().map(|_| &self.inner.hit_rate);
+                    let is_counted = space == Space::Records && self.inner.at_home().is_some();
+                    let rate = is_counted.then_some(&self.inner.hit_rate);
                     if rate
                         .is_some_and(|rate| !rate.is_worth_a_look() && !self.inner.is_disk_slow())
                     {
@@ -473,7 +471,7 @@ impl Store for RocksStore {
                     }
                 }
             },
-            _ => read()?,
+            None => read()?,
         };
         let cached = match cached {
             Cached::Hit(Some(stored)) => database.values().resolve_cached(space, stored),
@@ -578,7 +576,7 @@ impl Store for RocksStore {
 
     fn doubt(&self, space: Space, key: &[u8]) {
         if space == Space::Records {
-            self.inner.records.forget(Some(key));
+            self.inner.records.forget(Some(CacheKey::of_record(key)));
         }
     }
 

@@ -1,7 +1,8 @@
-//! An in-memory cache of recently read or written records.
+//! An in-memory cache of recently read or written records, and of the metadata of exact buckets' keys.
 //!
 //! A lookup in RocksDB walks a skip list or the blocks of files, which costs ten times as much as a lookup in this
-//! cache. That matters because a write reads its key's record more than once on each replica.
+//! cache. That matters because a write reads its key's record more than once on each replica. A write of an exact
+//! bucket reads its key's metadata on each member.
 //!
 //! The cache always agrees with the database. Keys are divided into *sets* by hash. While a key is being written, all
 //! lookups in its set miss, because only the database knows when the write becomes visible. The result of a database
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
+use starling_storage::schema::CopyKeys;
 use starling_storage::{Batch, BatchEntry, Space};
 
 /// The capacity of one set. Its keys are searched linearly, so a larger set is slower.
@@ -37,8 +39,37 @@ struct Set {
     under_way: u32,
 }
 
+/// A key of a kind that is cached.
+#[derive(Clone, Copy)]
+pub(super) struct CacheKey<'a> {
+    hash: u64,
+    space: Space,
+    key: &'a [u8],
+}
+
+impl<'a> CacheKey<'a> {
+    pub(super) fn of_record(key: &'a [u8]) -> Self {
+        Self { hash: xxh3_64(key), space: Space::Records, key }
+    }
+
+    /// `None` if such a key is never cached.
+    pub(super) fn of(space: Space, key: &'a [u8]) -> Option<Self> {
+        let is_cached = match space {
+            Space::Exact => CopyKeys::is_key_row(key),
+            _ => has_cached_keys(space),
+        };
+        is_cached.then(|| Self { hash: xxh3_64(key), space, key })
+    }
+}
+
+/// Whether the cache may have keys of this space.
+pub(super) const fn has_cached_keys(space: Space) -> bool {
+    matches!(space, Space::Records | Space::Exact)
+}
+
 struct Entry {
     hash: u64,
+    space: Space,
     key: Box<[u8]>,
     /// `None` if the key is not in the database.
     value: Option<Bytes>,
@@ -67,34 +98,31 @@ impl RecordCache {
         Self { sets: (0..(bytes / SET_BYTES).max(1)).map(|_| Mutex::default()).collect() }
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Known {
-        let hash = xxh3_64(key);
-        let mut set = self.set(hash);
+    pub(super) fn get(&self, key: CacheKey<'_>) -> Known {
+        let mut set = self.set(key);
         if set.under_way > 0 {
             return Known::Nothing(Moment(None));
         }
-        match set.use_entry(hash, key) {
+        match set.use_entry(key) {
             Some(entry) => Known::Value(entry.value.clone()),
             None => Known::Nothing(Moment(Some(set.begun))),
         }
     }
 
     /// Caches the result of a database read, unless the set has changed since the miss.
-    pub(super) fn keep(&self, since: &Moment, key: &[u8], value: Option<&Bytes>) {
-        let hash = xxh3_64(key);
-        let mut set = self.set(hash);
+    pub(super) fn keep(&self, since: &Moment, key: CacheKey<'_>, value: Option<&Bytes>) {
+        let mut set = self.set(key);
         if since.0 == Some(set.begun) {
-            set.put(hash, key, value.cloned());
+            set.put(key, value.cloned());
         }
     }
 
     /// Evicts a key, or all keys, because the disk may be damaged. Also keeps running reads from caching their results.
-    pub(super) fn forget(&self, key: Option<&[u8]>) {
+    pub(super) fn forget(&self, key: Option<CacheKey<'_>>) {
         match key {
             Some(key) => {
-                let hash = xxh3_64(key);
-                let mut set = self.set(hash);
-                set.remove(hash, key);
+                let mut set = self.set(key);
+                set.remove(key);
                 set.begun += 1;
             }
             None => self.sets.iter().for_each(|set| {
@@ -113,29 +141,32 @@ impl RecordCache {
         write: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         let changes = || batches.clone().flat_map(Batch::changes);
-        if changes()
-            .any(|change| matches!(change, BatchEntry::DeleteRange { space: Space::Records, .. }))
-        {
+        let deletes_range = |change: &BatchEntry| match change {
+            BatchEntry::DeleteRange { space, .. } => has_cached_keys(*space),
+            _ => false,
+        };
+        if changes().any(deletes_range) {
             // Range deletions drop whole vnodes, often many at once. Clearing all sets is cheaper than searching for
             // their keys.
             return self.change_all(write);
         }
         let records = || {
             changes().filter_map(|change| match change {
-                BatchEntry::Put { space: Space::Records, key, value } => Some((key, Some(value))),
-                BatchEntry::Delete { space: Space::Records, key } => Some((key, None)),
-                _ => None,
+                BatchEntry::Put { space, key, value } => {
+                    Some((CacheKey::of(*space, key)?, Some(value)))
+                }
+                BatchEntry::Delete { space, key } => Some((CacheKey::of(*space, key)?, None)),
+                BatchEntry::DeleteRange { .. } => None,
             })
         };
-        records().for_each(|(key, _)| self.set(xxh3_64(key)).begin());
+        records().for_each(|(key, _)| self.set(key).begin());
         let written = write();
         for (key, value) in records() {
-            let hash = xxh3_64(key);
-            let mut set = self.set(hash);
+            let mut set = self.set(key);
             match written {
-                Ok(_) => set.put_copy(hash, key, value),
+                Ok(_) => set.put_copy(key, value),
                 // The write may or may not have been applied.
-                Err(_) => set.remove(hash, key),
+                Err(_) => set.remove(key),
             }
             set.end();
         }
@@ -154,25 +185,26 @@ impl RecordCache {
         written
     }
 
-    fn set(&self, hash: u64) -> MutexGuard<'_, Set> {
-        self.sets[(hash % self.sets.len() as u64) as usize].lock()
+    fn set(&self, key: CacheKey<'_>) -> MutexGuard<'_, Set> {
+        self.sets[(key.hash % self.sets.len() as u64) as usize].lock()
     }
 }
 
 impl Set {
-    fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.hash == hash && *entry.key == *key)
+    fn position(&self, key: CacheKey<'_>) -> Option<usize> {
+        let CacheKey { hash, space, key } = key;
+        self.entries.iter().position(|it| it.hash == hash && it.space == space && *it.key == *key)
     }
 
-    fn use_entry(&mut self, hash: u64, key: &[u8]) -> Option<&Entry> {
-        let at = self.position(hash, key)?;
+    fn use_entry(&mut self, key: CacheKey<'_>) -> Option<&Entry> {
+        let at = self.position(key)?;
         self.entries[at..].rotate_left(1);
         self.entries.last()
     }
 
-    fn put(&mut self, hash: u64, key: &[u8], value: Option<Bytes>) {
-        self.remove(hash, key);
-        let entry = Entry { hash, key: key.into(), value };
+    fn put(&mut self, key: CacheKey<'_>, value: Option<Bytes>) {
+        self.remove(key);
+        let entry = Entry { hash: key.hash, space: key.space, key: key.key.into(), value };
         if entry.bytes() > MAX_BYTES {
             return;
         }
@@ -183,17 +215,17 @@ impl Set {
         }
     }
 
-    fn remove(&mut self, hash: u64, key: &[u8]) {
-        if let Some(at) = self.position(hash, key) {
+    fn remove(&mut self, key: CacheKey<'_>) {
+        if let Some(at) = self.position(key) {
             self.bytes -= self.entries.remove(at).bytes();
         }
     }
 
     /// Caches a copy of the value. The original may be a slice of a large buffer, which it would keep alive.
-    fn put_copy(&mut self, hash: u64, key: &[u8], value: Option<&Bytes>) {
+    fn put_copy(&mut self, key: CacheKey<'_>, value: Option<&Bytes>) {
         match value {
-            Some(value) if value.len() > MAX_BYTES => self.remove(hash, key),
-            value => self.put(hash, key, value.map(|value| Bytes::copy_from_slice(value))),
+            Some(value) if value.len() > MAX_BYTES => self.remove(key),
+            value => self.put(key, value.map(|value| Bytes::copy_from_slice(value))),
         }
     }
 
@@ -218,6 +250,10 @@ mod tests {
 
     const FAILED: Result<(), ()> = Err(());
 
+    fn record(key: &str) -> CacheKey<'_> {
+        CacheKey::of_record(key.as_bytes())
+    }
+
     fn put(key: &'static str, value: impl Into<Bytes>) -> Batch {
         let mut batch = Batch::new();
         batch.put(Space::Records, key, value);
@@ -225,7 +261,7 @@ mod tests {
     }
 
     fn value_of(cache: &RecordCache, key: &str) -> Option<Option<Bytes>> {
-        match cache.get(key.as_bytes()) {
+        match cache.get(record(key)) {
             Known::Value(value) => Some(value),
             Known::Nothing(_) => None,
         }
@@ -261,19 +297,19 @@ mod tests {
     fn a_read_that_was_overtaken_by_a_write_is_not_cached() {
         let cache = RecordCache::new(0);
         let found = Bytes::from_static(b"old");
-        let Known::Nothing(before) = cache.get(b"k") else { panic!("nothing is known yet") };
+        let Known::Nothing(before) = cache.get(record("k")) else { panic!("nothing is known yet") };
         let _ = cache.change([&put("k", "new")].into_iter(), || {
-            let Known::Nothing(amid) = cache.get(b"k") else {
+            let Known::Nothing(amid) = cache.get(record("k")) else {
                 panic!("expected a miss during the write")
             };
-            cache.keep(&amid, b"k", Some(&found));
-            cache.keep(&before, b"k", Some(&found));
+            cache.keep(&amid, record("k"), Some(&found));
+            cache.keep(&before, record("k"), Some(&found));
             FAILED
         });
-        cache.keep(&before, b"k", Some(&found));
+        cache.keep(&before, record("k"), Some(&found));
         assert_eq!(value_of(&cache, "k"), None);
-        let Known::Nothing(after) = cache.get(b"k") else { panic!("nothing was kept") };
-        cache.keep(&after, b"k", Some(&found));
+        let Known::Nothing(after) = cache.get(record("k")) else { panic!("nothing was kept") };
+        cache.keep(&after, record("k"), Some(&found));
         assert_eq!(value_of(&cache, "k"), Some(Some(found)));
     }
 
@@ -305,13 +341,15 @@ mod tests {
         for key in ["a", "b", "c"] {
             change(&cache, &put(key, "1"));
         }
-        cache.forget(Some(b"a"));
+        cache.forget(Some(record("a")));
         assert_eq!(value_of(&cache, "a"), None);
         assert!(value_of(&cache, "b").is_some());
-        for key in [Some(&b"d"[..]), None] {
-            let Known::Nothing(before) = cache.get(b"d") else { panic!("nothing is known yet") };
+        for key in [Some(record("d")), None] {
+            let Known::Nothing(before) = cache.get(record("d")) else {
+                panic!("nothing is known yet")
+            };
             cache.forget(key);
-            cache.keep(&before, b"d", Some(&Bytes::from_static(b"read before")));
+            cache.keep(&before, record("d"), Some(&Bytes::from_static(b"read before")));
             assert_eq!(value_of(&cache, "d"), None);
         }
         assert_eq!(value_of(&cache, "b"), None);
@@ -328,6 +366,24 @@ mod tests {
     }
 
     #[test]
+    fn a_key_row_is_cached_apart_from_records_until_its_range_is_deleted() {
+        const ROW: &str = "group+copy..k";
+        let cache = RecordCache::new(0);
+        let row = CacheKey::of(Space::Exact, ROW.as_bytes()).expect("it is a key row");
+        let mut batch = put(ROW, "record");
+        batch.put(Space::Exact, ROW, "row");
+        batch.put(Space::Exact, "group+copy..v", "value");
+        change(&cache, &batch);
+        assert!(matches!(cache.get(row), Known::Value(Some(value)) if value == "row"));
+        assert_eq!(value_of(&cache, ROW), Some(Some("record".into())));
+        assert_eq!(cache.set(row).entries.len(), 2, "a value row is not cached");
+        let mut batch = Batch::new();
+        batch.delete_prefix(Space::Exact, "group");
+        change(&cache, &batch);
+        assert!(matches!(cache.get(row), Known::Nothing(_)));
+    }
+
+    #[test]
     fn a_set_is_bounded_and_evicts_the_least_recently_used_entry() {
         let cache = RecordCache::new(0);
         let keys = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
@@ -337,7 +393,7 @@ mod tests {
         }
         assert_eq!(value_of(&cache, "b"), None);
         assert!(value_of(&cache, "i").is_some());
-        assert!(cache.set(0).bytes <= SET_BYTES);
+        assert!(cache.set(record("a")).bytes <= SET_BYTES);
         change(&cache, &put("large", vec![0; SET_BYTES / 2]));
         assert_eq!(value_of(&cache, "large"), None);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::pointer::Pointer;
 use crate::database::Database;
 use crate::read;
-use crate::record_cache::{Known, RecordCache};
+use crate::record_cache::{CacheKey, Known, RecordCache};
 use starling_storage::{Batch, BatchEntry, Space};
 
 /// The pointers that a commit replaces.
@@ -40,7 +40,7 @@ impl Replaced {
             };
             replaced.extend(match written.insert(key, new) {
                 Some(earlier) => pointer(earlier),
-                None => match cache.get(key) {
+                None => match cache.get(CacheKey::of_record(key)) {
                     Known::Value(old) => pointer(old.as_ref()),
                     Known::Nothing(_) => match read::pointer(database, key) {
                         Ok(old) => old,

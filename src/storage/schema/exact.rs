@@ -113,6 +113,11 @@ impl CopyKeys {
         }
     }
 
+    /// Whether a key of `Space::Exact` is that of a [`RowName::Key`].
+    pub fn is_key_row(key: &[u8]) -> bool {
+        key.get(PREFIX_BYTES) == Some(&b'k')
+    }
+
     /// The rows that schedule something for removal, in one range for each kind. Each range is sorted by date.
     pub fn dated(self) -> [KeyRange; 4] {
         [0, 1, 2, 3].map(|kind| KeyRange::prefix(self.key(&[b"d", &[kind]])))
