@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use super::applying::{AppliedRound, ApplyRound, Proposers, ROUND_BYTES, Unacknowledged};
@@ -150,10 +151,16 @@ impl MemberDriver {
                 () = DiskWork::finish(&mut self.writing) => self.member.written(),
                 applied = DiskWork::finish(&mut self.applying) => self.end_round(applied),
                 copied = DiskWork::finish(&mut self.copying) => self.copied = copied,
-                _ = inbox.recv_many(&mut events, AT_ONCE), if !ticking.is_elapsed() || was_asleep => {}
+                _ = inbox.recv_many(&mut events, AT_ONCE), if !ticking.is_elapsed() || was_asleep => {
+                    if events.iter().any(|event| matches!(event, MemberEvent::Propose(..))) {
+                        // Requests that are just arriving then share this write of the log, and its packets.
+                        yield_now().await;
+                        add_queued(&mut events, &mut inbox);
+                    }
+                }
                 () = &mut ticking, if !was_asleep => {
                     // Handle queued events before the tick: after a stall, they show that the other members are alive.
-                    events.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(AT_ONCE));
+                    add_queued(&mut events, &mut inbox);
                     self.handle(std::mem::take(&mut events));
                     self.tick();
                     ticking.as_mut().reset(Instant::now() + TICK);
@@ -589,6 +596,12 @@ impl MemberDriver {
         self.member.purge(instruments.log_limit(), needed);
         self.member.purge(for_copies, u64::MAX);
     }
+}
+
+/// Adds the events that wait in the inbox, as far as they can be handled at once.
+fn add_queued(events: &mut Vec<MemberEvent>, inbox: &mut mpsc::UnboundedReceiver<MemberEvent>) {
+    let room = AT_ONCE - events.len();
+    events.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(room));
 }
 
 /// Sends a packet once, after loading the entries that are only on disk. Raft resends lost packets.
