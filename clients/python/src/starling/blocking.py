@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import threading
+import time
 import weakref
 from concurrent.futures import wait
 from contextlib import ExitStack, closing
-from time import monotonic, sleep
+from time import monotonic
 from typing import Any, TypeVar
 
 import httpcore
@@ -28,12 +29,17 @@ def _close(*pools: Pool[httpcore.ConnectionInterface]) -> None:
             connection.close()
 
 
+def _sleep(seconds: float) -> None:
+    """Looks `sleep` up at each call, because gevent may replace it after this module is imported."""
+    time.sleep(seconds)
+
+
 class Driver:
     """Executes the steps that the core yields. Thread-safe."""
 
     def __init__(self, pool_settings: dict[str, Any]) -> None:
         self.now = monotonic
-        self._sleep = sleep
+        self._sleep = _sleep
         self._settings = pool_settings
         self._open()
         renew_after_fork(self)

@@ -44,15 +44,23 @@ class Pool(Generic[C]):
         left_over: list[C] = []
         with self._lock:
             self._busy += 1
-            for at in range(len(self._idle) - 1, -1, -1):
-                if self._idle[at][0] == address:
-                    _, connection = self._idle.pop(at)
-                    if not connection.has_expired():
-                        return connection, left_over
-                    left_over.append(connection)
+        # The check polls the socket, which switches greenlets. A lock from before gevent's patches would then
+        # block the whole process.
+        while (connection := self._take_idle(address)) is not None:
+            if not connection.has_expired():
+                return connection, left_over
+            left_over.append(connection)
+        with self._lock:
             while self._idle and len(self._idle) + self._busy > self._most:
                 left_over.append(self._idle.pop(0)[1])
         return self._create(address), left_over
+
+    def _take_idle(self, address: Address) -> C | None:
+        with self._lock:
+            for at in range(len(self._idle) - 1, -1, -1):
+                if self._idle[at][0] == address:
+                    return self._idle.pop(at)[1]
+        return None
 
     def give_back(self, address: Address, connection: C) -> bool:
         """Keeps a connection for the next request. Returns `False` if it has to be closed."""

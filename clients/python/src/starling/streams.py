@@ -61,6 +61,12 @@ def _look_up(host: str, port: int, seconds: float | None) -> list[Any]:
         raise httpcore.ConnectError(str(error)) from error
 
 
+def _adapt_to_gevent(context: ssl.SSLContext) -> None:
+    """Gives a context from before gevent's patches the patched class. Otherwise it can't wrap a socket."""
+    if ssl.SSLContext.__module__.startswith("gevent.") and type(context) is ssl.SSLContext.__base__:
+        context.__class__ = ssl.SSLContext
+
+
 class Stream(httpcore.NetworkStream):
     """A connection whose timeouts are points in time."""
 
@@ -85,6 +91,7 @@ class Stream(httpcore.NetworkStream):
         timeout: float | None = None,
     ) -> httpcore.NetworkStream:
         seconds = _left(timeout, self._now, httpcore.ConnectTimeout)
+        _adapt_to_gevent(ssl_context)
         return Stream(self._stream.start_tls(ssl_context, server_hostname, seconds), self._now)
 
     def get_extra_info(self, info: str) -> Any:
