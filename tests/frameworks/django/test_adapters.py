@@ -216,3 +216,15 @@ def test_without_the_right_admin_the_error_has_the_command(tmp_path, monkeypatch
             assert limited.add("k", 1)
     finally:
         cluster("down")
+
+
+@pytest.mark.parametrize("exact", [False, True])
+@pytest.mark.parametrize("mebibytes", [9, 40])
+def test_too_large_a_value_deletes_its_key_and_is_logged(exact, mebibytes, caplog):
+    large = bytes(mebibytes << 20)
+    with only_cache(exact=exact):
+        cache.set_many({"a": 1, "b": 1, "c": 1})
+        cache.set("a", large)
+        assert cache.set_many({"b": large, "c": 2}) == ["b"]
+        assert cache.get_many(["a", "b", "c"]) == {"c": 2}
+    assert caplog.text.count("too large to be cached") == 2

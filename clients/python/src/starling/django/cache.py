@@ -12,7 +12,9 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
 from ..client import Bucket
 from ..entry import Draft
-from ..errors import Conflict, Error, MaybeWritten, Refused
+from ..errors import Conflict, Error, MaybeWritten, Refused, SomeFailed
+from ..keys import to_bytes
+from ..nodes import log
 from .buckets import buckets_of, has_failed_condition, storable, ttl_of
 
 
@@ -39,6 +41,10 @@ def _succeeds(write: Callable[[], object]) -> bool:
         raise
 
 
+def _is_too_large(error: Exception) -> bool:
+    return isinstance(error, Refused) and error.code == "value-too-large"
+
+
 class Cache(BaseCache):
     """A cache in a Starling cluster. `LOCATION` has the URLs of the nodes."""
 
@@ -63,11 +69,23 @@ class Cache(BaseCache):
         return _decode(entry.value) if entry else default
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        seconds = self.get_backend_timeout(timeout)
+        self._set(key, value, self.get_backend_timeout(timeout), version)
+
+    def _set(self, key: Any, value: Any, seconds: float | None, version: int | None) -> bool:
+        """Returns `False` for a value that is too large."""
         if seconds == 0:
             self.delete(key, version)
-        else:
+            return True
+        try:
             self.buckets.cache.write(self._key(key, version), _encode(value), ttl_of(seconds))
+        except Refused as refusal:
+            if not _is_too_large(refusal):
+                raise
+            # The old value is outdated.
+            self.delete(key, version)
+            log.warning("a value is too large to be cached, so its key is deleted: %s", refusal)
+            return False
+        return True
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
@@ -120,11 +138,25 @@ class Cache(BaseCache):
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         seconds = self.get_backend_timeout(timeout)
-        if seconds == 0 or self.buckets.cache.is_exact:
-            return super().set_many(dict(data), timeout, version)
-        items = {self._key(key, version): _encode(value) for key, value in data.items()}
-        self._bucket.put_many(items, ttl=ttl_of(seconds))
-        return []
+        if seconds != 0 and not self.buckets.cache.is_exact:
+            data = self._put_many(data, seconds, version)
+        return [key for key, value in data.items() if not self._set(key, value, seconds, version)]
+
+    def _put_many(
+        self, data: Mapping[Any, Any], seconds: float | None, version: int | None
+    ) -> dict[Any, Any]:
+        """Returns the items that were too large for a batch."""
+        keys = {self._key(key, version): key for key in data}
+        try:
+            self._bucket.put_many(
+                {name: _encode(data[key]) for name, key in keys.items()}, ttl=ttl_of(seconds)
+            )
+        except SomeFailed as failure:
+            if not all(map(_is_too_large, failure.errors.values())):
+                raise
+            failed = (keys[to_bytes(name)] for name in failure.errors)
+            return {key: data[key] for key in failed}
+        return {}
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         if self.buckets.cache.is_exact:  # See `PreparedBucket.write`.
