@@ -28,6 +28,10 @@ export class Client {
         const transport = new Transport(parseNodes(nodes), headers, log, world);
         this.origin = { transport, defaults: { timeout, consistency } };
     }
+    /** @internal */
+    get log() {
+        return this.origin.transport.log;
+    }
     /**
      * Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
      * any consistency level. The session shares this client's connections.

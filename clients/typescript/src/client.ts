@@ -71,6 +71,11 @@ export class Client {
     this.origin = { transport, defaults: { timeout, consistency } };
   }
 
+  /** @internal */
+  get log(): Log {
+    return this.origin.transport.log;
+  }
+
   /**
    * Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
    * any consistency level. The session shares this client's connections.

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import Keyv5 from "keyv";
 import Keyv6 from "keyv6";
 import { KeyvStore } from "starling/keyv";
-import { collect, DAY_MS, db, interrupted, lose, unique } from "./support.js";
+import { client, collect, DAY_MS, db, interrupted, lose, unique } from "./support.js";
 
 for (const [version, Keyv] of [
   [5, Keyv5],
@@ -72,4 +72,20 @@ test("any text is a key, and the iterator returns it unchanged", async () => {
 
 test("a retried delete that finds no value is no error", async () => {
   assert.equal(await new KeyvStore(interrupted(/^DELETE/, lose)).delete(unique()), false);
+});
+
+test("too large a value deletes its key, and is logged", async () => {
+  const warnings = [];
+  const nodes = client({ log: { warn: (message) => warnings.push(message) } });
+  const store = new KeyvStore(nodes, { bucket: unique() });
+  const large = "x".repeat(9 << 20);
+  await store.setMany(["a", "b", "c"].map((key) => ({ key, value: "old" })));
+  assert.deepEqual(await Promise.all([store.set("a", large), store.get("a")]), [false, undefined]);
+  const items = [
+    { key: "b", value: large },
+    { key: "c", value: "new" },
+  ];
+  assert.deepEqual(await store.setMany(items), [false, true]);
+  assert.deepEqual(await store.getMany(["a", "b", "c"]), [undefined, undefined, "new"]);
+  assert.equal(warnings.filter((text) => text.includes("too large to be cached")).length, 2);
 });

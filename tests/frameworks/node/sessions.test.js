@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Unavailable } from "starling";
 import { SessionStore } from "starling/express-session";
-import { call, client, DAY_MS, db, interrupted, lose, run, unique } from "./support.js";
+import { call, client, counted, DAY_MS, db, interrupted, lose, run, unique } from "./support.js";
 
 const bucket = unique();
 const raw = db.text(bucket);
@@ -124,4 +124,22 @@ test("a callback that throws is called once, and its error is not swallowed", as
     new SessionStore(process.env.NODES).get("none", () => { throw new Error("mine"); });`;
   const { stdout } = await run("node", ["--input-type=module", "--eval", program]);
   assert.equal(stdout, "mine uncaughtException\n");
+});
+
+test("an unchanged session takes one request, until a touch extends it by a fiftieth", async () => {
+  const id = await saved(lasting(100));
+  const { nodes, requests } = counted();
+  const counting = storeOf(nodes);
+  await call(counting, "get", id);
+  await call(counting, "touch", id, lasting(101));
+  assert.deepEqual(requests, ["POST"]);
+  await call(counting, "touch", id, lasting(103));
+  assert.equal(await daysLeft(`live/${id}`), 103);
+});
+
+test("a touch extends a session that was shortened after it was read", async () => {
+  const id = await saved(lasting(30));
+  await call(store, "get", id);
+  await Promise.all([call(store, "set", id, lasting(1)), call(store, "touch", id, lasting(30))]);
+  assert.equal(await daysLeft(`live/${id}`), 30);
 });

@@ -42,6 +42,18 @@ export function interrupted(pattern, action) {
   });
 }
 
+/** A client, and the methods of its requests about keys. */
+export function counted() {
+  const requests = [];
+  const nodes = client({
+    fetch(url, init) {
+      if (/\/v1\/(kv|batch)/.test(url)) requests.push(init.method);
+      return fetch(url, init);
+    },
+  });
+  return { nodes, requests };
+}
+
 /** Fails a request so that the client can't know whether it has arrived. */
 export function lose() {
   throw new Error("the connection was reset");

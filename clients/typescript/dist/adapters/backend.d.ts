@@ -1,18 +1,26 @@
 import type { Bucket } from "../bucket.js";
 import { Client } from "../client.js";
 import { type Duration } from "../options.js";
+import { KeyOrder } from "./order.js";
+import { GatheredReads } from "./reads.js";
 /** A client, or the URLs of nodes: in a list, or with commas between them. */
 export type Nodes = Client | string | readonly string[];
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export declare class Backend<T> {
     private readonly client;
     private readonly name;
+    readonly order: KeyOrder<T>;
+    readonly reads: GatheredReads<T>;
+    private readonly slots;
     private readonly bucket;
     private checking;
     private checkedAt;
     constructor(client: Client, name: string, open: (client: Client) => Bucket<T, T | undefined>);
-    /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
+    /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
     use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R>;
+    warn(message: string): void;
+    /** Runs `work` again if the bucket had to be declared. */
+    private setUpAndRun;
     private check;
     private isReady;
     private refuseForeignKeys;
@@ -24,5 +32,3 @@ export declare function clientOf(store: string, nodes: Nodes): Client;
 export declare function merge<T>(one: T, other: T): T;
 /** Converts milliseconds to the nearest `ttl` that nodes accept. */
 export declare function ttlOf(ms: number): Duration | "none";
-/** Whether a response was lost, and the retry then failed its condition or found no value. */
-export declare function retryFailedCondition(error: unknown): boolean;

@@ -1,16 +1,26 @@
 // The bucket of a framework's store, and its set-up.
 import { Client } from "../client.js";
-import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
+import { Refused } from "../errors.js";
 import { shown } from "../options.js";
 import { LONGEST_TTL_MS } from "../properties.js";
+import { isUndeclared } from "./failures.js";
+import { KeyOrder } from "./order.js";
+import { GatheredReads } from "./reads.js";
+import { Slots } from "./slots.js";
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
 /** Keys in these buckets are not foreign: another process may have written them after a drop. */
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
+const openCalls = new WeakMap();
+/** Stores that name the same nodes share a client, so that their calls keep their order too. */
+const clients = new Map();
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend {
     client;
     name;
+    order;
+    reads = new GatheredReads((work) => this.use(work));
+    slots;
     bucket;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
@@ -18,9 +28,21 @@ export class Backend {
         this.client = client;
         this.name = name;
         this.bucket = open(client);
+        const calls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
+        openCalls.set(client, calls);
+        this.slots = calls.slots;
+        this.order = (calls.orders.get(name) ?? new KeyOrder(calls.slots));
+        calls.orders.set(name, this.order);
     }
-    /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
-    async use(work) {
+    /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
+    use(work) {
+        return this.slots.run(() => this.setUpAndRun(work));
+    }
+    warn(message) {
+        this.client.log.warn?.(`starling: ${message}`);
+    }
+    /** Runs `work` again if the bucket had to be declared. */
+    async setUpAndRun(work) {
         if (performance.now() - this.checkedAt >= CHECK_EVERY_MS) {
             this.checking ??= this.check().finally(() => {
                 this.checking = undefined;
@@ -78,14 +100,12 @@ export class Backend {
 export function clientOf(store, nodes) {
     if (nodes instanceof Client)
         return nodes;
-    if (typeof nodes === "string" || Array.isArray(nodes))
-        return new Client(nodes);
+    if (typeof nodes === "string" || Array.isArray(nodes)) {
+        const client = clients.get(String(nodes)) ?? new Client(nodes);
+        clients.set(String(nodes), client);
+        return client;
+    }
     throw new TypeError(`the first argument is the nodes or a Client, not ${shown(nodes)}: write new ${store}(new Client("http://localhost:7070", { token }))`);
-}
-function isUndeclared(error) {
-    if (error instanceof SomeFailed)
-        return [...error.errors.values()].some(isUndeclared);
-    return error instanceof Refused && error.code === "bucket-undeclared";
 }
 /** Picks the same sibling in any order. Siblings can arise between a drop of the bucket and the next check. */
 export function merge(one, other) {
@@ -96,8 +116,4 @@ export function ttlOf(ms) {
     if (ms === Number.POSITIVE_INFINITY)
         return "none";
     return `${Math.min(Math.max(Math.ceil(ms), 1), LONGEST_TTL_MS)}ms`;
-}
-/** Whether a response was lost, and the retry then failed its condition or found no value. */
-export function retryFailedCondition(error) {
-    return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);
 }

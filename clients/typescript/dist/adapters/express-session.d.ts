@@ -13,6 +13,8 @@ type Callback = (error: unknown, session?: any) => void;
 export declare class SessionStore extends expressSession.Store {
     private readonly backend;
     private readonly ttlMs;
+    /** When the sessions expire that were read last, by their ids. */
+    private readonly expiries;
     constructor(nodes: Nodes, options?: SessionStoreOptions);
     get(id: string, callback: Callback): void;
     set(id: string, session: object, callback?: Callback): void;
@@ -20,7 +22,9 @@ export declare class SessionStore extends expressSession.Store {
     compareAndSet(id: string, generation: string, session: object, callback?: Callback): void;
     touch(id: string, session: object, callback?: Callback): void;
     destroy(id: string, callback?: Callback): void;
-    /** Calls back outside the promise, so that a callback that throws is an ordinary uncaught exception. */
-    private run;
+    private find;
+    private write;
+    private change;
+    private use;
 }
 export {};

@@ -19,12 +19,14 @@ export declare class KeyvStore {
         dialect: string;
     };
     private readonly backend;
+    private readonly listeners;
     private isKeyv6;
     constructor(nodes: Nodes, options?: KeyvStoreOptions);
     get<Value>(key: string): Promise<Value | undefined>;
     getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]>;
     has(key: string): Promise<boolean>;
     hasMany(keys: readonly string[]): Promise<boolean[]>;
+    /** Returns false for a value that is too large. The key then has no value. */
     set(key: string, value: unknown, ttl?: number): Promise<boolean>;
     setMany(items: readonly KeyvItem[]): Promise<any>;
     /** Returns true only if it has certainly removed a value. */
@@ -34,7 +36,12 @@ export declare class KeyvStore {
     iterator<Value>(namespace?: string | undefined): AsyncGenerator<[string, Awaited<Value>], void>;
     /** Does nothing, because a client needs no closing. */
     disconnect(): Promise<void>;
-    /** Does nothing, because calls throw their errors. Keyv's types require this method. */
-    on(): this;
+    /** Keyv listens for `"error"`, and passes the event on. Calls throw their errors too. */
+    on(event?: string, listener?: (error: unknown) => void): this;
+    private read;
+    /** Returns the names whose values are too large. */
+    private putMany;
+    /** Deletes the keys whose new values are too large, because their old values are outdated. Throws `error` if others have failed. */
+    private deleteTooLarge;
     private nameOf;
 }

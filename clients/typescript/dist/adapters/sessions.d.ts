@@ -17,8 +17,10 @@ export declare class StoredSession {
     private readonly live;
     private readonly ended;
     constructor(bucket: Bucket<string, string | undefined>, id: string, defaultTtlMs: number);
-    get(): Promise<SessionFields | null>;
-    set(json: string): Promise<void>;
+    /** The session's JSON, unless a marker hides it. */
+    visible(json: string, hasEnded: boolean): Promise<string | undefined>;
+    /** Returns false if the session has ended or expired. */
+    set(json: string): Promise<boolean>;
     /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
     compareAndSet(expected: string, json: string): Promise<void>;
     /** Only extends the expiry, because a slow request may have an outdated cookie. */
@@ -30,7 +32,12 @@ export declare class StoredSession {
     /** Reads the marker after `live`: if another logout has deleted the session, its longer marker is then visible. */
     private mark;
     private deleteIfEnded;
-    private remainingMs;
     private generationOf;
     private replaced;
 }
+/** The keys of a session's value, and of the marker of its end. */
+export declare function keysOf(id: string): [live: string, ended: string];
+/** How long a session should live from now on. */
+export declare function remainingMs({ cookie }: SessionFields, defaultTtlMs: number): number;
+/** The generation of a session of Fastify. */
+export declare function generationIn(json: string): string | undefined;

@@ -1,7 +1,8 @@
 // Web sessions in a bucket. With `lww`, a slow save could undo a logout, so markers hide ended sessions.
-import { Conflict, SomeFailed } from "../errors.js";
+import { Conflict } from "../errors.js";
 import { UNITS_MS } from "../options.js";
-import { retryFailedCondition, ttlOf } from "./backend.js";
+import { ttlOf } from "./backend.js";
+import { retryFailedCondition } from "./failures.js";
 /** The time by which a marker outlives its session, for slow requests and late replication. */
 const MARGIN_MS = UNITS_MS.d;
 const MOST_ATTEMPTS = 3;
@@ -16,32 +17,30 @@ export class StoredSession {
         this.bucket = bucket;
         this.id = id;
         this.defaultTtlMs = defaultTtlMs;
-        this.live = `live/${id}`;
-        this.ended = `ended/${id}`;
+        [this.live, this.ended] = keysOf(id);
     }
-    async get() {
-        const [live, marker] = await this.bucket.getMany([this.live, this.ended]).catch((error) => {
-            throw error instanceof SomeFailed ? [...error.errors.values()][0] : error;
-        });
-        if (!live?.exists)
-            return null;
-        if (marker?.exists) {
+    /** The session's JSON, unless a marker hides it. */
+    async visible(json, hasEnded) {
+        if (hasEnded) {
             await this.bucket.delete(this.live);
-            return null;
+            return undefined;
         }
-        const session = JSON.parse(live.value);
-        const generation = session.__fastifySessionMetadata?.generation;
+        const generation = generationIn(json);
         if (generation === undefined)
-            return session;
+            return json;
         // Don't delete a replaced generation: the key may hold the next one by now.
-        return (await this.bucket.get(this.replaced(generation))).exists ? null : session;
+        return (await this.bucket.get(this.replaced(generation))).exists ? undefined : json;
     }
+    /** Returns false if the session has ended or expired. */
     async set(json) {
-        const ms = this.remainingMs(JSON.parse(json));
-        if (ms <= 0)
-            return this.bucket.delete(this.live);
+        const session = JSON.parse(json);
+        const ms = remainingMs(session, this.defaultTtlMs);
+        if (ms <= 0) {
+            await this.bucket.delete(this.live);
+            return false;
+        }
         await this.bucket.put(this.live, json, { ttl: ttlOf(ms), contentType: "application/json" });
-        await this.deleteIfEnded();
+        return !(await this.deleteIfEnded());
     }
     /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
     async compareAndSet(expected, json) {
@@ -57,7 +56,7 @@ export class StoredSession {
     /** Only extends the expiry, because a slow request may have an outdated cookie. */
     async touch(session) {
         const live = await this.bucket.get(this.live);
-        const ms = this.remainingMs(session);
+        const ms = remainingMs(session, this.defaultTtlMs);
         if (!live.expires || Date.now() + ms <= live.expires.getTime())
             return;
         try {
@@ -80,7 +79,7 @@ export class StoredSession {
     }
     /** Returns the entry that was replaced. */
     async replace(expected, json) {
-        const options = { ttl: ttlOf(this.remainingMs(JSON.parse(json))) };
+        const options = { ttl: ttlOf(remainingMs(JSON.parse(json), this.defaultTtlMs)) };
         let previous;
         for (let attempt = 1;; attempt += 1) {
             // An earlier attempt may have stored the new generation.
@@ -113,15 +112,27 @@ export class StoredSession {
             await this.bucket.delete(this.live);
         return exists;
     }
-    remainingMs({ cookie }) {
-        return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.defaultTtlMs;
-    }
     generationOf(json) {
-        return JSON.parse(json).__fastifySessionMetadata?.generation ?? this.id;
+        return generationIn(json) ?? this.id;
     }
     replaced(generation) {
         return `replaced/${this.id}/${generation}`;
     }
+}
+/** The keys of a session's value, and of the marker of its end. */
+export function keysOf(id) {
+    return [`live/${id}`, `ended/${id}`];
+}
+/** How long a session should live from now on. */
+export function remainingMs({ cookie }, defaultTtlMs) {
+    return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : defaultTtlMs;
+}
+/** The generation of a session of Fastify. */
+export function generationIn(json) {
+    // Most sessions have none, and need not be parsed.
+    if (!json.includes("__fastifySessionMetadata"))
+        return undefined;
+    return JSON.parse(json).__fastifySessionMetadata?.generation;
 }
 /** The `ttl` with which an entry was written. */
 function lifetimeMs({ exists, expires, modified = new Date() }) {

@@ -2,9 +2,13 @@
 
 import type { Bucket } from "../bucket.js";
 import { Client } from "../client.js";
-import { MaybeWritten, Refused, SomeFailed } from "../errors.js";
+import { Refused } from "../errors.js";
 import { type Duration, shown } from "../options.js";
 import { LONGEST_TTL_MS, type Properties } from "../properties.js";
+import { isUndeclared } from "./failures.js";
+import { KeyOrder } from "./order.js";
+import { GatheredReads } from "./reads.js";
+import { Slots } from "./slots.js";
 
 /** A client, or the URLs of nodes: in a list, or with commas between them. */
 export type Nodes = Client | string | readonly string[];
@@ -15,8 +19,23 @@ const CHECK_EVERY_MS = 10_000;
 /** Keys in these buckets are not foreign: another process may have written them after a drop. */
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 
+/** The open calls of all stores that use one client. */
+interface OpenCalls {
+  readonly slots: Slots;
+  /** By bucket. */
+  readonly orders: Map<string, KeyOrder<unknown>>;
+}
+
+const openCalls = new WeakMap<Client, OpenCalls>();
+
+/** Stores that name the same nodes share a client, so that their calls keep their order too. */
+const clients = new Map<string, Client>();
+
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend<T> {
+  readonly order: KeyOrder<T>;
+  readonly reads = new GatheredReads<T>((work) => this.use(work));
+  private readonly slots: Slots;
   private readonly bucket: Bucket<T, T | undefined>;
   private checking: Promise<void> | undefined;
   private checkedAt = Number.NEGATIVE_INFINITY;
@@ -27,10 +46,24 @@ export class Backend<T> {
     open: (client: Client) => Bucket<T, T | undefined>,
   ) {
     this.bucket = open(client);
+    const calls: OpenCalls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
+    openCalls.set(client, calls);
+    this.slots = calls.slots;
+    this.order = (calls.orders.get(name) ?? new KeyOrder(calls.slots)) as KeyOrder<T>;
+    calls.orders.set(name, this.order);
   }
 
-  /** Sets the bucket up, and runs `work`. Runs it again if the bucket had to be declared. */
-  async use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
+  /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
+  use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
+    return this.slots.run(() => this.setUpAndRun(work));
+  }
+
+  warn(message: string): void {
+    this.client.log.warn?.(`starling: ${message}`);
+  }
+
+  /** Runs `work` again if the bucket had to be declared. */
+  private async setUpAndRun<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
     if (performance.now() - this.checkedAt >= CHECK_EVERY_MS) {
       this.checking ??= this.check().finally(() => {
         this.checking = undefined;
@@ -91,15 +124,14 @@ export class Backend<T> {
 /** Converts the first argument of a store to a client. */
 export function clientOf(store: string, nodes: Nodes): Client {
   if (nodes instanceof Client) return nodes;
-  if (typeof nodes === "string" || Array.isArray(nodes)) return new Client(nodes);
+  if (typeof nodes === "string" || Array.isArray(nodes)) {
+    const client = clients.get(String(nodes)) ?? new Client(nodes);
+    clients.set(String(nodes), client);
+    return client;
+  }
   throw new TypeError(
     `the first argument is the nodes or a Client, not ${shown(nodes)}: write new ${store}(new Client("http://localhost:7070", { token }))`,
   );
-}
-
-function isUndeclared(error: unknown): boolean {
-  if (error instanceof SomeFailed) return [...error.errors.values()].some(isUndeclared);
-  return error instanceof Refused && error.code === "bucket-undeclared";
 }
 
 /** Picks the same sibling in any order. Siblings can arise between a drop of the bucket and the next check. */
@@ -111,9 +143,4 @@ export function merge<T>(one: T, other: T): T {
 export function ttlOf(ms: number): Duration | "none" {
   if (ms === Number.POSITIVE_INFINITY) return "none";
   return `${Math.min(Math.max(Math.ceil(ms), 1), LONGEST_TTL_MS)}ms`;
-}
-
-/** Whether a response was lost, and the retry then failed its condition or found no value. */
-export function retryFailedCondition(error: unknown): boolean {
-  return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);
 }

@@ -3,7 +3,7 @@
 import expressSession from "express-session";
 import { checkOptions, type Duration, milliseconds } from "../options.js";
 import { Backend, clientOf, merge, type Nodes } from "./backend.js";
-import { StoredSession } from "./sessions.js";
+import { generationIn, keysOf, remainingMs, StoredSession } from "./sessions.js";
 
 /** The options of a `SessionStore`. */
 export interface SessionStoreOptions {
@@ -16,10 +16,18 @@ export interface SessionStoreOptions {
 // biome-ignore lint/suspicious/noExplicitAny: Express and Fastify each have their own type of session.
 type Callback = (error: unknown, session?: any) => void;
 
+/** A touch is skipped unless it extends a session by this share of its lifetime. */
+const LEAST_EXTENSION = 0.02;
+
+/** A touch follows the read of the same request, so only the latest reads matter. */
+const MOST_EXPIRIES = 4_096;
+
 /** Keeps sessions in Starling. A destroyed session stays destroyed, even if a slower request saves it. */
 export class SessionStore extends expressSession.Store {
   private readonly backend: Backend<string>;
   private readonly ttlMs: number;
+  /** When the sessions expire that were read last, by their ids. */
+  private readonly expiries = new Map<string, number>();
 
   constructor(nodes: Nodes, options: SessionStoreOptions = {}) {
     super();
@@ -34,40 +42,77 @@ export class SessionStore extends expressSession.Store {
   }
 
   override get(id: string, callback: Callback): void {
-    this.run(id, callback, (stored) => stored.get());
+    callBack(callback, async () => {
+      const json = await this.backend.order.read(id, () => this.find(id));
+      return json === undefined ? null : JSON.parse(json);
+    });
   }
 
   override set(id: string, session: object, callback?: Callback): void {
-    this.run(id, callback, (stored) => stored.set(JSON.stringify(session)));
+    callBack(callback, async () => {
+      const json = JSON.stringify(session);
+      const store = () => this.change(id, (stored) => stored.set(json));
+      // A marker may hide a generation, so a later read can't take its value from this save.
+      if (generationIn(json) === undefined) await this.backend.order.save(id, json, store);
+      else await this.backend.order.write([id], store);
+    });
   }
 
   /** For Fastify. Fails with the code `ENOENT` if the session was destroyed or regenerated. */
   compareAndSet(id: string, generation: string, session: object, callback?: Callback): void {
-    this.run(id, callback, (stored) => stored.compareAndSet(generation, JSON.stringify(session)));
+    callBack(callback, async () => {
+      const json = JSON.stringify(session);
+      await this.write(id, (stored) => stored.compareAndSet(generation, json));
+    });
   }
 
   override touch(id: string, session: object, callback?: Callback): void {
-    this.run(id, callback, (stored) => stored.touch(session));
+    callBack(callback, async () => {
+      await this.backend.order.writesOf(id);
+      const ms = remainingMs(session, this.ttlMs);
+      const extensionMs = Date.now() + ms - (this.expiries.get(id) ?? Number.NEGATIVE_INFINITY);
+      if (extensionMs < ms * LEAST_EXTENSION) return;
+      await this.change(id, (stored) => stored.touch(session));
+    });
   }
 
   override destroy(id: string, callback?: Callback): void {
-    this.run(id, callback, (stored) => stored.destroy());
+    callBack(callback, () => this.write(id, (stored) => stored.destroy()));
   }
 
-  /** Calls back outside the promise, so that a callback that throws is an ordinary uncaught exception. */
-  private run(
-    id: string,
-    callback: Callback | undefined,
-    work: (stored: StoredSession) => Promise<unknown>,
-  ): void {
-    const done = callback ?? warn;
-    this.backend
-      .use((bucket) => work(new StoredSession(bucket, id, this.ttlMs)))
-      .then(
-        (result) => queueMicrotask(() => done(null, result)),
-        (error: unknown) => queueMicrotask(() => done(error)),
-      );
+  private async find(id: string): Promise<string | undefined> {
+    const [live, marker] = await this.backend.reads.read(keysOf(id));
+    this.expiries.delete(id);
+    if (!live?.exists) return undefined;
+    this.expiries.set(id, live.expires?.getTime() ?? Number.POSITIVE_INFINITY);
+    const [oldest] = this.expiries.size > MOST_EXPIRIES ? this.expiries.keys() : [];
+    if (oldest !== undefined) this.expiries.delete(oldest);
+    const hasEnded = marker?.exists === true;
+    if (!hasEnded && generationIn(live.value) === undefined) return live.value;
+    return this.use(id, (stored) => stored.visible(live.value, hasEnded));
   }
+
+  private write(id: string, work: (stored: StoredSession) => Promise<void>): Promise<void> {
+    return this.backend.order.write([id], () => this.change(id, work));
+  }
+
+  private change<R>(id: string, work: (stored: StoredSession) => Promise<R>): Promise<R> {
+    this.expiries.delete(id);
+    return this.use(id, work);
+  }
+
+  private use<R>(id: string, work: (stored: StoredSession) => Promise<R>): Promise<R> {
+    return this.backend.use((bucket) => work(new StoredSession(bucket, id, this.ttlMs)));
+  }
+}
+
+/** Calls back outside the promise, so that a callback that throws is an ordinary uncaught exception. */
+function callBack(callback: Callback | undefined, work: () => Promise<unknown>): void {
+  const done = callback ?? warn;
+  work().then(
+    (result) => queueMicrotask(() => done(null, result)),
+    (error: unknown) => queueMicrotask(() => done(error)),
+  );
 }
 
 /** Keeps a failed logout from passing unnoticed if the application gave no callback. */

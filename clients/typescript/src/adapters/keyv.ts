@@ -1,9 +1,11 @@
 // The store for Keyv. It has the contract of Keyv 5, with a relative ttl, to which Keyv 6 adapts.
 
 import { createHash } from "node:crypto";
-import { Conflict } from "../errors.js";
+import { Conflict, SomeFailed } from "../errors.js";
 import { checkOptions } from "../options.js";
-import { Backend, clientOf, merge, type Nodes, retryFailedCondition, ttlOf } from "./backend.js";
+import { readJson, writeJson } from "../values/json.js";
+import { Backend, clientOf, merge, type Nodes, ttlOf } from "./backend.js";
+import { isTooLarge, retryFailedCondition } from "./failures.js";
 
 /** The options of a `KeyvStore`. */
 export interface KeyvStoreOptions {
@@ -23,8 +25,6 @@ type Stored = Omit<KeyvItem, "ttl">;
 
 /** A namespace and a key have to fit in 2,048 bytes together. */
 const MOST_PART_BYTES = 1_000;
-/** More calls would use up their timeouts while they wait for connections. */
-const CALLS_AT_ONCE = 16;
 
 /** Keeps the values of one Keyv instance in Starling. */
 export class KeyvStore {
@@ -33,6 +33,7 @@ export class KeyvStore {
   /** Keyv 5 offers `iterator` only for the dialects on its own list. */
   readonly opts = { dialect: "etcd" };
   private readonly backend: Backend<Stored>;
+  private readonly listeners = new Set<(error: unknown) => void>();
   private isKeyv6 = false;
 
   constructor(nodes: Nodes, options: KeyvStoreOptions = {}) {
@@ -50,48 +51,66 @@ export class KeyvStore {
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
-    const name = this.nameOf(key);
-    return (await this.backend.use((bucket) => bucket.value(name)))?.value as Value | undefined;
+    try {
+      return (await this.read(key)) as Value | undefined;
+    } catch (error) {
+      // Keyv 5 turns this error into a miss, without an event.
+      if (!this.isKeyv6) for (const listener of this.listeners) listener(error);
+      throw error;
+    }
   }
 
   async getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
     const names = keys.map((key) => this.nameOf(key));
-    const entries = await this.backend.use((bucket) => bucket.getMany(names));
+    const load = () => this.backend.use((bucket) => bucket.getMany(names));
+    const entries = await this.backend.order.readMany(names, load);
     return entries.map(({ value }) => value?.value as Value | undefined);
   }
 
   async has(key: string): Promise<boolean> {
-    return (await this.get(key)) !== undefined;
+    return (await this.read(key)) !== undefined;
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
     return (await this.getMany(keys)).map((value) => value !== undefined);
   }
 
+  /** Returns false for a value that is too large. The key then has no value. */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     const name = this.nameOf(key);
-    await this.backend.use((bucket) => bucket.put(name, { key, value }, expiring(ttl)));
-    return true;
+    const stored = copyOf({ key, value });
+    return this.backend.order.save(name, stored, async () => {
+      try {
+        await this.backend.use((bucket) => bucket.put(name, stored, expiring(ttl)));
+        return true;
+      } catch (error) {
+        await this.deleteTooLarge(new Map([[name, error]]), error);
+        return false;
+      }
+    });
   }
 
   // biome-ignore lint/suspicious/noExplicitAny: Keyv 5 declares `void`, but returns this result as `boolean[]`.
   async setMany(items: readonly KeyvItem[]): Promise<any> {
-    const latest = new Map(items.map((item) => [this.nameOf(item.key), item]));
+    const names = items.map(({ key }) => this.nameOf(key));
+    const latest = new Map(items.map((item, at) => [names[at] as string, item]));
     const byTtl = new Map<number | undefined, Map<string, Stored>>();
     for (const [name, { key, value, ttl }] of latest) {
-      byTtl.set(ttl, (byTtl.get(ttl) ?? new Map()).set(name, { key, value }));
+      byTtl.set(ttl, (byTtl.get(ttl) ?? new Map()).set(name, copyOf({ key, value })));
     }
-    await mapBounded([...byTtl], ([ttl, group]) =>
-      this.backend.use((bucket) => bucket.putMany(group, expiring(ttl))),
+    const writes = Array.from(byTtl, ([ttl, group]) =>
+      this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)),
     );
-    return items.map(() => true);
+    const tooLarge = new Set((await Promise.all(writes)).flat());
+    return names.map((name) => !tooLarge.has(name));
   }
 
   /** Returns true only if it has certainly removed a value. */
   async delete(key: string): Promise<boolean> {
     const name = this.nameOf(key);
+    const remove = () => this.backend.use((bucket) => bucket.delete(name, { ifExists: true }));
     try {
-      await this.backend.use((bucket) => bucket.delete(name, { ifExists: true }));
+      await this.backend.order.write([name], remove);
       return true;
     } catch (error) {
       if (error instanceof Conflict || retryFailedCondition(error)) return false;
@@ -101,33 +120,78 @@ export class KeyvStore {
 
   // biome-ignore lint/suspicious/noExplicitAny: Keyv 5 needs one boolean, and Keyv 6 one for each key.
   async deleteMany(keys: readonly string[]): Promise<any> {
-    const removed = await mapBounded(keys, (key) => this.delete(key));
+    const removed = await Promise.all(keys.map((key) => this.delete(key)));
     return this.isKeyv6 ? removed : removed.every(Boolean);
   }
 
   async clear(): Promise<void> {
     const prefix = prefixOf(this.namespace);
+    await this.backend.order.callsWith(prefix);
     await this.backend.use((bucket) => bucket.deleteMany(bucket.keys(prefix)));
   }
 
   async *iterator<Value>(
     namespace = this.namespace,
   ): AsyncGenerator<[string, Awaited<Value>], void> {
-    const entries = await this.backend.use(async (bucket) => bucket.list(prefixOf(namespace)));
+    const prefix = prefixOf(namespace);
+    await this.backend.order.callsWith(prefix);
+    const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
     for await (const { value } of entries) yield [value.key, value.value as Awaited<Value>];
   }
 
   /** Does nothing, because a client needs no closing. */
   async disconnect(): Promise<void> {}
 
-  /** Does nothing, because calls throw their errors. Keyv's types require this method. */
-  on(): this {
+  /** Keyv listens for `"error"`, and passes the event on. Calls throw their errors too. */
+  on(event?: string, listener?: (error: unknown) => void): this {
+    if (event === "error" && listener) this.listeners.add(listener);
     return this;
+  }
+
+  private async read(key: string): Promise<unknown> {
+    const name = this.nameOf(key);
+    const load = async () => (await this.backend.reads.read([name]))[0]?.value;
+    const stored = await this.backend.order.read(name, load);
+    return stored && copyOf(stored).value;
+  }
+
+  /** Returns the names whose values are too large. */
+  private async putMany(group: Map<string, Stored>, ttl: number | undefined): Promise<string[]> {
+    try {
+      await this.backend.use((bucket) => bucket.putMany(group, expiring(ttl)));
+      return [];
+    } catch (error) {
+      if (!(error instanceof SomeFailed)) throw error;
+      await this.deleteTooLarge(error.errors, error);
+      return error.keys;
+    }
+  }
+
+  /** Deletes the keys whose new values are too large, because their old values are outdated. Throws `error` if others have failed. */
+  private async deleteTooLarge(
+    failures: ReadonlyMap<string, unknown>,
+    error: unknown,
+  ): Promise<void> {
+    let hasOtherFailure = false;
+    for (const [name, failure] of failures) {
+      if (isTooLarge(failure)) {
+        await this.backend.use((bucket) => bucket.delete(name));
+        this.backend.warn(
+          `a value is too large to be cached, so its key is deleted: ${failure.message}`,
+        );
+      } else hasOtherFailure = true;
+    }
+    if (hasOtherFailure) throw error;
   }
 
   private nameOf(key: string): string {
     return prefixOf(this.namespace) + partOf(String(key));
   }
+}
+
+/** Calls wait, and share their results, so no caller may modify another's object. Keyv's values are usually texts. */
+function copyOf(stored: Stored): Stored {
+  return typeof stored.value === "string" ? stored : (readJson(writeJson(stored)) as Stored);
 }
 
 /** To Keyv, 0 means no expiry too. */
@@ -144,12 +208,4 @@ function prefixOf(namespace = ""): string {
 function partOf(text: string): string {
   if (Buffer.byteLength(text) <= MOST_PART_BYTES && !/^#|\p{Surrogate}/u.test(text)) return text;
   return `#${createHash("sha256").update(text, "utf16le").digest("hex")}`;
-}
-
-async function mapBounded<T, R>(items: readonly T[], call: (item: T) => Promise<R>): Promise<R[]> {
-  const results: R[] = [];
-  for (let at = 0; at < items.length; at += CALLS_AT_ONCE) {
-    results.push(...(await Promise.all(items.slice(at, at + CALLS_AT_ONCE).map(call))));
-  }
-  return results;
 }

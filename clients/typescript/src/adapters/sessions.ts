@@ -2,10 +2,11 @@
 
 import type { Bucket } from "../bucket.js";
 import type { Entry } from "../entry.js";
-import { Conflict, SomeFailed } from "../errors.js";
+import { Conflict } from "../errors.js";
 import { UNITS_MS } from "../options.js";
 import type { Draft } from "../update.js";
-import { retryFailedCondition, ttlOf } from "./backend.js";
+import { ttlOf } from "./backend.js";
+import { retryFailedCondition } from "./failures.js";
 
 /** The fields of a session that the store reads. */
 export interface SessionFields {
@@ -28,31 +29,31 @@ export class StoredSession {
     private readonly id: string,
     private readonly defaultTtlMs: number,
   ) {
-    this.live = `live/${id}`;
-    this.ended = `ended/${id}`;
+    [this.live, this.ended] = keysOf(id);
   }
 
-  async get(): Promise<SessionFields | null> {
-    const [live, marker] = await this.bucket.getMany([this.live, this.ended]).catch((error) => {
-      throw error instanceof SomeFailed ? [...error.errors.values()][0] : error;
-    });
-    if (!live?.exists) return null;
-    if (marker?.exists) {
+  /** The session's JSON, unless a marker hides it. */
+  async visible(json: string, hasEnded: boolean): Promise<string | undefined> {
+    if (hasEnded) {
       await this.bucket.delete(this.live);
-      return null;
+      return undefined;
     }
-    const session: SessionFields = JSON.parse(live.value);
-    const generation = session.__fastifySessionMetadata?.generation;
-    if (generation === undefined) return session;
+    const generation = generationIn(json);
+    if (generation === undefined) return json;
     // Don't delete a replaced generation: the key may hold the next one by now.
-    return (await this.bucket.get(this.replaced(generation))).exists ? null : session;
+    return (await this.bucket.get(this.replaced(generation))).exists ? undefined : json;
   }
 
-  async set(json: string): Promise<void> {
-    const ms = this.remainingMs(JSON.parse(json));
-    if (ms <= 0) return this.bucket.delete(this.live);
+  /** Returns false if the session has ended or expired. */
+  async set(json: string): Promise<boolean> {
+    const session: SessionFields = JSON.parse(json);
+    const ms = remainingMs(session, this.defaultTtlMs);
+    if (ms <= 0) {
+      await this.bucket.delete(this.live);
+      return false;
+    }
     await this.bucket.put(this.live, json, { ttl: ttlOf(ms), contentType: "application/json" });
-    await this.deleteIfEnded();
+    return !(await this.deleteIfEnded());
   }
 
   /** Saves a session of Fastify. Throws `ENOENT` unless the stored one has the expected generation. */
@@ -67,7 +68,7 @@ export class StoredSession {
   /** Only extends the expiry, because a slow request may have an outdated cookie. */
   async touch(session: SessionFields): Promise<void> {
     const live = await this.bucket.get(this.live);
-    const ms = this.remainingMs(session);
+    const ms = remainingMs(session, this.defaultTtlMs);
     if (!live.expires || Date.now() + ms <= live.expires.getTime()) return;
     try {
       await this.bucket.touch(this.live, ttlOf(ms), { replaces: live });
@@ -88,7 +89,7 @@ export class StoredSession {
 
   /** Returns the entry that was replaced. */
   private async replace(expected: string, json: string): Promise<Entry<unknown>> {
-    const options = { ttl: ttlOf(this.remainingMs(JSON.parse(json))) };
+    const options = { ttl: ttlOf(remainingMs(JSON.parse(json), this.defaultTtlMs)) };
     let previous!: Entry<unknown>;
     for (let attempt = 1; ; attempt += 1) {
       // An earlier attempt may have stored the new generation.
@@ -120,17 +121,30 @@ export class StoredSession {
     return exists;
   }
 
-  private remainingMs({ cookie }: SessionFields): number {
-    return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.defaultTtlMs;
-  }
-
   private generationOf(json: string): string {
-    return (JSON.parse(json) as SessionFields).__fastifySessionMetadata?.generation ?? this.id;
+    return generationIn(json) ?? this.id;
   }
 
   private replaced(generation: string): string {
     return `replaced/${this.id}/${generation}`;
   }
+}
+
+/** The keys of a session's value, and of the marker of its end. */
+export function keysOf(id: string): [live: string, ended: string] {
+  return [`live/${id}`, `ended/${id}`];
+}
+
+/** How long a session should live from now on. */
+export function remainingMs({ cookie }: SessionFields, defaultTtlMs: number): number {
+  return cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : defaultTtlMs;
+}
+
+/** The generation of a session of Fastify. */
+export function generationIn(json: string): string | undefined {
+  // Most sessions have none, and need not be parsed.
+  if (!json.includes("__fastifySessionMetadata")) return undefined;
+  return (JSON.parse(json) as SessionFields).__fastifySessionMetadata?.generation;
 }
 
 /** The `ttl` with which an entry was written. */
