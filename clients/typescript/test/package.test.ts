@@ -1,7 +1,7 @@
 // The committed package installs and works.
 
 import assert from "node:assert/strict";
-import { cp, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
+import { cp, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -55,6 +55,9 @@ async function clone(): Promise<string> {
 test("dist is what the source gives", async () => {
   const fresh = join(folder, "dist");
   await run(COMPILER, ["--outDir", fresh], { cwd: PACKAGE });
+  const commonjs = ["-p", "tsconfig.commonjs.json", "--outDir", join(fresh, "commonjs")];
+  await run(COMPILER, commonjs, { cwd: PACKAGE });
+  await writeFile(join(fresh, "commonjs", "package.json"), '{ "type": "commonjs" }\n');
   assert.deepEqual(await textsIn(join(PACKAGE, "dist")), await textsIn(fresh), "run: npm run dist");
 });
 

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readFile, writeFile } from "node:fs/promises";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { test } from "node:test";
 import { browser, collect, db, NODES, REPOSITORY, run, unique } from "./support.js";
 
@@ -43,6 +43,32 @@ test("CommonJS can require all entry points", async () => {
     new (require("starling/express-session").SessionStore)(db).get("none", console.log);`;
   await writeFile("example.cjs", program);
   assert.equal((await run("node", ["example.cjs"])).stdout, "null null\n");
+});
+
+test("require and import give the same classes", async () => {
+  const program = `import("starling").then(({ Client }) => console.log(Client === require("starling").Client));`;
+  await writeFile("example.cjs", program);
+  assert.equal((await run("node", ["example.cjs"])).stdout, "true\n");
+});
+
+test("Jest runs the client and the stores in a CommonJS project, without configuration", async () => {
+  await mkdir("commonjs", { recursive: true });
+  await writeFile("commonjs/package.json", "{}");
+  const program = `const { Client } = require("starling");
+    const { SessionStore } = require("starling/express-session");
+    const { KeyvStore } = require("starling/keyv");
+    test("works", async () => {
+      const db = new Client(process.env.NODES, { timeout: "30s" });
+      await db.json("jest").put("a", { list: [1] });
+      await db.json("jest").update("a", (entry) => void entry.value.list.push(2));
+      await db.bytes("jest").put("b", Buffer.from("b"));
+      expect((await db.bytes("jest").value("b")).length).toBe(1);
+      expect(await db.json("jest").value("a")).toEqual({ list: [1, 2] });
+      expect(await new KeyvStore(db).set("jest", { a: 1 })).toBe(true);
+      await new Promise((done) => new SessionStore(db).get("none", done));
+    }, 60_000);`;
+  await writeFile("commonjs/example.test.js", program);
+  await run("../node_modules/.bin/jest", [], { cwd: "commonjs" });
 });
 
 test("TypeScript 5 finds the types with the module commonjs", async () => {

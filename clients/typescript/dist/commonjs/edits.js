@@ -1,0 +1,94 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.encodeEdit = encodeEdit;
+exports.countersIn = countersIn;
+exports.sendEdit = sendEdit;
+const answer_js_1 = require("./core/answer.js");
+const errors_js_1 = require("./errors.js");
+const keys_js_1 = require("./keys.js");
+const scope_js_1 = require("./scope.js");
+const seen_js_1 = require("./seen.js");
+const json_js_1 = require("./values/json.js");
+const writing_js_1 = require("./writing.js");
+const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
+function encodeEdit(edit) {
+    if (!isObject(edit)) {
+        throw new TypeError(`an edit is an object such as { increment: { "/n": 1 } }, not ${edit}`);
+    }
+    const unknown = Object.keys(edit).find((name) => !OPERATIONS.includes(name));
+    if (unknown !== undefined) {
+        throw new TypeError(`an edit has no operation ${unknown}; it takes ${OPERATIONS.join(", ")}`);
+    }
+    const amounts = Object.entries(edit.increment ?? {});
+    for (const [path, amount] of amounts) {
+        if (!Number.isSafeInteger(amount)) {
+            throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
+        }
+    }
+    return { json: (0, json_js_1.writeJson)(edit), incremented: amounts.map(([path]) => path) };
+}
+function countersIn(response, { incremented }) {
+    const counters = response?.counters;
+    if (!isObject(counters) || !Object.values(counters).every(Number.isInteger))
+        return undefined;
+    return incremented.every((path) => path in counters) ? counters : undefined;
+}
+async function sendEdit(scope, task, what) {
+    const { transport, kind, defaults } = scope;
+    const { key, options } = what;
+    const edit = encodeEdit(what.edit);
+    const condition = (0, writing_js_1.conditionOf)(key, options);
+    const bounded = Object.keys({ ...what.edit.at_least, ...what.edit.at_most });
+    const path = (0, keys_js_1.keyPath)(kind.bucket, key);
+    const id = transport.world.id();
+    let name;
+    const sender = () => {
+        name ??= transport.freeSenders.pop() ?? transport.world.id();
+        return name;
+    };
+    const release = () => {
+        if (name !== undefined && task.tries === 1)
+            transport.freeSenders.push(name);
+    };
+    const request = {
+        method: "POST",
+        path,
+        parameters: {
+            consistency: options.consistency ?? defaults.consistency,
+            ttl: options.ttl ?? defaults.ttl,
+            timeout: true,
+        },
+        headers: {
+            "Content-Type": "application/json",
+            "Idempotency-Key": id,
+            ...condition,
+        },
+        body: edit.json,
+        id,
+        sender,
+        conflictText: (0, writing_js_1.conflictTextOf)(condition, bounded),
+    };
+    const answer = await (0, scope_js_1.send)(scope, key, request, task).catch((error) => {
+        if ((error instanceof errors_js_1.Conflict || error instanceof errors_js_1.Refused) && !error.maybeApplied)
+            release();
+        throw error;
+    });
+    const counters = countersOf(answer, edit);
+    if (counters === undefined) {
+        const failure = { status: answer.status, requestId: id, maybeApplied: true };
+        throw new errors_js_1.Refused(`${task.label}: ${(0, answer_js_1.describeForeign)(answer)}`, failure);
+    }
+    release();
+    return counters;
+}
+function countersOf(answer, edit) {
+    try {
+        return answer.status === 200 ? countersIn((0, seen_js_1.parseJson)(answer), edit) : undefined;
+    }
+    catch {
+        return undefined;
+    }
+}
+function isObject(value) {
+    return typeof value === "object" && value !== null && !Array.isArray(value);
+}

@@ -1,0 +1,56 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.exchange = exchange;
+const world_js_1 = require("./world.js");
+async function exchange(world, url, init, limit) {
+    const run = async (signal) => {
+        const response = await world.fetch(url, {
+            ...init,
+            signal,
+            redirect: "manual",
+            cache: "no-store",
+        });
+        const body = new Uint8Array(await response.arrayBuffer());
+        return { status: response.status, headers: response.headers, body };
+    };
+    try {
+        return { kind: "answer", answer: await (0, world_js_1.within)(world, limit.ms, limit.signal, run) };
+    }
+    catch (error) {
+        if (error instanceof world_js_1.TimeUp) {
+            const reason = `no answer within ${Math.round(limit.ms)} ms`;
+            return { kind: "silence", reason, mayHaveArrived: true, isUntrusted: false };
+        }
+        if (limit.signal?.aborted)
+            throw new world_js_1.Cancelled();
+        const reason = reasonOf(error) + hint(world, url);
+        const isUntrusted = causes(error).some(({ code }) => UNTRUSTED.test(code));
+        return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
+    }
+}
+const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
+const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
+const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
+function mayHaveArrived(error) {
+    return !causes(error).some(({ code }) => UNCONNECTED.test(code) || NO_HANDSHAKE.test(code));
+}
+function reasonOf(error) {
+    const last = causes(error)
+        .filter(({ message, code }) => message || code)
+        .at(-1);
+    return last?.message || last?.code || String(error);
+}
+function hint({ browser }, url) {
+    const origin = browser?.origin;
+    if (origin === undefined || new URL(url).origin === origin)
+        return "";
+    return ` (is the node up, and does its setting cors.origins name ${origin}?)`;
+}
+function causes(error) {
+    const found = [];
+    for (let at = error; typeof at === "object" && at !== null; at = at.cause) {
+        const { message, code } = at;
+        found.push({ message: String(message ?? ""), code: typeof code === "string" ? code : "" });
+    }
+    return found;
+}

@@ -1,0 +1,15 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Unavailable = exports.StarlingError = exports.SomeFailed = exports.Siblings = exports.Refused = exports.NotUnique = exports.MaybeWritten = exports.InvalidValue = exports.Conflict = exports.Client = void 0;
+var client_js_1 = require("./client.js");
+Object.defineProperty(exports, "Client", { enumerable: true, get: function () { return client_js_1.Client; } });
+var errors_js_1 = require("./errors.js");
+Object.defineProperty(exports, "Conflict", { enumerable: true, get: function () { return errors_js_1.Conflict; } });
+Object.defineProperty(exports, "InvalidValue", { enumerable: true, get: function () { return errors_js_1.InvalidValue; } });
+Object.defineProperty(exports, "MaybeWritten", { enumerable: true, get: function () { return errors_js_1.MaybeWritten; } });
+Object.defineProperty(exports, "NotUnique", { enumerable: true, get: function () { return errors_js_1.NotUnique; } });
+Object.defineProperty(exports, "Refused", { enumerable: true, get: function () { return errors_js_1.Refused; } });
+Object.defineProperty(exports, "Siblings", { enumerable: true, get: function () { return errors_js_1.Siblings; } });
+Object.defineProperty(exports, "SomeFailed", { enumerable: true, get: function () { return errors_js_1.SomeFailed; } });
+Object.defineProperty(exports, "StarlingError", { enumerable: true, get: function () { return errors_js_1.StarlingError; } });
+Object.defineProperty(exports, "Unavailable", { enumerable: true, get: function () { return errors_js_1.Unavailable; } });

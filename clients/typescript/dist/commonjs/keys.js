@@ -1,0 +1,104 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.checkBucket = checkBucket;
+exports.checkName = checkName;
+exports.keyBytes = keyBytes;
+exports.toBytes = toBytes;
+exports.keyText = keyText;
+exports.keyPath = keyPath;
+exports.percentEncode = percentEncode;
+exports.nameOf = nameOf;
+const options_js_1 = require("./options.js");
+const base64_js_1 = require("./values/base64.js");
+const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
+const MOST_BYTES = 2_048;
+const LONE_SURROGATE = /\p{Surrogate}/u;
+const PLAIN = /[A-Za-z0-9\-._~/]/;
+const utf8 = new TextEncoder();
+const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+function checkBucket(name) {
+    checkName("a bucket", name);
+}
+function checkName(kind, name) {
+    if (typeof name !== "string" || !BUCKET.test(name)) {
+        throw new TypeError(`${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${(0, options_js_1.shown)(name)}`);
+    }
+}
+function keyBytes(key) {
+    const bytes = toBytes(key);
+    if (bytes.length >= 1 && bytes.length <= MOST_BYTES)
+        return bytes;
+    throw new TypeError(`a key has 1 to ${MOST_BYTES} bytes, not ${bytes.length}`);
+}
+function toBytes(key) {
+    checkKind(key);
+    if (typeof key !== "string")
+        return key;
+    if (!LONE_SURROGATE.test(key))
+        return utf8.encode(key);
+    const bytes = [];
+    for (const character of key) {
+        const code = character.codePointAt(0) ?? 0;
+        if (code >= 0xdc80 && code <= 0xdcff)
+            bytes.push(code - 0xdc00);
+        else if (code >= 0xd800 && code <= 0xdfff) {
+            throw new TypeError(`the key ${JSON.stringify(key)} has half of a character in it`);
+        }
+        else
+            bytes.push(...utf8.encode(character));
+    }
+    return Uint8Array.from(bytes);
+}
+function checkKind(key) {
+    if (typeof key === "string" || key instanceof Uint8Array)
+        return;
+    throw new TypeError(`a key is a text or a Uint8Array, not ${key === null ? "null" : typeof key}`);
+}
+function keyText(key) {
+    checkKind(key);
+    return typeof key === "string" ? key : toText(key);
+}
+function toText(bytes) {
+    let text = "";
+    for (let at = 0; at < bytes.length;) {
+        const length = characterLength(bytes[at] ?? 0);
+        const character = decode(bytes.subarray(at, at + length));
+        text += character ?? String.fromCharCode(0xdc00 + (bytes[at] ?? 0));
+        at += character === undefined ? 1 : length;
+    }
+    return text;
+}
+function characterLength(lead) {
+    if (lead < 0xc0)
+        return 1;
+    if (lead < 0xe0)
+        return 2;
+    return lead < 0xf0 ? 3 : 4;
+}
+function decode(bytes) {
+    try {
+        return strict.decode(bytes);
+    }
+    catch {
+        return undefined;
+    }
+}
+function keyPath(bucket, key) {
+    const bytes = keyBytes(key);
+    const path = percentEncode(bytes);
+    const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");
+    return isShortened ? `/v1/kv64/${bucket}/${(0, base64_js_1.toBase64Url)(bytes)}` : `/v1/kv/${bucket}/${path}`;
+}
+function percentEncode(bytes) {
+    let text = "";
+    for (const byte of bytes) {
+        const character = String.fromCharCode(byte);
+        text += PLAIN.test(character)
+            ? character
+            : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
+    }
+    return text;
+}
+function nameOf(bucket, key) {
+    return `${bucket}/${keyText(key)}`;
+}

@@ -1,0 +1,88 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.nothing = nothing;
+exports.fromAnswer = fromAnswer;
+exports.fromListed = fromListed;
+exports.keyOf = keyOf;
+exports.parseJson = parseJson;
+const attributes_js_1 = require("./attributes.js");
+const answer_js_1 = require("./core/answer.js");
+const errors_js_1 = require("./errors.js");
+const keys_js_1 = require("./keys.js");
+const base64_js_1 = require("./values/base64.js");
+function nothing(key) {
+    return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
+}
+function fromAnswer(key, answer) {
+    const header = (name) => answer.headers.get(name) ?? undefined;
+    const revision = header("Starling-Revision");
+    const staleness = header("Starling-Staleness");
+    const seen = {
+        key,
+        etag: strong(header("ETag")),
+        version: header("Starling-Version"),
+        expires: header("Starling-Expires"),
+        revision: revision === undefined ? undefined : Number(revision),
+        staleness: staleness === undefined ? undefined : Number(staleness),
+    };
+    if ((0, answer_js_1.isMissing)(answer))
+        return { ...seen, values: [], versions: 0 };
+    if (answer.status !== 300) {
+        const attributes = (0, attributes_js_1.attributesIn)(answer.headers);
+        const modified = header("Last-Modified");
+        return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
+    }
+    const { siblings } = parseJson(answer);
+    return { ...seen, ...contentsOf(siblings), versions: siblings.length };
+}
+function fromListed(listed) {
+    const only = {
+        deleted: false,
+        modified: listed.modified,
+        value: listed.value ?? null,
+        content_encoding: listed.content_encoding ?? null,
+        content_type: listed.content_type ?? null,
+        meta: listed.meta,
+    };
+    const versions = listed.versions ?? [only];
+    return {
+        key: keyOf(listed),
+        etag: strong(listed.etag),
+        version: listed.version ?? undefined,
+        expires: listed.expires ?? undefined,
+        revision: listed.revision ?? undefined,
+        staleness: listed.staleness,
+        ...contentsOf(versions),
+        versions: versions.length,
+    };
+}
+function keyOf(listed) {
+    return listed.key ?? (0, keys_js_1.keyText)((0, base64_js_1.fromBase64)(listed.key64 ?? ""));
+}
+function parseJson(answer) {
+    try {
+        return JSON.parse(new TextDecoder().decode(answer.body));
+    }
+    catch (cause) {
+        const message = `the answer is not JSON: ${(0, answer_js_1.describeForeign)(answer)}`;
+        throw new errors_js_1.Refused(message, { status: answer.status, cause });
+    }
+}
+function contentsOf(versions) {
+    const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
+    const values = live.map((version) => ({
+        bytes: (0, base64_js_1.fromBase64)(version.value ?? ""),
+        contentEncoding: version.content_encoding,
+    }));
+    if (live.length === 0)
+        return { values };
+    const latest = live.reduce((one, other) => (other.modified ?? "") >= (one.modified ?? "") ? other : one);
+    return {
+        values,
+        modified: latest.modified ?? undefined,
+        attributes: { contentType: latest.content_type ?? undefined, meta: latest.meta ?? {} },
+    };
+}
+function strong(etag) {
+    return etag?.replace(/^W\//, "");
+}

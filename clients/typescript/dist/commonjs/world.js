@@ -1,0 +1,91 @@
+"use strict";
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Cancelled = exports.TimeUp = void 0;
+exports.realWorld = realWorld;
+exports.within = within;
+exports.sleep = sleep;
+const ID_BYTES = 16;
+function realWorld(fetch) {
+    return {
+        fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
+        browser: isNode()
+            ? undefined
+            : { origin: globalThis.origin, locks: globalThis.navigator?.locks },
+        now: () => performance.now(),
+        schedule(run, ms) {
+            const timer = setTimeout(run, ms);
+            return () => clearTimeout(timer);
+        },
+        random: Math.random,
+        id() {
+            const bytes = crypto.getRandomValues(new Uint8Array(ID_BYTES));
+            return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+        },
+    };
+}
+function isNode() {
+    const { process, document } = globalThis;
+    return process?.versions?.node !== undefined && document === undefined;
+}
+class TimeUp extends Error {
+}
+exports.TimeUp = TimeUp;
+class Cancelled extends Error {
+}
+exports.Cancelled = Cancelled;
+const listeners = new WeakMap();
+function onAbort(signal, end) {
+    const { ends, hear } = listeners.get(signal) ?? listen(signal);
+    ends.add(end);
+    return () => {
+        ends.delete(end);
+        if (ends.size > 0)
+            return;
+        signal.removeEventListener("abort", hear);
+        listeners.delete(signal);
+    };
+}
+function listen(signal) {
+    const ends = new Set();
+    const hear = () => {
+        for (const end of ends)
+            end();
+    };
+    const listener = { ends, hear };
+    signal.addEventListener("abort", hear);
+    listeners.set(signal, listener);
+    return listener;
+}
+async function within(world, ms, signal, run) {
+    if (signal?.aborted)
+        throw new Cancelled();
+    const inner = new AbortController();
+    let forget = () => { };
+    const ended = new Promise((_, reject) => {
+        const end = (error) => {
+            reject(error);
+            inner.abort();
+        };
+        const stopTimer = world.schedule(() => end(new TimeUp()), ms);
+        const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
+        forget = () => {
+            stopTimer();
+            stopListening?.();
+        };
+    });
+    try {
+        return await Promise.race([run(inner.signal), ended]);
+    }
+    finally {
+        forget();
+    }
+}
+async function sleep(world, ms, signal) {
+    try {
+        await within(world, ms, signal, () => new Promise(() => { }));
+    }
+    catch (error) {
+        if (!(error instanceof TimeUp))
+            throw error;
+    }
+}
