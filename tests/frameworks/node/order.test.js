@@ -107,6 +107,14 @@ for (const Keyv of [Keyv5, Keyv6]) {
     assert.equal(await cache.get("a"), undefined);
     assert.equal(errors.length, 1);
     assert.ok(errors[0] instanceof Unavailable);
+    const reads = [
+      cache.has("a"),
+      cache.getMany(["a"]),
+      cache.hasMany(["a"]),
+      cache.iterator().next(),
+    ];
+    await Promise.allSettled(reads);
+    assert.equal(errors.length, 1 + reads.length);
   });
 }
 

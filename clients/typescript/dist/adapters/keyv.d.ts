@@ -32,13 +32,15 @@ export declare class KeyvStore {
     /** Returns true only if it has certainly removed a value. */
     delete(key: string): Promise<boolean>;
     deleteMany(keys: readonly string[]): Promise<any>;
+    /** Later calls don't wait for it, because it may take minutes. */
     clear(): Promise<void>;
     iterator<Value>(namespace?: string | undefined): AsyncGenerator<[string, Awaited<Value>], void>;
     /** Does nothing, because a client needs no closing. */
     disconnect(): Promise<void>;
     /** Keyv listens for `"error"`, and passes the event on. Calls throw their errors too. */
     on(event?: string, listener?: (error: unknown) => void): this;
-    private read;
+    /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */
+    private reported;
     /** Returns the names whose values are too large. */
     private putMany;
     /** Deletes the keys whose new values are too large, because their old values are outdated. Throws `error` if others have failed. */

@@ -27,25 +27,29 @@ export class KeyvStore {
         return undefined;
     }
     async get(key) {
+        const name = this.nameOf(key);
+        const load = async () => (await this.backend.reads.read([name]))[0]?.value;
         try {
-            return (await this.read(key));
+            const stored = await this.backend.order.read(name, load);
+            return (stored && copyOf(stored).value);
         }
         catch (error) {
-            // Keyv 5 turns this error into a miss, without an event.
-            if (!this.isKeyv6)
-                for (const listener of this.listeners)
-                    listener(error);
-            throw error;
+            throw this.reported(error);
         }
     }
     async getMany(keys) {
         const names = keys.map((key) => this.nameOf(key));
         const load = () => this.backend.use((bucket) => bucket.getMany(names));
-        const entries = await this.backend.order.readMany(names, load);
-        return entries.map(({ value }) => value?.value);
+        try {
+            const entries = await this.backend.order.readMany(names, load);
+            return entries.map(({ value }) => value?.value);
+        }
+        catch (error) {
+            throw this.reported(error);
+        }
     }
     async has(key) {
-        return (await this.read(key)) !== undefined;
+        return (await this.get(key)) !== undefined;
     }
     async hasMany(keys) {
         return (await this.getMany(keys)).map((value) => value !== undefined);
@@ -96,6 +100,7 @@ export class KeyvStore {
         const removed = await Promise.all(keys.map((key) => this.delete(key)));
         return this.isKeyv6 ? removed : removed.every(Boolean);
     }
+    /** Later calls don't wait for it, because it may take minutes. */
     async clear() {
         const prefix = prefixOf(this.namespace);
         await this.backend.order.callsWith(prefix);
@@ -104,9 +109,14 @@ export class KeyvStore {
     async *iterator(namespace = this.namespace) {
         const prefix = prefixOf(namespace);
         await this.backend.order.callsWith(prefix);
-        const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
-        for await (const { value } of entries)
-            yield [value.key, value.value];
+        try {
+            const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
+            for await (const { value } of entries)
+                yield [value.key, value.value];
+        }
+        catch (error) {
+            throw this.reported(error);
+        }
     }
     /** Does nothing, because a client needs no closing. */
     async disconnect() { }
@@ -116,11 +126,12 @@ export class KeyvStore {
             this.listeners.add(listener);
         return this;
     }
-    async read(key) {
-        const name = this.nameOf(key);
-        const load = async () => (await this.backend.reads.read([name]))[0]?.value;
-        const stored = await this.backend.order.read(name, load);
-        return stored && copyOf(stored).value;
+    /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */
+    reported(error) {
+        if (!this.isKeyv6)
+            for (const listener of this.listeners)
+                listener(error);
+        return error;
     }
     /** Returns the names whose values are too large. */
     async putMany(group, ttl) {

@@ -51,24 +51,29 @@ export class KeyvStore {
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
+    const name = this.nameOf(key);
+    const load = async () => (await this.backend.reads.read([name]))[0]?.value;
     try {
-      return (await this.read(key)) as Value | undefined;
+      const stored = await this.backend.order.read(name, load);
+      return (stored && copyOf(stored).value) as Value | undefined;
     } catch (error) {
-      // Keyv 5 turns this error into a miss, without an event.
-      if (!this.isKeyv6) for (const listener of this.listeners) listener(error);
-      throw error;
+      throw this.reported(error);
     }
   }
 
   async getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
     const names = keys.map((key) => this.nameOf(key));
     const load = () => this.backend.use((bucket) => bucket.getMany(names));
-    const entries = await this.backend.order.readMany(names, load);
-    return entries.map(({ value }) => value?.value as Value | undefined);
+    try {
+      const entries = await this.backend.order.readMany(names, load);
+      return entries.map(({ value }) => value?.value as Value | undefined);
+    } catch (error) {
+      throw this.reported(error);
+    }
   }
 
   async has(key: string): Promise<boolean> {
-    return (await this.read(key)) !== undefined;
+    return (await this.get(key)) !== undefined;
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
@@ -124,6 +129,7 @@ export class KeyvStore {
     return this.isKeyv6 ? removed : removed.every(Boolean);
   }
 
+  /** Later calls don't wait for it, because it may take minutes. */
   async clear(): Promise<void> {
     const prefix = prefixOf(this.namespace);
     await this.backend.order.callsWith(prefix);
@@ -135,8 +141,12 @@ export class KeyvStore {
   ): AsyncGenerator<[string, Awaited<Value>], void> {
     const prefix = prefixOf(namespace);
     await this.backend.order.callsWith(prefix);
-    const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
-    for await (const { value } of entries) yield [value.key, value.value as Awaited<Value>];
+    try {
+      const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
+      for await (const { value } of entries) yield [value.key, value.value as Awaited<Value>];
+    } catch (error) {
+      throw this.reported(error);
+    }
   }
 
   /** Does nothing, because a client needs no closing. */
@@ -148,11 +158,10 @@ export class KeyvStore {
     return this;
   }
 
-  private async read(key: string): Promise<unknown> {
-    const name = this.nameOf(key);
-    const load = async () => (await this.backend.reads.read([name]))[0]?.value;
-    const stored = await this.backend.order.read(name, load);
-    return stored && copyOf(stored).value;
+  /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */
+  private reported(error: unknown): unknown {
+    if (!this.isKeyv6) for (const listener of this.listeners) listener(error);
+    return error;
   }
 
   /** Returns the names whose values are too large. */

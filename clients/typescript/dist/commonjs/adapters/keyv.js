@@ -24,24 +24,29 @@ class KeyvStore {
         return undefined;
     }
     async get(key) {
+        const name = this.nameOf(key);
+        const load = async () => (await this.backend.reads.read([name]))[0]?.value;
         try {
-            return (await this.read(key));
+            const stored = await this.backend.order.read(name, load);
+            return (stored && copyOf(stored).value);
         }
         catch (error) {
-            if (!this.isKeyv6)
-                for (const listener of this.listeners)
-                    listener(error);
-            throw error;
+            throw this.reported(error);
         }
     }
     async getMany(keys) {
         const names = keys.map((key) => this.nameOf(key));
         const load = () => this.backend.use((bucket) => bucket.getMany(names));
-        const entries = await this.backend.order.readMany(names, load);
-        return entries.map(({ value }) => value?.value);
+        try {
+            const entries = await this.backend.order.readMany(names, load);
+            return entries.map(({ value }) => value?.value);
+        }
+        catch (error) {
+            throw this.reported(error);
+        }
     }
     async has(key) {
-        return (await this.read(key)) !== undefined;
+        return (await this.get(key)) !== undefined;
     }
     async hasMany(keys) {
         return (await this.getMany(keys)).map((value) => value !== undefined);
@@ -96,9 +101,14 @@ class KeyvStore {
     async *iterator(namespace = this.namespace) {
         const prefix = prefixOf(namespace);
         await this.backend.order.callsWith(prefix);
-        const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
-        for await (const { value } of entries)
-            yield [value.key, value.value];
+        try {
+            const entries = await this.backend.use(async (bucket) => bucket.list(prefix));
+            for await (const { value } of entries)
+                yield [value.key, value.value];
+        }
+        catch (error) {
+            throw this.reported(error);
+        }
     }
     async disconnect() { }
     on(event, listener) {
@@ -106,11 +116,11 @@ class KeyvStore {
             this.listeners.add(listener);
         return this;
     }
-    async read(key) {
-        const name = this.nameOf(key);
-        const load = async () => (await this.backend.reads.read([name]))[0]?.value;
-        const stored = await this.backend.order.read(name, load);
-        return stored && copyOf(stored).value;
+    reported(error) {
+        if (!this.isKeyv6)
+            for (const listener of this.listeners)
+                listener(error);
+        return error;
     }
     async putMany(group, ttl) {
         try {
