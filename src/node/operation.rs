@@ -173,9 +173,10 @@ impl Write {
         Self { mutation, kind, intent: None, sender: None, lifespan, terms }
     }
 
-    /// Whether the key's versions can make the write fail. A touch needs a value.
+    /// Whether the key's versions can make the write fail. A touch and an increment need a value.
     pub(super) fn is_conditional(&self) -> bool {
-        !self.mutation.conditions.is_empty() || self.kind == WriteKind::Touch
+        !self.mutation.conditions.is_empty()
+            || matches!(self.kind, WriteKind::Touch | WriteKind::Increment)
     }
 
     /// The value's expiry, in ms since 1970; 0 means never. `replaced` are the versions that it replaces.

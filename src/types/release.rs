@@ -135,6 +135,9 @@ pub const FEWER_TRIPS_SINCE: FeatureLevel = FeatureLevel(5);
 /// like the write that chose its value.
 pub const TOUCHES_SINCE: FeatureLevel = FeatureLevel(5);
 
+/// From this level on, the minter can increment numbers in a value of an `lww` bucket.
+pub const INCREMENTS_SINCE: FeatureLevel = FeatureLevel(5);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 7] =

@@ -186,3 +186,27 @@ async fn only_a_put_and_a_delete_can_yield() {
         assert_eq!(reply.json()["code"], "invalid-parameter", "{method}");
     }
 }
+
+#[tokio::test]
+async fn only_an_edit_of_increments_takes_rewrite() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    let increment = r#"{"increment": {"/n": 1}}"#;
+    for (flag, kind) in [("true", WriteKind::Increment), ("false", WriteKind::Edit)] {
+        let path = format!("/v1/kv/b/k?rewrite={flag}");
+        let reply = client.ask_with(("POST", &path), &[], increment.as_bytes()).await;
+        assert_eq!((reply.status, server.script.last_write().kind), (200, kind));
+    }
+    let path = "/v1/kv/b/k?rewrite=true";
+    for (method, headers, body) in [
+        ("PUT", &[][..], increment),
+        ("DELETE", &[], ""),
+        ("POST", &[], r#"{"set": {"/n": 1}}"#),
+        ("POST", &[], r#"{"increment": {"/n": 1}, "at_most": {"/n": 5}}"#),
+        ("POST", &[("Starling-Context", "none")], increment),
+    ] {
+        let reply = client.ask_with((method, path), headers, body.as_bytes()).await;
+        assert_eq!(reply.status, 400, "{method} {body}");
+        assert!(reply.json()["detail"].to_string().contains("rewrite"), "{method} {body}");
+    }
+}

@@ -71,6 +71,7 @@ pub struct RawParameters<'a> {
     session: Option<Given<'a>>,
     version: Option<Cow<'a, str>>,
     yields: Option<Cow<'a, str>>,
+    rewrite: Option<Given<'a>>,
     context: Option<&'a str>,
     sender: Option<Given<'a>>,
     meta: Vec<(&'a str, &'a str)>,
@@ -185,12 +186,15 @@ impl<'a> RawParameters<'a> {
         if name == "yield" && matches!(kind, Kind::Write | Kind::Batch) {
             return keep(&mut self.yields, name, value);
         }
+        if name == "rewrite" && kind == Kind::Write {
+            return give(&mut self.rewrite, "rewrite", value);
+        }
         let takes = match kind {
             Kind::Read => {
                 "reads take consistency, r, timeout, sloppy, version, wait, max_staleness"
             }
             Kind::Write => {
-                "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl; PUT and DELETE take yield"
+                "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl; PUT and DELETE take yield; POST takes rewrite"
             }
             Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness, yield",
             Kind::List => {
@@ -255,6 +259,14 @@ impl<'a> RawParameters<'a> {
             Some("true") => Ok(WriteKind::Yielding),
             Some(_) => Err(Failure::new(Code::InvalidParameter, "yield is true or false")),
         }
+    }
+
+    /// `?rewrite=`.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn rewrites(&self) -> Result<bool, Failure> {
+        self.rewrite.as_ref().map_or(Ok(false), parse_flag)
     }
 
     /// `Starling-Context`.

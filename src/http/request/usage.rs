@@ -9,7 +9,6 @@ use super::app::{App, Call};
 use super::tenants::RequestCost;
 use crate::message::answer;
 use crate::message::error::{Code, Failure};
-use starling_node::operation::WriteKind;
 use starling_node::operation::{
     AuditEntry, Caller, Get, GetAnswer, KeyUse, OperationError, UseKind, Write, WriteAnswer,
 };
@@ -92,7 +91,7 @@ impl<'a> BegunWrite<'a> {
             Content::Value(value) => Some(value.body.len() as u64),
             Content::Tombstone => None,
         };
-        let (path, is_edit) = (write.mutation.path.clone(), write.kind == WriteKind::Edit);
+        let (path, is_edit) = (write.mutation.path.clone(), write.kind.is_edit());
         Self { app, call, outcome: Some("unknown"), path, value_bytes, is_edit }
     }
 

@@ -405,7 +405,7 @@ impl AtomicOperation {
         conditions.extend(mutation.seen.as_condition());
         let action = match mutation.content {
             _ if is_touch || write.kind == WriteKind::Touch => KeyAction::Touch(lifespan),
-            Content::Value(value) if write.kind == WriteKind::Edit => {
+            Content::Value(value) if write.kind.is_edit() => {
                 KeyAction::Edit { source: value.body, lifespan, most_bytes }
             }
             Content::Value(value) => KeyAction::Put(value, lifespan),

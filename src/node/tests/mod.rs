@@ -23,6 +23,7 @@ mod founders;
 mod growing;
 mod handoff;
 mod holds;
+mod increments;
 mod indexes;
 mod key_groups;
 mod large_nodes;

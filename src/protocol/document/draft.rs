@@ -106,7 +106,7 @@ impl DocumentWrite {
             (WriteKind::Whole | WriteKind::Yielding | WriteKind::Rewrite, Some(value)) => {
                 DocumentChange::Put(parse_document(plain_body(value)?, rules)?)
             }
-            (WriteKind::Edit, Some(value)) => {
+            (WriteKind::Edit | WriteKind::Increment, Some(value)) => {
                 DocumentChange::Edit(DocumentEdit::parse_by(plain_body(value)?, rules)?)
             }
         };

@@ -130,6 +130,12 @@ impl DocumentEdit {
         !self.bounds.is_empty()
     }
 
+    /// Whether the edit has no other operation than `increment`.
+    pub fn has_only_increments(&self) -> bool {
+        let is_increment = |action: &PathAction| matches!(action, PathAction::Increment(_));
+        !self.has_bounds() && self.actions.values().all(is_increment)
+    }
+
     /// Whether the JSON of a valid edit has `at_least` or `at_most`. Builds nothing, unlike [`Self::parse`].
     pub fn names_bounds(source: &[u8]) -> bool {
         #[derive(Deserialize)]

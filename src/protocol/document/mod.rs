@@ -43,7 +43,7 @@ pub use draft::{
 pub use edit::DocumentEdit;
 pub use json::JsonRules;
 pub use memory::{memory_for_record, memory_for_source};
-pub use plain::edit_value;
+pub use plain::{edit_value, increment_value};
 pub use receipts::Sender;
 pub use state::DocumentState;
 
@@ -64,6 +64,10 @@ pub const MOST_OBJECTS: usize = 10_000;
 
 /// The longest JSON that is parsed. It leaves room for white space, and for documents that merges have enlarged.
 pub const MOST_SOURCE_BYTES: usize = 4 * MOST_DOCUMENT_BYTES;
+
+/// The longest value of an `lww` bucket that takes increments, and the longest such edit. Both are parsed without a
+/// reservation of memory.
+pub const MOST_INCREMENTED_BYTES: usize = 4 << 10;
 
 /// The `Content-Type` of a document.
 pub const JSON_TYPE: &str = "application/json";
@@ -86,6 +90,16 @@ pub enum WriteKind {
     /// Like `Whole`, for a touch that brings the current value with it. A condition must name the versions that it has
     /// read. Since feature level 5.
     Rewrite,
+    /// An edit with only increments, which the minter applies to the existing value of an `lww` bucket. Since feature
+    /// level 5.
+    Increment,
+}
+
+impl WriteKind {
+    /// Whether the write's value is the JSON of a [`DocumentEdit`].
+    pub const fn is_edit(self) -> bool {
+        matches!(self, Self::Edit | Self::Increment)
+    }
 }
 
 /// Why an edit or a document was refused. Nothing was written.

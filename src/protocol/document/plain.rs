@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use super::edit::{Bound, DocumentEdit, PathAction, Pointer};
 use super::json::{self, Fields, Json, JsonRules, SourceKind};
 use super::{
-    Counters, DocumentError, DocumentLimit, JSON_TYPE, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS,
-    MOST_OBJECTS,
+    Counters, DocumentError, DocumentLimit, JSON_TYPE, JsonType, MOST_DOCUMENT_BYTES,
+    MOST_INCREMENTED_BYTES, MOST_LEVELS, MOST_OBJECTS,
 };
 use crate::causality::{Text, Value};
 use crate::json_text::without_byte_order_mark;
@@ -82,6 +82,24 @@ pub fn edit_value(
     Ok(Some((Value { body: text.into(), ..value.rewritten() }, counters)))
 }
 
+/// Applies an edit with only increments to a value of an `lww` bucket.
+///
+/// # Errors
+/// As [`edit_value`]. A value above [`MOST_INCREMENTED_BYTES`] is refused too.
+pub fn increment_value(
+    value: Value,
+    edit: &DocumentEdit,
+    most_bytes: usize,
+) -> Result<Value, DocumentError> {
+    if value.body.len() > MOST_INCREMENTED_BYTES {
+        let why = "rewrite takes values of at most 4 KiB; give the number a key of its own";
+        return Err(DocumentError::Unreadable(why.into()));
+    }
+    let edited = edit_value(Some(value), edit, most_bytes)?;
+    let has_bounds = || DocumentError::Invalid("bounds need an exact bucket".into());
+    edited.map(|(value, _)| value).ok_or_else(has_bounds)
+}
+
 fn parse_stored(body: &[u8], rules: JsonRules) -> Result<Fields, DocumentError> {
     let is_object = without_byte_order_mark(body).trim_ascii_start().starts_with(b"{");
     json::parse_object(body, &STORED, rules).map_err(|error| match error {
@@ -98,6 +116,16 @@ pub(super) fn parse_document(source: &[u8], rules: JsonRules) -> Result<Fields, 
 }
 
 impl DocumentEdit {
+    /// The integers that a value has at the edit's paths.
+    pub fn counters_in(&self, value: &Value) -> Counters {
+        let fields = parse_stored(&value.body, self.rules).unwrap_or_default();
+        let counter = |path: &Pointer| {
+            let found = find(&fields, path).ok()??;
+            Some((path.text.clone(), incremented(path, Some(found), 0).ok()?))
+        };
+        self.actions.keys().filter_map(counter).collect()
+    }
+
     /// Does all operations, or none. Bounds are not checked.
     pub(super) fn apply(&self, document: &mut Fields) -> Result<Counters, DocumentError> {
         let mut counters = Counters::new();

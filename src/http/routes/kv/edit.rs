@@ -11,10 +11,11 @@ use crate::request::app::{App, Call};
 use crate::request::body::RequestBody;
 use crate::request::usage;
 use starling_api::edits::Edited;
-use starling_node::operation::{OperationError, Write};
+use starling_node::operation::{Condition, OperationError, Seen, Write};
 use starling_protocol::causality::Content;
 use starling_protocol::document::{
-    DocumentEdit, DocumentError, MOST_SOURCE_BYTES, WriteKind, memory_for_source,
+    DocumentEdit, DocumentError, MOST_INCREMENTED_BYTES, MOST_SOURCE_BYTES, WriteKind,
+    memory_for_source,
 };
 use starling_types::Lifespan;
 
@@ -29,13 +30,20 @@ pub async fn edit(
 ) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let head = call.head;
-    let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
+    let mut rewrites = false;
+    let mut write = prepare(app, call, path, |asked| {
+        rewrites = asked.rewrites()?;
+        value_head(&head.headers, asked)
+    })?;
     body.meter(call);
     let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await;
     let source = source.map_err(suggest_put)?;
     let parsing = app.service.memory().to_parse(memory_for_source(&source)).await;
     make_edit(&mut write, source.clone()).map_err(suggest_put)?;
     drop(parsing);
+    if rewrites {
+        make_increment(app, &mut write, &source)?;
+    }
     take_body(app, call, &mut write, source.clone())?;
     apply_unmodified_since(app, &head.headers, &mut write).await?;
     let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
@@ -72,6 +80,27 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     write.kind = WriteKind::Edit;
     if write.lifespan == Lifespan::OfBucket {
         write.lifespan = Lifespan::Kept;
+    }
+    Ok(())
+}
+
+/// Turns an edit into one that an `lww` bucket takes too. In every kind of bucket, the key must have a value.
+fn make_increment(app: &App, write: &mut Write, source: &[u8]) -> Result<(), Failure> {
+    let is_increment = source.len() <= MOST_INCREMENTED_BYTES
+        && DocumentEdit::parse(source).is_ok_and(|edit| edit.has_only_increments());
+    if !is_increment {
+        let detail = "rewrite takes only increments, in at most 4 KiB; other edits need a document bucket or an exact one";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
+    if write.mutation.seen != Seen::OwnRead {
+        let detail = "rewrite takes no Starling-Context; for a condition, send If-Match";
+        return Err(Failure::new(Code::InvalidParameter, detail));
+    }
+    let bucket = app.service.bucket(&write.mutation.path.bucket)?;
+    if bucket.exact || bucket.documents {
+        write.mutation.conditions.push(Condition::SomethingLive);
+    } else {
+        write.kind = WriteKind::Increment;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 
 use super::before::{self, Wanted};
@@ -94,6 +94,10 @@ pub(super) fn prepare(
 ) -> Result<Write, Failure> {
     let head = call.head;
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Write)?;
+    if asked.rewrites()? && head.method != Method::POST {
+        let detail = "rewrite goes with an edit, which is a POST; leave it out";
+        return Err(Failure::new(Code::InvalidParameter, detail));
+    }
     let terms = super::terms(app, call, &asked, Kind::Write, (&path.bucket, Some(&path.key)))?;
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;

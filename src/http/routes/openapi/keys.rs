@@ -150,7 +150,7 @@ fn edit(id: &str, write: Value) -> Value {
         with_errors(done, &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
     );
     if let Some(parameters) = edit["parameters"].as_array_mut() {
-        parameters.extend(["Ttl", "TtlHeader"].map(parameter));
+        parameters.extend(["Ttl", "TtlHeader", "Rewrite"].map(parameter));
     }
     edit["requestBody"] = body("The operations", "application/json", schema("Edit"));
     edit

@@ -300,7 +300,7 @@ fn single_parameters() -> Map<String, Value> {
 }
 
 /// The query parameters that are `true` or `false`.
-fn flags() -> [(&'static str, Value); 6] {
+fn flags() -> [(&'static str, Value); 7] {
     let flag = |name: &str, description: &str| {
         let schema = json!({"type": "boolean", "default": false});
         json!({"name": name, "in": "query", "description": description, "schema": schema})
@@ -325,6 +325,13 @@ fn flags() -> [(&'static str, Value); 6] {
             flag(
                 "yield",
                 "With lww and in document buckets: concurrent writes without this flag win",
+            ),
+        ),
+        (
+            "Rewrite",
+            flag(
+                "rewrite",
+                "Lets an lww bucket take an edit with only increments. The key must have a value",
             ),
         ),
         ("Local", flag("local", "Ask no other node, and leave out their reports")),

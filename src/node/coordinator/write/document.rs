@@ -52,6 +52,7 @@ impl WriteBundle {
             WriteKind::Yielding if self.layout.state.features.level() < YIELDING_SINCE => {
                 Err(OperationError::LevelTooLow("writes can yield".into()))
             }
+            WriteKind::Increment => self.check_increment(pending),
             _ if pending.is_document => Ok(()),
             WriteKind::Touch if self.layout.state.features.level() < TOUCHES_SINCE => {
                 Err(OperationError::LevelTooLow("a touch takes one step".into()))
@@ -114,6 +115,16 @@ impl PendingWrite {
 }
 
 impl WriteEdit<'_> {
+    /// Fails if the read before the write has found versions that have to be fetched first.
+    pub(super) fn refuse_if_lacking(&self, here: &Record) -> Result<(), MintError> {
+        if self.pending().pre_read.read.as_ref().is_some_and(|read| lacks(here, read)) {
+            // A full disk would refuse the merge, so the next replica has to mint.
+            self.bundle.coordinator.disk.refuse_writes()?;
+            return Err(MintError::Lacking);
+        }
+        Ok(())
+    }
+
     /// The memory that [`Self::next_document`] takes.
     pub(super) fn memory_for_document(&self, here: &Record) -> usize {
         memory_for_record(here)
@@ -128,12 +139,7 @@ impl WriteEdit<'_> {
             Some(read) if runtime.instruments.has(PlantedBug::UnjoinedVersionsReplaced) => {
                 seen.join(read.context());
             }
-            Some(read) if lacks(here, read) => {
-                // A full disk would refuse the merge, so the next replica has to mint.
-                coordinator.disk.refuse_writes()?;
-                return Err(MintError::Lacking);
-            }
-            _ => {}
+            _ => self.refuse_if_lacking(here)?,
         }
         if self.pending().lacks_turn() && self.pending().holds_for_document(here, self.now_ms) {
             return Err(MintError::Exit(ExitReason::Again));

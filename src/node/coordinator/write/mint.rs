@@ -76,7 +76,7 @@ pub(super) enum MintError {
     NoRoom,
     /// The local record counted toward the quorum of the read before the write, but it may lack acknowledged data.
     NotWhole,
-    /// Other replicas have versions of a document that have to be merged here first.
+    /// The new value is computed from the present one, and other replicas have versions that have to be merged here first.
     Lacking,
     /// The local record lacks a part of the heads that came with the write. They may be older than a purge.
     BehindProbe,
@@ -387,7 +387,7 @@ impl<'a> WriteEdit<'a> {
         if self.pending().lacks_turn() {
             return Err(MintError::Exit(ExitReason::Again));
         }
-        let content = self.content(&now.record).map_err(|error| MintError::Exit(error.into()))?;
+        let content = self.content(&now.record)?;
         let seen = self.seen(&now.record);
         let bytes = self.reserve_memory(&now.record)?;
         if !write.mutation.content.is_tombstone() {
@@ -446,12 +446,21 @@ impl<'a> WriteEdit<'a> {
         known
     }
 
-    /// The content of the new version. A touch takes it from this replica, which must not be stale.
-    fn content(&self, here: &Record) -> Result<Content, OperationError> {
+    /// The content of the new version.
+    fn content(&self, here: &Record) -> Result<Content, MintError> {
         let write = &self.pending().write;
-        if write.kind != WriteKind::Touch {
-            return Ok(write.mutation.content.clone());
+        match write.kind {
+            WriteKind::Touch => {
+                let value = self.own_value(here).map_err(|error| MintError::Exit(error.into()))?;
+                Ok(Content::Value(value.rewritten()))
+            }
+            WriteKind::Increment => self.incremented(here).map(Content::Value),
+            _ => Ok(write.mutation.content.clone()),
         }
+    }
+
+    /// The value that this replica shows. Fails unless there is exactly one, and the replica is not stale.
+    pub(super) fn own_value(&self, here: &Record) -> Result<Value, OperationError> {
         let known = self.known(here);
         let known = known.at(self.now_ms);
         let own = here.at(self.now_ms);
@@ -459,7 +468,7 @@ impl<'a> WriteEdit<'a> {
             && let Shown::One(version) = own.shown(self.resolve())
             && let Content::Value(value) = version.into_content()
         {
-            return Ok(Content::Value(value.rewritten()));
+            return Ok(value);
         }
         Err(self.precondition_failed(&known))
     }

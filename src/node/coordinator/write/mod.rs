@@ -19,6 +19,7 @@ mod bundle;
 mod conditions;
 mod document;
 mod forward;
+mod increment;
 mod mint;
 mod minter;
 mod own_records;

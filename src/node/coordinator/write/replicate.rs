@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::coordinator::write::bundle::{
     PendingWrite, WriteBundle, WriteOutcome, WriteTurn, begun,
 };
+use crate::coordinator::write::increment::counters_of;
 use crate::coordinator::write::mint::NewVersion;
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
@@ -453,7 +454,10 @@ impl<'a> Sends<'a> {
             is_replay: document.is_some_and(|it| it.is_replay),
             expires_ms: record.expires_ms(policy),
             revision: None,
-            counters: document.map(|it| it.counters.clone()).unwrap_or_default(),
+            counters: match document {
+                Some(document) => document.counters.clone(),
+                None => counters_of(&pending.write, &version.record, version.dot),
+            },
             session,
         })
     }

@@ -13,6 +13,7 @@ use crate::coordinator::Reports;
 use crate::coordinator::fetched::{Fetched, ReadRecord};
 use crate::coordinator::read::Found;
 use crate::coordinator::write::bundle::{ExitReason, PendingWrite, WriteBundle, begun};
+use crate::coordinator::write::increment::counters_of;
 use crate::coordinator::write::replicate::hint_for;
 use crate::layout::{Place, ReplicaSet};
 use crate::memory::{Growing, PATIENCE};
@@ -23,7 +24,6 @@ use starling_protocol::causality::{
     Content, Context, ContextToken, Entry, Liveness, Receipt, Survivors, Version,
     token_cover_after_write,
 };
-use starling_protocol::document::Counters;
 use starling_protocol::operation::{Acks, EtagSet, OperationError, WriteAnswer};
 use starling_protocol::quorum::{Places, Quorum, RepairMode, ReplicaIndex, majority};
 
@@ -49,7 +49,10 @@ impl WriteBundle {
     /// the first attempt is stored somewhere and may or may not survive.
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
         // Drop the retry's value to free memory for the read. The first attempt has already stored it.
-        self.writes[0].write.mutation.content = Content::Tombstone;
+        let write = &mut self.writes[0].write;
+        if !write.kind.is_edit() {
+            write.mutation.content = Content::Tombstone;
+        }
         let pending = &self.writes[0];
         let outcome = match self.read_written(pending, receipt).await {
             Ok(found) => Ok(self.answer_of(pending, &found, receipt)),
@@ -92,7 +95,7 @@ impl WriteBundle {
             is_replay: true,
             expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
             revision: None,
-            counters: Counters::new(),
+            counters: counters_of(&pending.write, &found.finished.merged.record, receipt.dot),
             session,
         }
     }
