@@ -12,11 +12,12 @@ use crate::options::{call_options, ttl_option};
 use crate::session::{ClientSession, KeyName};
 use crate::values::Values;
 use crate::{
-    Atomic, Changes, Delete, Edit, Entry, Error, Find, FindKeys, FindPage, Format, Get, GetMany,
-    Increment, Key, Keys, List, PageOf, Put, Request, Touch, Ttl, Update, Wait, WriteMany,
+    Atomic, Changes, Clear, Delete, DropBucket, Edit, Entry, Error, Find, FindKeys, FindPage,
+    Format, Get, GetMany, Increment, Key, Keys, List, PageOf, Put, Request, Touch, Ttl, Update,
+    Wait, WriteMany,
 };
 
-/// The minimum timeout of `configure`, which needs the agreement of all nodes.
+/// The minimum timeout of `configure` and `drop`, which need the agreement of all nodes.
 const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A bucket whose values are of one kind. [`Client::json`], `text` and `bytes` open it.
@@ -130,6 +131,17 @@ impl<F: Format> Bucket<F> {
         keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>,
     ) -> WriteMany<'a> {
         WriteMany::deletes(self.scope.clone(), keys)
+    }
+
+    /// Deletes all keys, and keeps the bucket's properties. Keys that are written meanwhile may stay.
+    pub fn clear(&self) -> Clear {
+        Clear::new(self.scope.clone())
+    }
+
+    /// Removes the bucket with its keys and properties for good. Needs every node, and the right `admin`.
+    pub fn drop(&self) -> DropBucket {
+        DropBucket::new(self.scope.clone())
+            .timeout(self.scope.options.timeout.max(CONFIGURE_TIMEOUT))
     }
 
     /// Follows the changes to keys that begin with `prefix`. Call [`Changes::next`] for each page. The bucket needs the

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 
+use crate::encoding::kept_encoding;
 use crate::values::JSON;
 use crate::{Entry, Error, Format, Version};
 
@@ -17,6 +18,7 @@ pub(crate) const META_PREFIX: &str = "starling-meta-";
 pub(crate) struct Content {
     pub(crate) data: Bytes,
     pub(crate) content_type: Cow<'static, str>,
+    pub(crate) encoding: Option<String>,
     /// Whether a batch can send the value in its `json` field instead of as base64. That field implies the JSON content
     /// type.
     pub(crate) is_json: bool,
@@ -27,14 +29,16 @@ impl Content {
     /// Takes an encoded value. It has the content type of its format, and no metadata.
     pub(crate) fn new<F: Format>(data: Vec<u8>) -> Self {
         let (content_type, is_json) = (F::CONTENT_TYPE.into(), F::CONTENT_TYPE == JSON);
-        Self { data: data.into(), content_type, is_json, meta: BTreeMap::new() }
+        Self { data: data.into(), content_type, encoding: None, is_json, meta: BTreeMap::new() }
     }
 
-    /// Keeps the content type and the metadata of the entry that this value replaces.
-    pub(crate) fn replacing<V>(self, entry: &Entry<V>) -> Self {
+    /// Takes an encoded value that was made from `entry`. It keeps the entry's content type and metadata.
+    pub(crate) fn replacing<F: Format, V>(data: Vec<u8>, entry: &Entry<V>) -> Result<Self, Error> {
         let content_type =
-            entry.content_type().map_or(self.content_type, |it| it.to_owned().into());
-        Self { data: self.data, content_type, is_json: false, meta: entry.meta().clone() }
+            entry.content_type().map_or(F::CONTENT_TYPE.into(), |it| it.to_owned().into());
+        let encoding = if F::TAKES_COMPRESSED { kept_encoding(entry, &data)? } else { None };
+        let meta = entry.meta().clone();
+        Ok(Self { data: data.into(), content_type, encoding, is_json: false, meta })
     }
 
     pub(crate) fn set_type(&mut self, content_type: String) -> Result<(), Error> {
@@ -55,9 +59,16 @@ impl Content {
 
     /// Returns the version that a write of this content has created.
     pub(crate) fn into_version(self, id: Option<String>) -> Version {
-        let Self { data, content_type, meta, .. } = self;
+        let Self { data, content_type, encoding: content_encoding, meta, .. } = self;
         let content_type = Some(content_type.into_owned());
-        Version { id, content_type, meta, value: Some(data), ..Version::default() }
+        Version {
+            id,
+            content_type,
+            content_encoding,
+            meta,
+            value: Some(data),
+            ..Version::default()
+        }
     }
 }
 

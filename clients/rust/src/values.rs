@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::unpacked;
 use crate::exact::{refuse_non_finite, refuse_rounded};
 use crate::{Entry, Error, Version};
 
@@ -25,7 +26,7 @@ pub trait Format: Send + Sync + 'static {
     /// The content type that is stored with each value.
     const CONTENT_TYPE: &'static str;
 
-    /// Whether [`Format::decode`] takes compressed values, too.
+    /// Whether [`Format::decode`] gets compressed values as they are stored. Otherwise gzip is unpacked first.
     const TAKES_COMPRESSED: bool = false;
 
     /// Encodes a value.
@@ -143,15 +144,10 @@ impl<F: Format> Values<F> {
 }
 
 fn decode<F: Format>(version: &Version) -> Result<F::Value, Error> {
-    match version.content_encoding.as_deref() {
-        None | Some("" | "identity") => {}
-        Some(encoding) if !F::TAKES_COMPRESSED => {
-            let why = format!("it is compressed ({encoding}): read it with Client::bytes");
-            return Err(Error::Invalid(why));
-        }
-        Some(_) => {}
+    if F::TAKES_COMPRESSED {
+        return F::decode(version.value.as_deref().unwrap_or_default());
     }
-    F::decode(version.value.as_deref().unwrap_or_default())
+    F::decode(&unpacked(version)?)
 }
 
 impl<F: Format> Clone for Values<F> {

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use crate::answer::{NOT_UNIQUE, is_for_now};
 use crate::content::Content;
 use crate::entry::Listed;
+use crate::sending::pace::Work;
 use crate::sending::request::new_write_id;
 use crate::sending::{Outgoing, Refusal};
 use crate::session::SessionTurn;
@@ -128,7 +129,7 @@ pub(super) fn operation_json(
         body += &format!(",\"{name}\":{}", serde_json::Value::from(text));
     }
     let mut body = body.into_bytes();
-    if let Some(Content { data, content_type, is_json, meta }) = content {
+    if let Some(Content { data, content_type, is_json, meta, .. }) = content {
         if !meta.is_empty() {
             body.extend_from_slice(format!(",\"meta\":{}", serde_json::json!(meta)).as_bytes());
         }
@@ -173,7 +174,11 @@ pub(super) fn request_of(
     turn: Option<&SessionTurn<'_>>,
 ) -> Result<Outgoing, Error> {
     let request = Outgoing::new(Method::POST, "/v1/batch".into(), query.into());
-    let mut request = if action == Action::Get { request } else { request.writing() };
+    let mut request = if action == Action::Get {
+        request.timed_as(Work::GetMany)
+    } else {
+        request.writing().timed_as(Work::WriteMany)
+    };
     let bodies = operations.iter().map(|operation| &*operation.body);
     request.body = [HEAD, &joined(bodies, turn), TAIL].concat().into();
     request.set("content-type", JSON)?;

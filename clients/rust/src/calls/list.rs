@@ -15,12 +15,13 @@ use crate::key::{ENCODED, check_bucket};
 use crate::options::{call_options, staleness_option};
 use crate::sending::Outgoing;
 use crate::sending::deadline::Deadline;
+use crate::sending::pace::Work;
 use crate::session::ClientSession;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key};
 
 /// The largest page size. Nodes return fewer keys if the values are large.
-const MOST_KEYS: usize = 1_000;
+pub(super) const MOST_KEYS: usize = 1_000;
 const DEFAULT_KEYS: usize = 100;
 
 /// One page of a list.
@@ -119,7 +120,8 @@ impl<F: Format> PageOf<F> {
             Some(index) => index.target(&self.scope.bucket)?,
             None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()?),
         };
-        let mut request = Outgoing::new(Method::GET, path, self.query() + &own + more);
+        let mut request =
+            Outgoing::new(Method::GET, path, self.query() + &own + more).timed_as(Work::List);
         let deadline = self.scope.options.deadline()?;
         let answer = match self.session(deadline).await? {
             Some(session) => session.send_list(&self.scope.bucket, &mut request, deadline).await?,

@@ -5,6 +5,7 @@ mod batch;
 mod builds;
 pub(crate) mod changes;
 pub(crate) mod edit;
+pub(crate) mod emptying;
 pub(crate) mod find;
 pub(crate) mod get;
 pub(crate) mod list;

@@ -7,6 +7,7 @@ use http::{Method, StatusCode};
 use crate::content::{Content, META_PREFIX};
 use crate::options::Options;
 use crate::sending::deadline::Deadline;
+use crate::sending::pace::Work;
 use crate::sending::{Outgoing, Sender};
 use crate::session::{ClientSession, KeyName, SessionTurn};
 use crate::{Answer, Entry, Error, Failure, Key, Ttl};
@@ -96,7 +97,8 @@ impl Scope {
     /// Reads a key.
     pub(crate) async fn read(&self, key: &Key, deadline: Deadline) -> Result<Entry, Error> {
         let path = key.path("kv", &self.bucket)?;
-        let mut request = Outgoing::new(Method::GET, path, self.options.for_reads()?);
+        let mut request =
+            Outgoing::new(Method::GET, path, self.options.for_reads()?).timed_as(Work::Get);
         let answer = self.send(key, &mut request, deadline).await?;
         Entry::found(key.clone(), &answer)
     }
@@ -110,8 +112,11 @@ impl Scope {
     ) -> Result<Entry, Error> {
         let method = if change.content.is_some() { Method::PUT } else { Method::DELETE };
         let mut request = self.writing(method, key, &change)?;
-        if let Some(Content { data, content_type, meta, .. }) = &change.content {
+        if let Some(Content { data, content_type, encoding, meta, .. }) = &change.content {
             request.set("content-type", content_type)?;
+            if let Some(encoding) = encoding {
+                request.set("content-encoding", encoding)?;
+            }
             for (name, text) in meta {
                 request.set(&format!("{META_PREFIX}{name}"), text)?;
             }
@@ -148,7 +153,9 @@ impl Scope {
         if let Some(ttl) = change.ttl {
             query += &format!("&ttl={ttl}");
         }
-        let mut request = Outgoing::new(method, key.path("kv", &self.bucket)?, query).writing();
+        let mut request = Outgoing::new(method, key.path("kv", &self.bucket)?, query)
+            .writing()
+            .timed_as(Work::Write);
         let id = request.write_id.clone().unwrap_or_default();
         request.set("idempotency-key", &id)?;
         match &change.condition {

@@ -44,7 +44,7 @@ impl<F: Format> Touch<F> {
             let Some(value) = entry.value.as_ref().filter(|_| entry.exists) else {
                 return Ok(false);
             };
-            let content = Some(Content::new::<F>(F::encode(value.borrow())?).replacing(&entry));
+            let content = Some(Content::replacing::<F, _>(F::encode(value.borrow())?, &entry)?);
             let condition = match &change.condition {
                 Some(condition) => condition.clone(),
                 None => Condition::unchanged(&entry)?,

@@ -96,7 +96,7 @@ fn write_of<F: Format, V>(
     data: Option<Vec<u8>>,
     ttl: Option<Ttl>,
 ) -> Result<Change, Error> {
-    let content = data.map(|data| Content::new::<F>(data).replacing(entry));
+    let content = data.map(|data| Content::replacing::<F, V>(data, entry)).transpose()?;
     // The value keeps its expiry, unless the bucket or the call sets a `ttl`.
     let ttl = ttl.or(entry.exists.then_some(Ttl::Keep)).filter(|_| content.is_some());
     Ok(Change { content, ttl, condition: Some(Condition::unchanged(entry)?), context: None })

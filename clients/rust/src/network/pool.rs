@@ -16,7 +16,7 @@ use super::connection::{Broken, Connection};
 use super::connector::Connector;
 use crate::{Answer, Silence};
 
-const MOST_CONNECTIONS: usize = 32;
+pub(crate) const MOST_CONNECTIONS: usize = 32;
 
 /// Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race with that close.
 const LONGEST_IDLE: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ impl Pool {
     /// Sends a request to one node, and reads the whole response.
     pub(crate) async fn exchange(
         &self,
-        _slot: SemaphorePermit<'_>,
+        _slot: &SemaphorePermit<'_>,
         to: &Address,
         request: Request<Full<Bytes>>,
         until: Instant,

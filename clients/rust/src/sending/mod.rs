@@ -5,6 +5,7 @@ mod hints;
 mod history;
 mod names;
 pub(crate) mod nodes;
+pub(crate) mod pace;
 pub(crate) mod request;
 mod sender;
 mod turns;

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use http_body_util::Full;
 use tokio::time::Instant;
 
+use super::pace::Work;
 use crate::Error;
 use crate::network::address::Address;
 use crate::network::connection::BodyLimit;
@@ -46,6 +47,8 @@ pub(crate) struct Outgoing {
     /// Until when a node may wait for a change before it responds.
     pub(crate) waits_until: Option<Instant>,
     pub(crate) body_limit: Option<BodyLimit>,
+    /// `None` if the request's time says nothing about a node.
+    pub(crate) work: Option<Work>,
 }
 
 impl Outgoing {
@@ -66,7 +69,13 @@ impl Outgoing {
             sender_name: None,
             waits_until: None,
             body_limit: None,
+            work: None,
         }
+    }
+
+    pub(crate) const fn timed_as(mut self, work: Work) -> Self {
+        self.work = Some(work);
+        self
     }
 
     /// Marks the request as a write, and gives it a request id.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::deadline::Deadline;
@@ -11,6 +12,7 @@ use super::hints::Hints;
 use super::history::{History, refusal_of, refused};
 use super::names::SenderNames;
 use super::nodes::{Node, Nodes, PROBE_TIME, Route, Standing};
+use super::pace::Work;
 use super::request::Outgoing;
 use super::turns::Turns;
 use crate::answer::NOT_UNIQUE;
@@ -24,6 +26,8 @@ pub(crate) use super::history::Refusal;
 /// The pause for a busy node that sends no `Retry-After`.
 const BUSY_TIME: Duration = Duration::from_secs(1);
 
+const ALL_BUSY: &str = "all connections of the client were busy";
+
 /// The outcome of one attempt.
 enum Outcome {
     /// A complete response.
@@ -32,6 +36,12 @@ enum Outcome {
     Lost(Broken),
     /// All connections of the client were busy until the deadline.
     NoConnection,
+}
+
+/// A connection slot. A node is chosen only once the slot is free, because much can happen during the wait.
+struct Slot<'a> {
+    pool: &'a Pool,
+    permit: SemaphorePermit<'a>,
 }
 
 /// Inspects a successful response, and returns a reason if the request must be retried anyway. The `bool` argument says
@@ -125,14 +135,16 @@ impl Sender {
         let mut history = History::new(deadline);
         loop {
             let mut route = self.nodes.route(Instant::now());
-            while !deadline.has_passed(Instant::now()) {
-                let Some(node) = self.next_node(&mut route, deadline).await? else { break };
-                let outcome = self.ask(node, request, deadline, Duration::MAX).await?;
-                let refusal = match outcome {
-                    Outcome::NoConnection => {
-                        let why = "all connections of the client were busy";
-                        return Err(history.give_up(request, why));
-                    }
+            while !route.is_empty() && !deadline.has_passed(Instant::now()) {
+                let pool = if request.waits_until.is_some() { &self.waits } else { &self.calls };
+                let Some(permit) = pool.slot(deadline.end).await else {
+                    return Err(history.give_up(request, ALL_BUSY));
+                };
+                let slot = Slot { pool, permit };
+                let next = self.next_node(&slot, &mut route, request.work, deadline).await?;
+                let Some(node) = next else { break };
+                let refusal = match self.ask(&slot, node, request, deadline).await? {
+                    Outcome::NoConnection => return Err(history.give_up(request, ALL_BUSY)),
                     Outcome::Lost(Broken { silence, was_sent }) => Refusal {
                         reason: silence.to_string(),
                         maybe_applied: was_sent,
@@ -165,69 +177,105 @@ impl Sender {
     /// Returns the next node to try, or `None` after the last. Paused nodes come last.
     async fn next_node<'a>(
         &self,
+        slot: &Slot<'_>,
         route: &mut Route<'a>,
+        work: Option<Work>,
         deadline: Deadline,
     ) -> Result<Option<&'a Node>, Error> {
-        while let Some(node) = route.first.pop_front() {
+        while let Some(node) = self.nodes.take_least_busy(&mut route.first) {
             match node.standing(Instant::now()) {
+                Standing::Open if self.nodes.is_crowded(node, Instant::now()) => {}
                 Standing::Open => return Ok(Some(node)),
-                Standing::Due if self.is_back(node, deadline).await? => return Ok(Some(node)),
+                Standing::Due if self.is_back(slot, node, work, deadline).await? => {
+                    return Ok(Some(node));
+                }
                 Standing::Due | Standing::Paused => route.last.push_back(node),
             }
         }
+        route.last.retain(|node| !self.nodes.is_crowded(node, Instant::now()));
         Ok(route.last.pop_front())
     }
 
     /// Probes whether an unresponsive node is ready again. A probe has a shorter timeout than a real request.
-    async fn is_back(&self, node: &Node, deadline: Deadline) -> Result<bool, Error> {
+    async fn is_back(
+        &self,
+        slot: &Slot<'_>,
+        node: &Node,
+        work: Option<Work>,
+        deadline: Deadline,
+    ) -> Result<bool, Error> {
         let mut question = Outgoing::new(http::Method::GET, "/readyz".into(), String::new());
         question.takes_timeout = false;
-        let outcome = self.ask(node, &mut question, deadline, PROBE_TIME).await?;
+        let began = Instant::now();
+        let patience = work.and_then(|work| self.nodes.patience(node, work, began));
+        let longest = patience.map_or(PROBE_TIME, |patience| patience.min(PROBE_TIME));
+        let outcome = self.exchange(slot, node, &question, deadline, Some(longest)).await?;
+        note_health(node, &outcome, began);
         Ok(matches!(outcome, Outcome::Answer(answer) if refusal_of(&answer).is_none()))
     }
 
-    /// Sends a request to one node, and updates the node's health.
+    /// Sends a request to one node, and updates the node's health. Gives up the first attempt of a read if it is slow.
     async fn ask(
         &self,
+        slot: &Slot<'_>,
         node: &Node,
         request: &mut Outgoing,
         deadline: Deadline,
-        longest: Duration,
     ) -> Result<Outcome, Error> {
-        let pool = if request.waits_until.is_some() { &self.waits } else { &self.calls };
-        // The wait for a connection slot does not count against the node's timeout.
-        let Some(slot) = pool.slot(deadline.end).await else {
-            return Ok(Outcome::NoConnection);
-        };
-        let began = Instant::now();
-        if deadline.has_passed(began) {
-            return Ok(Outcome::NoConnection);
-        }
         if request.needs_sender && request.sender_name.is_none() {
             let name = self.names.take();
             request.set("starling-sender", &name)?;
             request.sender_name = Some(name);
         }
+        let _call = request.waits_until.is_none().then(|| node.begin_call());
+        let began = Instant::now();
+        let patience = request.work.and_then(|work| self.nodes.patience(node, work, began));
+        let is_first_read = request.failed_tries == 0 && request.work.is_some_and(Work::is_read);
+        let longest = patience.filter(|_| is_first_read);
+        let outcome = self.exchange(slot, node, request, deadline, longest).await?;
+        let is_slow = patience.is_some_and(|patience| began.elapsed() >= patience);
+        let is_given_up = is_slow && is_first_read && matches!(outcome, Outcome::Lost(_));
+        let is_served = matches!(&outcome, Outcome::Answer(answer) if answer.is_success());
+        if let Some(work) = request.work.filter(|_| is_served || is_slow) {
+            self.nodes.record(node, work, began, is_slow);
+        }
+        if !is_given_up {
+            note_health(node, &outcome, began);
+        }
+        Ok(outcome)
+    }
+
+    /// Sends one attempt. The node is not told of `longest`, because it would count a timeout.
+    async fn exchange(
+        &self,
+        slot: &Slot<'_>,
+        node: &Node,
+        request: &Outgoing,
+        deadline: Deadline,
+        longest: Option<Duration>,
+    ) -> Result<Outcome, Error> {
+        let began = Instant::now();
+        if deadline.has_passed(began) {
+            return Ok(Outcome::NoConnection);
+        }
         let waited = request.waits_until.map_or(began, |until| until.max(began));
-        let time = deadline.of_try(waited).saturating_duration_since(waited).min(longest);
+        let time = deadline.of_try(waited).saturating_duration_since(waited);
         let message = request.to_http(&node.address, &self.headers, waited - began, time)?;
-        let sent = pool.exchange(slot, &node.address, message, waited + time).await;
-        let now = Instant::now();
-        Ok(match sent {
-            Ok(answer) => {
-                if answer.is_busy() {
-                    let pause = answer.retry_after().unwrap_or(BUSY_TIME);
-                    let reason = answer.header("starling-error").unwrap_or("it is busy");
-                    node.is_busy(pause, now, reason);
-                } else {
-                    node.answered(now);
-                }
-                Outcome::Answer(answer)
-            }
-            Err(broken) => {
-                node.lost(began, now, &broken.silence.to_string());
-                Outcome::Lost(broken)
-            }
-        })
+        let until = waited + longest.map_or(time, |longest| longest.min(time));
+        let sent = slot.pool.exchange(&slot.permit, &node.address, message, until).await;
+        Ok(sent.map_or_else(Outcome::Lost, Outcome::Answer))
+    }
+}
+
+fn note_health(node: &Node, outcome: &Outcome, began: Instant) {
+    let now = Instant::now();
+    match outcome {
+        Outcome::Answer(answer) if answer.is_busy() => {
+            let pause = answer.retry_after().unwrap_or(BUSY_TIME);
+            node.is_busy(pause, now, answer.header("starling-error").unwrap_or("it is busy"));
+        }
+        Outcome::Answer(_) => node.answered(now),
+        Outcome::Lost(broken) => node.lost(began, now, &broken.silence.to_string()),
+        Outcome::NoConnection => {}
     }
 }

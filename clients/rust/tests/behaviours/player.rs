@@ -355,6 +355,8 @@ impl<F: Held> Player<F> {
                 with_options!(bucket.delete_many(keys()), step).await?;
                 Value::Null
             }
+            "clear" => with_options!(bucket.clear(), step).await.map(Value::from)?,
+            "drop" => bucket.drop().await.map(Value::from)?,
             "put_many" => {
                 let items = step["items"].as_array().expect("a list").iter();
                 let items = items.map(|item| Ok((text(&item[0]), given::<F>(&item[1])?)));

@@ -130,7 +130,7 @@ fn all_behaviours_hold() {
 /// Whether the behaviour depends on timing, which is unreliable on a busy machine.
 fn has_times(behaviour: &Value) -> bool {
     let text = behaviour["steps"].to_string();
-    let words = ["\"pause\"", "\"within\"", "\"at_least\"", "\"silent\"", "\"slow\""];
+    let words = ["\"pause\"", "\"within\"", "\"at_least\"", "\"silent\"", "\"slow\"", "\"after\""];
     words.iter().any(|word| text.contains(word))
 }
 

@@ -76,6 +76,9 @@ pub async fn serve(mut stream: impl Stream, node: usize, script: Arc<Script>) ->
     let mut buffer = Vec::new();
     while let Some(request) = read(&mut stream, &mut buffer).await? {
         let answer = script.answer(node, &request);
+        if let Some(seconds) = answer["after"].as_f64() {
+            sleep(Duration::from_secs_f64(seconds)).await;
+        }
         let fails = answer["fails"].as_str().unwrap_or_default();
         if fails == "silent" {
             stream.read_u8().await?;

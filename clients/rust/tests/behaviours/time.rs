@@ -279,3 +279,24 @@ async fn get_many_returns_partial_results() {
     let read = numbers.read(some.done[0].clone()).unwrap();
     assert_eq!(read.value, Some(json!(1)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn retries_at_a_stopped_node_leave_connections_for_the_others() {
+    let world = World::new("http://stopped,http://healthy", |request| {
+        if request.head.contains("host: stopped") {
+            None
+        } else if request.method == "PUT" {
+            unavailable(request)
+        } else {
+            Some((200, json!(1)))
+        }
+    });
+    let numbers = world.numbers();
+    for key in 0..100 {
+        tokio::spawn(numbers.put(key.to_string(), &json!(1)).into_future());
+    }
+    sleep(Duration::from_millis(500)).await;
+    let began = Instant::now();
+    numbers.get("k").await.unwrap();
+    assert!(began.elapsed() < Duration::from_millis(50), "{:?}", began.elapsed());
+}
