@@ -253,7 +253,10 @@ def test_a_token_that_can_be_none_is_refused(token: str) -> None:
 
 def test_asking_whether_a_node_is_back_takes_a_quarter_of_a_second_at_most() -> None:
     def a_is_silent(world: World, outgoing: Outgoing) -> Outcome:
-        return silence(world, outgoing) if outgoing.address.host == "a" else answer(200, 1)
+        if outgoing.address.host == "a":
+            return silence(world, outgoing)
+        world.seconds += 0.1  # Beside a quicker node, the probe would be shorter.
+        return answer(200, 1)
 
     world = World(a_is_silent)
     for _ in range(3):
@@ -380,3 +383,31 @@ def test_a_value_that_came_without_its_etag_is_not_replaced(change: Callable[[An
     with pytest.raises(starling.Refused, match="without its ETag"):
         world.run(change(world.calls))
     assert world.sent[-1][1].method == "GET"
+
+
+def test_retries_at_a_stopped_node_leave_connections_for_the_others() -> None:
+    world = World(unavailable, nodes="http://stopped:1,http://healthy:2")
+    waiting = []
+    for key in range(100):
+        call = world.calls.put(str(key), 1, {})
+        step = next(call)
+        while isinstance(step, Try):
+            outgoing = step.prepare()
+            if outgoing is not None and outgoing.address.host == "stopped":
+                waiting.append(call)
+                break
+            step = call.send(NoConnection() if outgoing is None else unavailable(world, outgoing))
+    assert len(waiting) == 24
+
+
+def test_a_client_that_fails_fast_asks_no_paused_node_and_never_waits() -> None:
+    is_up = False
+    world = World(lambda world, outgoing: answer(200, 1) if is_up else Lost("refused", was_sent=False))
+    world.calls.sender.fail_fast()
+    for _ in range(5):
+        with pytest.raises(starling.Unavailable):
+            world.run(world.calls.get("k", {}))
+    assert (len(world.sent), world.seconds) == (2, 1000)
+    is_up = True
+    world.seconds += 1
+    assert world.run(world.calls.get("k", {})).value == 1

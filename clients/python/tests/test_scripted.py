@@ -46,12 +46,12 @@ def has_silence(behaviour: dict[str, Any]) -> bool:
 def test_behaviour(name: str, kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     behaviour, names = BEHAVIOURS[name], Names()
     clock = use_clock(monkeypatch, runs=has_silence(behaviour))
-    script = Script(names)
+    script = Script(names, clock)
     with (
         serve(behaviour.get("nodes", ["up"]), script) as urls,
         connect(kind, urls, **behaviour.get("client", {})) as client,
     ):
         bucket = behaviour.get("bucket", {"name": "carts"})
-        player = ScriptedPlayer(client, bucket, clock.now, names, {"pause": clock.sleep})
+        player = ScriptedPlayer(client, bucket, clock.now, names, {"pause": script.pause})
         player.script = script
         player.play(behaviour["steps"])

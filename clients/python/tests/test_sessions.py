@@ -46,7 +46,7 @@ def finish(call: Steps[Any], answer: Answer) -> Any:
 
 def read(calls: BucketCalls[Any], value: int) -> Any:
     call = calls.get("k", {})
-    assert isinstance(next(call), Try)
+    token_in(next(call))
     return finish(call, found(value))
 
 
@@ -80,7 +80,7 @@ def test_wait_blocks_no_call_and_never_returns_an_older_value(calls: BucketCalls
 
 def test_a_response_does_not_undo_resume(calls: BucketCalls[Any]) -> None:
     call = calls.get("k", {})
-    next(call)
+    token_in(next(call))
     calls.resume("k", "A9")
     finish(call, found(1))
     assert calls.token("k") == "A9"

@@ -18,6 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.test import override_settings
 from settings import blocks
+from starling.blocking import Driver
 from starling.django import Cache
 from starling.django.sessions import SessionStore
 
@@ -228,3 +229,58 @@ def test_too_large_a_value_deletes_its_key_and_is_logged(exact, mebibytes, caplo
         assert cache.set_many({"b": large, "c": 2}) == ["b"]
         assert cache.get_many(["a", "b", "c"]) == {"c": 2}
     assert caplog.text.count("too large to be cached") == 2
+
+
+@pytest.fixture
+def requests(monkeypatch):
+    """The method of each request about a key."""
+    sent, exchange = [], Driver._exchange
+
+    def counted(driver, pool, outgoing):
+        if outgoing and outgoing.target.startswith("/v1/kv/"):
+            sent.append(outgoing.method)
+        return exchange(driver, pool, outgoing)
+
+    monkeypatch.setattr(Driver, "_exchange", counted)
+    return sent
+
+
+def test_incr_of_a_busy_key_is_one_request(requests):
+    cache.set("busy", 0)
+    with ThreadPoolExecutor(16) as threads:
+        numbers = list(threads.map(lambda _: cache.incr("busy"), range(200)))
+    assert sorted(numbers) == list(range(1, 201))
+    assert requests == ["PUT"] + ["POST"] * 200
+
+
+def test_an_edit_of_a_cache_by_mistake_stays_refused():
+    cache.set("counter", 0)
+    with pytest.raises(starling.Refused, match="document bucket"):
+        db.json("django-cache").increment(":1:counter", "/n")
+
+
+def test_with_miss_if_down_an_outage_is_a_miss_but_no_logout(caplog):
+    with only_cache(miss_if_down=True, timeout=20):
+        key = new_session()
+        cache.set("a", 1)
+        for node in (1, 2, 3):
+            cluster("kill", node)
+        try:
+            assert cache.get("a", "default") == "default"
+            assert cache.get_many(["a"]) == {}
+            assert cache.get_or_set("a", 2) == 2
+            assert cache.set_many({"a": 3}) == ["a"]
+            assert [cache.add("b", 1), cache.touch("a"), cache.delete("a")] == [False] * 3
+            cache.set("a", 4)
+            cache.delete_many(["a"])
+            with pytest.raises(ValueError, match="not found"):
+                cache.incr("a")
+            assert caplog.text.count("count as misses") >= 1
+            with only_cache(miss_if_down=True, timeout=1), pytest.raises(starling.Unavailable):
+                SessionStore(key).load()
+        finally:
+            cluster("up")
+        end = time.monotonic() + 60
+        while cache.get("a") is None and time.monotonic() < end:
+            time.sleep(0.1)
+        assert cache.get("a") == 1

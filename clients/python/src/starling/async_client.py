@@ -12,6 +12,7 @@ from typing_extensions import TypeVar
 from .asynchronous import AsyncDriver
 from .atomic import AsyncAtomic
 from .changes import ChangePage, Follower, wait_for_change
+from .emptying import clear, drop
 from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
@@ -140,6 +141,17 @@ class AsyncBucket(Generic[T, D]):
     async def delete_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> None:
         """Deletes many keys. Raises `SomeFailed`."""
         await self._run(self._calls.delete_many(keys, options))
+
+    async def clear(self, **options: Unpack[ReadOptions]) -> None:
+        """Deletes all keys, and keeps the bucket's properties. Keys that are written meanwhile may stay."""
+        await self._run(clear(self._calls, options))
+
+    async def drop(self, *, timeout: float | None = None) -> None:
+        """Removes the bucket with its keys and properties for good. Needs every node, and the right `admin`.
+
+        `timeout` defaults to 30 s, or to the bucket's longer one.
+        """
+        await self._run(drop(self._calls, timeout))
 
     async def changes(
         self, prefix: Key = "", *, since: str | None = None, timeout: float | None = None

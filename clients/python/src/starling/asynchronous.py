@@ -9,23 +9,22 @@ from contextlib import closing
 from time import monotonic
 from typing import Any, NamedTuple, TypeVar
 
-import httpcore
 from anyio import CancelScope, Semaphore, WouldBlock, move_on_after, sleep
 
-from .answers import Answer, NoConnection, Outcome
+from .answers import NoConnection, Outcome
+from .connections import AsyncConnection, async_opener
 from .forks import renew_after_fork
 from .pool import MOST_CONNECTIONS, Pool
 from .steps import Ask, Outgoing, Step, Steps, Try, Until
-from .streams import AsyncBackend
-from .wire import FAILURES, origin_of, to_lost, to_request
+from .wire import FAILURES, to_lost
 
 T = TypeVar("T")
 
 
 class _Connections(NamedTuple):
     slots: Semaphore
-    pool: Pool[httpcore.AsyncConnectionInterface]
-    waits: Pool[httpcore.AsyncConnectionInterface]
+    pool: Pool[AsyncConnection]
+    waits: Pool[AsyncConnection]
 
 
 class AsyncDriver:
@@ -49,10 +48,8 @@ class AsyncDriver:
             # Iterate over a copy, because other threads may add their own loops.
             for ended in [other for other in list(self._of_loops) if other.is_closed()]:
                 self._of_loops.pop(ended, None)
-            opening = httpcore.AsyncConnectionPool(network_backend=AsyncBackend(self.now), **self._settings)
-            pool = Pool(lambda address: opening.create_connection(origin_of(address)))
-            waits = Pool(lambda address: opening.create_connection(origin_of(address)), most=math.inf)
-            connections = _Connections(Semaphore(MOST_CONNECTIONS), pool, waits)
+            create = async_opener(self._settings, self.now)
+            connections = _Connections(Semaphore(MOST_CONNECTIONS), Pool(create), Pool(create, most=math.inf))
             self._of_loops[loop] = connections
         return connections
 
@@ -60,7 +57,7 @@ class AsyncDriver:
         """Closes all connections. The next call opens new ones."""
         _, pool, waits = self._in_this_loop()
         for connection in pool.empty() + waits.empty():
-            await connection.aclose()
+            await connection.close()
 
     async def run(self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
@@ -102,24 +99,17 @@ class AsyncDriver:
             # Nothing is awaited from here to the call's next step, as `Try.is_edit` requires.
             slots.release()
 
-    async def _exchange(
-        self, pool: Pool[httpcore.AsyncConnectionInterface], outgoing: Outgoing | None
-    ) -> Outcome:
+    async def _exchange(self, pool: Pool[AsyncConnection], outgoing: Outgoing | None) -> Outcome:
         if outgoing is None:
             return NoConnection()
         connection, left_over = pool.take(outgoing.address)
         try:
             for one in left_over:
-                await one.aclose()
-            response = await connection.handle_async_request(to_request(outgoing))
-            try:
-                body = b"".join([part async for part in response.aiter_stream()])
-            finally:
-                await response.aclose()
+                await one.close()
+            return await connection.exchange(outgoing)
         except FAILURES as error:
             return to_lost(error)
         finally:
             if not pool.give_back(outgoing.address, connection):
                 with CancelScope(shield=True):
-                    await connection.aclose()
-        return Answer(response.status, response.headers, body)
+                    await connection.close()

@@ -10,6 +10,7 @@ from .answers import NOT_UNIQUE, RETRIED, Answer, Refusal
 from .calls import new_write_id
 from .errors import Error, MaybeWritten, NotUnique, Refused, Unavailable
 from .keys import Key, to_base64url, to_bytes, to_text
+from .pace import Work
 from .requests import Request
 
 _MOST_OPERATIONS = 1_000
@@ -82,7 +83,8 @@ class Batch(Request):
         write_id = new_write_id() if writes else None
         headers = [("Content-Type", "application/json")]
         body = _HEAD + b",".join(operation.body for operation in operations) + _TAIL
-        super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id)
+        work = Work.WRITE_MANY if writes else Work.GET_MANY
+        super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id, work=work)
         self._sent = operations
         self.open = operations
         """The operations that still need a retry."""

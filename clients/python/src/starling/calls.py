@@ -10,10 +10,11 @@ from typing import Any, Callable, Generic, TypeVar
 from .answers import HAS_SIBLINGS, Answer
 from .attributes import check_attributes
 from .edits import Counters, Edit, SenderName, encode_edit
-from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
+from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, rewritten
 from .errors import Conflict, Refused, Unavailable
 from .keys import Key, check_bucket, path_of, to_bytes, to_text
 from .options import OF_EDITS, OF_GETS, OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
+from .pace import Work
 from .readings import entry_of, seen_in
 from .requests import Deadline, Headers, Request
 from .sending import Sender
@@ -109,7 +110,7 @@ class Calls(Generic[T]):
         return entry
 
     def _read(self, key: Key, options: Options, deadline: Deadline) -> Steps[Found[T, Any]]:
-        request = Request("GET", path_of(self.bucket, key), options.for_reads)
+        request = Request("GET", path_of(self.bucket, key), options.for_reads, work=Work.GET)
         answer = yield from self.send([key], request, deadline)
         return entry_of(answer, to_text(key), self.values)
 
@@ -177,7 +178,7 @@ class Calls(Generic[T]):
             entry = yield from self._read_to_replace(key, options, deadline)
             if not entry:
                 return False
-            body = self.values.form.to_body(entry.value, attributes_of(entry))
+            body = rewritten(entry)
             try:
                 yield from self._write("PUT", key, body, bound or [unchanged(entry)], options, deadline)
                 return True
@@ -199,6 +200,20 @@ class Calls(Generic[T]):
         conditions = bound_to(WHATEVER, key, if_exists)
         counters = yield from self._edit(key, encode_edit({"increment": {path: by}}), conditions, options)
         return counters[path]
+
+    def increment_stored(self, key: Key, path: str, by: int) -> Steps[int | None]:
+        """Increments a number in an existing value, also in an `lww` bucket.
+
+        Returns `None` if a retry has found the increment done, and the value replaced since.
+        """
+        edit = encode_edit({"increment": {path: by}})
+        request = self._request("POST", key, edit.json, [("Content-Type", "application/json")], self.options)
+        request.query += "&rewrite=true"
+        answer = yield from self.send([key], request, self.deadline(self.options))
+        if answer.status != 200:
+            raise _from_no_node(request, answer)
+        counters = edit.counters_in(answer.json())
+        return None if counters is None else counters[path]
 
     def _edit(self, key: Key, edit: Edit, conditions: Headers, options: Options) -> Steps[Counters]:
         """Sends an edit, and releases its sender's name only if the first try has settled it.
@@ -227,13 +242,16 @@ class Calls(Generic[T]):
         write_id = new_write_id()
         headers = [*headers, ("Idempotency-Key", write_id)]
         query = options.for_writes + (f"&ttl={options.ttl}" if options.ttl else "")
-        return Request(method, path_of(self.bucket, key), query, headers, data, write_id=write_id)
+        path = path_of(self.bucket, key)
+        return Request(method, path, query, headers, data, write_id=write_id, work=Work.WRITE)
 
     def _write(
         self, method: str, key: Key, body: Body | None, headers: Headers, options: Options, deadline: Deadline
     ) -> Steps[Answer]:
         if body is not None:
             headers = [*headers, *body.attributes.headers()]
+            if body.encoding:
+                headers.append(("Content-Encoding", body.encoding))
         request = self._request(method, key, b"" if body is None else body.data, headers, options)
         answer = yield from self.send([key], request, deadline)
         if answer.status != 204 and not (method == "PATCH" and answer.is_missing):
@@ -305,7 +323,7 @@ class Calls(Generic[T]):
             return Missing(draft.key, seen_in(answer, 0), [], self.values)
         # The value keeps its expiry, unless the bucket or the call sets a `ttl`.
         ttl = options.ttl or ("keep" if draft.exists else None)
-        body = self.values.form.to_body(draft.value, attributes_of(draft))
+        body = rewritten(draft)
         answer = yield from self._write("PUT", key, body, headers, options._replace(ttl=ttl), deadline)
         return self._written(key, draft.value, body, answer)
 

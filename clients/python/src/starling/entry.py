@@ -168,6 +168,12 @@ def attributes_of(entry: Entry[Any]) -> Attributes:
     return bodies[-1].attributes if bodies else Attributes()
 
 
+def rewritten(entry: Entry[Any]) -> Body:
+    """The entry's value, as it replaces the stored one. It keeps its attributes."""
+    body = entry._values.form.to_body(entry.value, attributes_of(entry))
+    return body._replace(encoding=entry._values.kept_encoding(entry._bodies, body.data))
+
+
 class Present(Entry[T_co]):
     """The entry of a key that holds a value."""
 

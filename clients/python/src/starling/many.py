@@ -13,6 +13,7 @@ from .entry import Found, Missing, Page, Seen
 from .errors import Error, Refused, SomeFailed, Unavailable
 from .keys import Key, encode
 from .options import OF_GETS, OF_READS, OF_WRITES, Options, Selection, check_names
+from .pace import Work
 from .readings import key_in, listed_entry, staleness_in_item
 from .requests import Deadline, Request
 from .steps import Steps
@@ -168,7 +169,7 @@ class BucketCalls(Calls[T]):
         if given.pop("reverse", False):
             query += "&reverse=true"
         options = self.options.having(given)
-        request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads)
+        request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads, work=Work.LIST)
         answer = yield from self._send_list(request, self.deadline(options))
         return answer.json()
 

@@ -1,11 +1,11 @@
-"""Chooses the order of the nodes, and pauses those that fail."""
+"""Chooses the order of the nodes, and pauses those that fail or are slow."""
 
 from __future__ import annotations
 
 import itertools
 import logging
+import math
 import threading
-from collections import deque
 from collections.abc import Iterable
 from enum import Enum
 from typing import Callable, NamedTuple
@@ -14,13 +14,17 @@ from urllib.parse import urlsplit
 import httpx
 
 from .forks import renew_after_fork
+from .pace import LONGEST_PAUSE_SECONDS, Pace, Work, patience_beside
 
 log = logging.getLogger("starling")
 
 FIRST_PAUSE_SECONDS = 1.0
-LONGEST_PAUSE_SECONDS = 30.0
 # The timeout for probing a node after its pause.
 PROBE_SECONDS = 0.25
+
+MOST_CONNECTIONS = 32
+# The most open calls of one node, while another node is not paused.
+_MOST_AT_ONE_NODE = MOST_CONNECTIONS * 3 // 4
 
 _PORTS = {"http": 80, "https": 443}
 
@@ -72,8 +76,6 @@ class Standing(Enum):
 class Node:
     """A node's address and health."""
 
-    __slots__ = ("address", "is_silent", "name", "pause_seconds", "probed_until", "resumes_at")
-
     def __init__(self, address: Address) -> None:
         self.address = address
         self.name = str(address)
@@ -82,22 +84,44 @@ class Node:
         self.probed_until = 0.0
         self.is_silent = False
         """Whether the last attempt got no response."""
+        self.slow_until = 0.0
+        """When the latest pause for slowness ends. No response ends it earlier."""
+        self.paces = [Pace() for _ in Work]
+        self.open_calls: set[object] = set()
+        """A set needs no lock, unlike a counter."""
+
+    def is_paused(self, now: float) -> bool:
+        return self.resumes_at > now or self.slow_until > now
 
 
 class Route:
-    """The order in which one call asks the nodes."""
+    """The nodes that one call has not asked yet."""
 
-    __slots__ = ("first", "last")
+    __slots__ = ("first", "has_skipped", "last", "probed")
 
-    def __init__(self, first: Iterable[Node], last: Iterable[Node]) -> None:
-        self.first = deque(first)
-        self.last = deque(last)
+    def __init__(self, first: list[Node], last: list[Node]) -> None:
+        self.first = first
+        self.last = last
+        """Paused nodes."""
+        self.probed: Node | None = None
+        """A node whose probe has just succeeded. It comes next."""
+        self.has_skipped = False
+        """Whether a node was left out."""
+
+    def __bool__(self) -> bool:
+        return bool(self.first or self.last or self.probed)
+
+
+def _open_calls(node: Node) -> int:
+    return len(node.open_calls)
 
 
 class Nodes:
     """All nodes of a client. Safe for threads."""
 
     def __init__(self, addresses: Iterable[Address], now: Callable[[], float]) -> None:
+        self.skips_paused = False
+        """Whether paused nodes get no request, even if there are no others."""
         self._addresses = list(addresses)
         self._now = now
         self.renew()
@@ -112,18 +136,74 @@ class Nodes:
     def route(self) -> Route:
         """Orders the nodes round robin, with paused nodes last."""
         now = self._now()
-        is_open = [node for node in self._nodes if node.resumes_at <= now]
+        is_open: list[Node] = []
+        paused: list[Node] = []
+        for node in self._nodes:
+            (paused if node.is_paused(now) else is_open).append(node)
+        if paused:
+            paused.sort(key=lambda node: max(node.resumes_at, node.slow_until))
         turn = next(self._turns) % (len(is_open) or 1)
-        paused = () if len(is_open) == len(self._nodes) else (n for n in self._nodes if n.resumes_at > now)
-        return Route(is_open[turn:] + is_open[:turn], sorted(paused, key=lambda node: node.resumes_at))
+        return Route(is_open[turn:] + is_open[:turn], paused)
+
+    def take_next(self, route: Route) -> tuple[Node, Standing] | None:
+        """Removes the node that a call asks next: the first one with the fewest open calls."""
+        if route.probed is not None:
+            node, route.probed = route.probed, None
+            return node, Standing.OPEN
+        while route.first:
+            node = min(route.first, key=_open_calls)
+            route.first.remove(node)
+            standing = self.standing(node)
+            if standing is Standing.PAUSED:
+                route.last.append(node)
+            elif standing is Standing.DUE or not self._is_crowded(node):
+                return node, standing
+            else:
+                route.has_skipped = True
+        while route.last:
+            node = route.last.pop(0)
+            if not self.skips_paused and not self._is_crowded(node):
+                return node, Standing.PAUSED
+            route.has_skipped = True
+        return None
+
+    def _is_crowded(self, node: Node) -> bool:
+        """Whether the remaining connections have to stay free for other nodes."""
+        if len(node.open_calls) < _MOST_AT_ONE_NODE:
+            return False
+        now = self._now()
+        return any(other is not node and not other.is_paused(now) for other in self._nodes)
+
+    def patience(self, node: Node, work: Work, now: float) -> float:
+        """The time after which an attempt at this node is slow. Infinite if there is no node to compare."""
+        least = math.inf
+        for other in self._nodes:
+            usual = other.paces[work].usual_seconds
+            if usual is not None and usual < least and other is not node and not other.is_paused(now):
+                least = usual
+        return patience_beside(least)
+
+    def record(self, node: Node, work: Work, began: float, is_slow: bool) -> None:
+        """Records the time of an attempt, and pauses a node that stays slow."""
+        now = self._now()
+        seconds = node.paces[work].record(began, now, is_slow)
+        if seconds is None:
+            return
+        with self._lock:
+            # If all nodes get slow at once, half of them have to stay in use.
+            paused = sum(other.is_paused(now) for other in self._nodes)
+            if 2 * (paused + 1) > len(self._nodes) or node.is_paused(now):
+                return
+            node.slow_until = now + seconds
+        log.warning("%s is paused for %g s: it is much slower than the others", node.name, seconds)
 
     def standing(self, node: Node) -> Standing:
         """Whether a node may get a request now. Only one caller is told to probe it."""
-        if not node.is_silent and node.resumes_at == 0.0:
-            return Standing.OPEN
+        now = self._now()
+        if not node.is_silent:
+            return Standing.PAUSED if node.is_paused(now) else Standing.OPEN
         with self._lock:
-            now = self._now()
-            if node.resumes_at > now:
+            if node.is_paused(now):
                 return Standing.PAUSED
             if not node.is_silent:
                 return Standing.OPEN
@@ -160,7 +240,7 @@ class Nodes:
     def busy(self, node: Node, seconds: float, reason: str) -> None:
         """Pauses a busy node for the time that it requested."""
         with self._lock:
-            was_paused = node.resumes_at > self._now()
+            was_paused = node.is_paused(self._now())
             node.resumes_at = self._now() + seconds
             node.is_silent, node.pause_seconds = False, 0.0
         if not was_paused:

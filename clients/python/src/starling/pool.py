@@ -9,9 +9,8 @@ from __future__ import annotations
 import threading
 from typing import Callable, Generic, Protocol, TypeVar
 
+from .nodes import MOST_CONNECTIONS as MOST_CONNECTIONS
 from .nodes import Address
-
-MOST_CONNECTIONS = 32
 
 
 class Connection(Protocol):

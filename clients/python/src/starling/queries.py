@@ -11,6 +11,7 @@ from .calls import Calls
 from .entry import Page
 from .keys import check_name, encode
 from .options import FindOptions, check_names
+from .pace import Work
 from .readings import key_in, listed_entry
 from .requests import Request
 from .steps import Steps
@@ -41,7 +42,7 @@ class Query(Generic[T]):
 
     def _ask(self, cursor: str | None, query: str) -> Steps[Any]:
         query += self._conditions + (f"&cursor={encode(cursor)}" if cursor else "")
-        request = Request("GET", self._path, query)
+        request = Request("GET", self._path, query, work=Work.LIST)
         answer = yield from self._calls.sender.send(request, self._calls.deadline(self._options))
         page = answer.json()
         self._calls.sender.hints.log_once(page)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from .answers import Answer, Refusal
 from .edits import SenderName
+from .pace import Work
 
 # One attempt gets this share of the timeout, which leaves time for retries.
 _SHARE = 1 / 3
@@ -54,6 +55,7 @@ class Request:
         write_id: str | None = None,
         takes_timeout: bool = True,
         is_repeatable: bool = True,
+        work: Work | None = None,
     ) -> None:
         self.method = method
         self.path = path
@@ -71,12 +73,30 @@ class Request:
         """Whether the endpoint accepts the `timeout` parameter."""
         self.is_repeatable = is_repeatable
         """Whether the request is idempotent."""
+        self.work = work
+        """`None` if the request's time says nothing about a node."""
         self.in_doubt = False
         self.tries = 0
         self.sender_name: SenderName | None = None
         """Set for an edit. The name is taken only when the first try has a connection."""
         self.waits_until = -math.inf
         """Until when a node may wait for a change before it responds."""
+
+    @property
+    def is_wait(self) -> bool:
+        return self.waits_until > -math.inf
+
+    @property
+    def is_first_read(self) -> bool:
+        """Whether the latest attempt is the first one of a read. It is given up if it is slow."""
+        return self.tries == 1 and self.write_id is None
+
+    def headers_with(self, general: Headers) -> Headers:
+        """The headers of an attempt. The request's own ones replace the client's."""
+        headers = [header for header in general if header[0].lower() not in self.named] + self.headers
+        if self.sender_name is not None:
+            headers.append(("Starling-Sender", self.sender_name.take()))
+        return headers
 
     def target(self, seconds: float, wait_seconds: float = 0.0) -> str:
         """Path and query of an attempt that waits `wait_seconds` for a change, plus a timeout."""

@@ -48,7 +48,7 @@ class Session:
 
     def send(self, names: Sequence[Name], request: Request, deadline: Deadline) -> Steps[Answer]:
         """Sends a request for one key, or a batch with an operation for each name."""
-        if math.isfinite(request.waits_until):
+        if request.is_wait:
             if polled := (yield from self._poll(names[0], request, deadline)):
                 return polled
             request.waits_until = -math.inf

@@ -31,7 +31,7 @@ class Outgoing(NamedTuple):
 class Try(NamedTuple):
     """Waits for a free connection, then sends what `prepare` makes. Gives an `Outcome`.
 
-    `prepare` gives `None` if there is no time left.
+    `prepare` gives `None` if no time or no node is left.
     """
 
     prepare: Callable[[], Outgoing | None]

@@ -10,6 +10,7 @@ from functools import reduce
 from typing import Any, Callable, Generic, NamedTuple, NoReturn, TypeVar
 
 from .attributes import Attributes
+from .packing import GZIP_START, is_gzip, is_plain, unpacked
 
 T = TypeVar("T")
 
@@ -200,9 +201,25 @@ class Values(Generic[T]):
 
     def decode(self, body: Body) -> T:
         """Raises `ValueError` if the body is not in the bucket's format."""
-        if body.encoding not in (None, "", "identity") and not isinstance(self.form, Bytes):
-            raise ValueError(f"it is compressed ({body.encoding}), so read it with db.bytes")
-        return self.form.decode(body.data)
+        if isinstance(self.form, Bytes):
+            return self.form.decode(body.data)  # type: ignore[return-value]
+        return self.form.decode(unpacked(body.data, body.encoding))
+
+    def kept_encoding(self, old: Sequence[Body], data: bytes) -> str | None:
+        """The encoding of bytes that a program has made from stored ones. Raises `ValueError` if unknown."""
+        encodings = [body.encoding for body in old if not is_plain(body.encoding)]
+        if not encodings or not isinstance(self.form, Bytes):
+            return None
+        for body in old:
+            if body.data == data:
+                return body.encoding
+        for encoding in encodings:
+            if not is_gzip(encoding):
+                raise ValueError(
+                    f"the value is compressed ({encoding}), and the client can't tell whether the new bytes "
+                    "are too: write them with put or db.request"
+                )
+        return encodings[0] if data.startswith(GZIP_START) else None
 
     def merged(self, siblings: Sequence[T]) -> T:
         """Merges siblings. Requires a merge function, unless there is only one value."""

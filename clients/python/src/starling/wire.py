@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import Any, Union
 
 import httpcore
 import httpx
 
 from .answers import Lost
+from .messages import headers_of
 from .nodes import Address
 from .steps import Outgoing
 
@@ -18,7 +18,7 @@ Verify = Union[ssl.SSLContext, str, bool]
 Proxy = Union[str, httpx.URL, httpx.Proxy]
 
 # Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race.
-_IDLE_SECONDS = 60.0
+IDLE_SECONDS = 60.0
 
 # Errors of a dead, stalled or garbled connection. Any other error is a bug in this library, and is raised.
 FAILURES = (
@@ -31,15 +31,14 @@ FAILURES = (
 _UNSENT = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout, httpcore.ProxyError)
 
 
-_USER_AGENT = ("User-Agent", "starling-python")
-
-
 def pool_settings(addresses: Iterable[Address], verify: Verify, proxy: Proxy | None) -> dict[str, Any]:
     """The arguments for httpcore's connection pool, except the backend."""
-    settings: dict[str, Any] = {"keepalive_expiry": _IDLE_SECONDS}
+    settings: dict[str, Any] = {"keepalive_expiry": IDLE_SECONDS}
     # Loading certificates is slow, so skip it without TLS.
     if any(address.scheme == "https" for address in addresses):
         settings["ssl_context"] = httpx.create_ssl_context(verify=verify)
+        # A context of the caller may offer HTTP/2.
+        settings["ssl_context"].set_alpn_protocols(["http/1.1"])
     if proxy is not None:
         by = proxy if isinstance(proxy, httpx.Proxy) else httpx.Proxy(proxy)
         settings["proxy"] = httpcore.Proxy(str(by.url), by.raw_auth, by.headers.raw, by.ssl_context)
@@ -51,24 +50,15 @@ def origin_of(address: Address) -> httpcore.Origin:
     return httpcore.Origin(address.scheme.encode(), address.host.encode(), address.port)
 
 
-@lru_cache(maxsize=256)
-def _place(address: Address) -> tuple[httpcore.Origin, tuple[str, str]]:
-    host = f"[{address.host}]" if ":" in address.host else address.host
-    return origin_of(address), ("Host", f"{host}:{address.port}")
-
-
 def to_request(outgoing: Outgoing) -> httpcore.Request:
     """The request as the HTTP library takes it."""
-    address, method, target, headers, body, until = outgoing
-    origin, host_header = _place(address)
-    headers = [host_header, _USER_AGENT, *headers]
-    if body or method in ("PUT", "POST"):
-        headers.append(("Content-Length", str(len(body))))
+    address, method, target, _, body, until = outgoing
+    origin = origin_of(address)
     return httpcore.Request(
         method,
         httpcore.URL(scheme=origin.scheme, host=origin.host, port=origin.port, target=address.path + target),
         # The library takes only ASCII as text, and metadata may have any character.
-        headers=[(name.encode(), text.encode()) for name, text in headers],
+        headers=[(name.encode(), text.encode()) for name, text in headers_of(outgoing)],
         content=body,
         # Points in time: see `streams`.
         extensions={"timeout": {"connect": until, "read": until, "write": until}},

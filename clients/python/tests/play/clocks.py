@@ -18,6 +18,7 @@ class Clock:
         self._runs = runs
         self._skipped_seconds = 1000.0
         self._lock = threading.Lock()
+        self._until = 0.0
 
     def now(self) -> float:
         return self._skipped_seconds + (time.monotonic() if self._runs else 0.0)
@@ -28,6 +29,17 @@ class Clock:
 
     async def sleep_async(self, seconds: float) -> None:
         self.sleep(seconds)
+
+    def left(self, until: float, *_: object) -> float:
+        """The timeout of a real connection while the clock stands still."""
+        self._until = until
+        return _PATIENCE_SECONDS
+
+    def delay_response(self, seconds: float) -> bool:
+        """Lets time pass for the latest request. Returns whether its client still waits then."""
+        left = self._until - self.now()
+        self.sleep(min(seconds, left))
+        return seconds < left
 
 
 def use_clock(monkeypatch: pytest.MonkeyPatch, *, runs: bool) -> Clock:
@@ -40,6 +52,9 @@ def use_clock(monkeypatch: pytest.MonkeyPatch, *, runs: bool) -> Clock:
     for driver, sleep in [("blocking", clock.sleep), ("asynchronous", clock.sleep_async)]:
         monkeypatch.setattr(f"starling.{driver}.monotonic", clock.now)
         monkeypatch.setattr(f"starling.{driver}.sleep", sleep)
-    if not runs:
-        monkeypatch.setattr("starling.streams._left", lambda until, now, late: _PATIENCE_SECONDS)
+    if runs:
+        # On a busy machine, any node would be slow now and then.
+        monkeypatch.setattr("starling.pace._LEAST_SLOW_SECONDS", _PATIENCE_SECONDS)
+    else:
+        monkeypatch.setattr("starling.streams._left", clock.left)
     return clock

@@ -13,6 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from .clocks import Clock
 from .matching import Names
 
 # How long a silent server waits for its client to give up.
@@ -22,9 +23,10 @@ _SILENCE_SECONDS = 10.0
 class Script:
     """The expected requests and their responses, shared by all servers."""
 
-    def __init__(self, names: Names) -> None:
+    def __init__(self, names: Names, clock: Clock) -> None:
         self._names = names
-        self._lock = threading.Lock()
+        self._clock = clock
+        self._lock = threading.Condition()
         self._exchanges: list[dict[str, Any]] = []
         self._is_ordered = True
         self._mistakes: list[str] = []
@@ -39,6 +41,22 @@ class Script:
         assert not self._mistakes, self._mistakes
         assert not missing, f"these requests did not come: {missing}"
 
+    def pause(self, seconds: float) -> None:
+        """Among simultaneous calls, a pause lasts until the requests with late responses have come."""
+        with self._lock:
+            self._lock.wait_for(
+                lambda: self._is_ordered or not any("after" in each["answer"] for each in self._exchanges),
+                _SILENCE_SECONDS,
+            )
+        self._clock.sleep(seconds)
+
+    def delay(self, seconds: float) -> bool:
+        """Returns whether the client still waits. Among simultaneous calls, all other requests come first."""
+        if self._is_ordered:
+            return self._clock.delay_response(seconds)
+        with self._lock:
+            return self._lock.wait_for(lambda: not self._exchanges, _SILENCE_SECONDS)
+
     def answer(self, node: int, request: dict[str, Any]) -> dict[str, Any]:
         with self._lock:
             mistake = f"unexpected at node {node}: {request}"
@@ -47,6 +65,7 @@ class Script:
                 differs = differs or self._names.mismatch(exchange.get("request", {}), request, "request")
                 if differs is None:
                     self._exchanges.remove(exchange)
+                    self._lock.notify_all()
                     return dict(exchange["answer"])
                 mistake += f"; {differs}"
             self._mistakes.append(mistake)
@@ -95,6 +114,8 @@ class _Handler(BaseHTTPRequestHandler):
         request = self._read()
         answer = self.server.script.answer(self.server.node, request)
         fails = answer.get("fails")
+        if "after" in answer and not self.server.script.delay(answer["after"]):
+            fails = "cut"
         if fails == "silent":
             self.connection.settimeout(_SILENCE_SECONDS)
             self.connection.recv(1)

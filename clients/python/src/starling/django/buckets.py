@@ -14,12 +14,17 @@ from typing import Any, NamedTuple
 from django.core.exceptions import ImproperlyConfigured
 
 from ..client import Bucket, Client
-from ..errors import Error, Refused
+from ..errors import Error, MaybeWritten, Refused, SomeFailed, Unavailable
 from ..keys import MOST_KEY_BYTES
+from ..nodes import log
 from ..options import LEAST_TTL_SECONDS, MOST_TTL_SECONDS, Level, Ttl
 
 # A drop removes a bucket's properties, so they are checked regularly.
 _CHECK_EVERY_SECONDS = 10.0
+
+_SECONDS = 5.0
+# The default timeout with `miss_if_down`.
+_QUICK_SECONDS = 1.0
 
 
 class CacheOptions(NamedTuple):
@@ -31,7 +36,8 @@ class CacheOptions(NamedTuple):
     session_bucket: str = "django-sessions"
     token: str | None = None
     ca: str | None = None
-    timeout: float = 5.0
+    timeout: float | None = None
+    miss_if_down: bool = False
 
 
 class PreparedBucket:
@@ -68,6 +74,13 @@ class PreparedBucket:
             self._check()
             batch.commit()
 
+    def increment(self, key: bytes, by: int) -> int | None:
+        """Lets a node add to a stored counter. Returns `None` if the new number is no longer known."""
+        bucket = self.open()
+        if self.is_exact:
+            return bucket.increment(key, "/n", by, if_exists=True)
+        return bucket._run(bucket._calls.increment_stored(key, "/n", by))
+
     def _check(self) -> None:
         try:
             # Another process may be setting the bucket up too.
@@ -102,9 +115,28 @@ class PreparedBucket:
         return None
 
 
+class Outage:
+    """Decides whether a failed call of a cache counts as a miss."""
+
+    def __init__(self, *, is_miss: bool) -> None:
+        self._is_miss = is_miss
+        self._logged = -math.inf
+
+    def forgives(self, error: Error) -> bool:
+        """Logs the errors that it forgives, but not each of a flood."""
+        errors = error.errors.values() if isinstance(error, SomeFailed) else [error]
+        if not self._is_miss or not all(isinstance(each, (Unavailable, MaybeWritten)) for each in errors):
+            return False
+        if monotonic() > self._logged + _CHECK_EVERY_SECONDS:
+            self._logged = monotonic()
+            log.warning("the cache is unreachable, so its calls count as misses: %s", error)
+        return True
+
+
 class Buckets(NamedTuple):
     cache: PreparedBucket
     sessions: PreparedBucket
+    outage: Outage
 
 
 def buckets_of(location: str | Iterable[str], given: Mapping[str, Any]) -> Buckets:
@@ -124,17 +156,28 @@ def _connect(nodes: str, options: CacheOptions) -> Buckets:
     name = options.bucket or ("django-cache-exact" if options.exact else "django-cache")
     if name == options.session_bucket:
         raise ValueError("bucket and session_bucket have to differ, or clear() would end all sessions")
-    if not isinstance(options.exact, bool):
-        raise TypeError(f"exact is True or False, not {options.exact!r}")
+    for flag in ("exact", "miss_if_down"):
+        if not isinstance(getattr(options, flag), bool):
+            raise TypeError(f"{flag} is True or False, not {getattr(options, flag)!r}")
     if options.ca and not os.path.exists(options.ca):
         raise ValueError(f"ca names {options.ca}, which does not exist")
     if options.exact and options.consistency != "quorum":
         raise ValueError("an exact bucket needs the consistency level quorum")
     verify = ssl.create_default_context(cafile=options.ca) if options.ca else True
-    client = Client(nodes, token=options.token, timeout=options.timeout, verify=verify)
+
+    def connect(seconds: float) -> Client:
+        timeout = seconds if options.timeout is None else options.timeout
+        return Client(nodes, token=options.token, timeout=timeout, verify=verify)
+
+    # An outage must log nobody out, so sessions always get all retries.
+    of_sessions = of_cache = connect(_SECONDS)
+    if options.miss_if_down:
+        of_cache = connect(_QUICK_SECONDS)
+        of_cache._sender.fail_fast()
     return Buckets(
-        cache=PreparedBucket(client, name, is_exact=options.exact, consistency=options.consistency),
-        sessions=PreparedBucket(client, options.session_bucket, is_exact=False),
+        cache=PreparedBucket(of_cache, name, is_exact=options.exact, consistency=options.consistency),
+        sessions=PreparedBucket(of_sessions, options.session_bucket, is_exact=False),
+        outage=Outage(is_miss=options.miss_if_down),
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import pickle
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
@@ -17,13 +17,15 @@ from ..keys import to_bytes
 from ..nodes import log
 from .buckets import buckets_of, has_failed_condition, storable, ttl_of
 
+T = TypeVar("T")
+
 
 def _is_counter(value: object) -> bool:
     return type(value) is int and value.bit_length() < 64
 
 
 def _encode(value: object) -> bytes:
-    """Stores integers as JSON, so that an exact bucket can increment them. No pickle begins with a brace."""
+    """Stores integers as JSON, so that a node can increment them. No pickle begins with a brace."""
     return json.dumps({"n": value}).encode() if _is_counter(value) else pickle.dumps(value, protocol=5)
 
 
@@ -31,14 +33,13 @@ def _decode(data: bytes) -> Any:
     return json.loads(data)["n"] if data.startswith(b"{") else pickle.loads(data)
 
 
-def _succeeds(write: Callable[[], object]) -> bool:
-    """Runs a conditional write. Returns whether it is known to have been applied."""
-    try:
-        return write() is not False
-    except Error as error:
-        if has_failed_condition(error):
-            return False
-        raise
+# After these refusals of an increment, the client reads and writes the value itself.
+_ADDED_BY_CLIENT = (
+    "wrong-type",  # Python can add other numbers too.
+    "documents-off",  # The bucket was just dropped.
+    "invalid-parameter",  # The node is older than 0.6.0.
+    "upgrade-unfinished",
+)
 
 
 def _is_too_large(error: Exception) -> bool:
@@ -64,12 +65,29 @@ class Cache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(float(seconds), 0)
 
+    def _attempt(self, call: Callable[[], T], if_down: T) -> T:
+        try:
+            return call()
+        except Error as error:
+            if self.buckets.outage.forgives(error):
+                return if_down
+            raise
+
+    def _succeeds(self, write: Callable[[], object]) -> bool:
+        """Runs a conditional write. Returns whether it is known to have been applied."""
+        try:
+            return write() is not False
+        except Error as error:
+            if has_failed_condition(error) or self.buckets.outage.forgives(error):
+                return False
+            raise
+
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        entry = self._bucket.get(self._key(key, version))
+        entry = self._attempt(lambda: self._bucket.get(self._key(key, version)), None)
         return _decode(entry.value) if entry else default
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        self._set(key, value, self.get_backend_timeout(timeout), version)
+        self._attempt(lambda: self._set(key, value, self.get_backend_timeout(timeout), version), False)
 
     def _set(self, key: Any, value: Any, seconds: float | None, version: int | None) -> bool:
         """Returns `False` for a value that is too large."""
@@ -90,8 +108,8 @@ class Cache(BaseCache):
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
         if seconds == 0:
-            return not self._bucket.get(name)
-        return _succeeds(
+            return self._attempt(lambda: not self._bucket.get(name), False)
+        return self._succeeds(
             lambda: self.buckets.cache.write(name, _encode(value), ttl_of(seconds), creates=True)
         )
 
@@ -99,45 +117,64 @@ class Cache(BaseCache):
         seconds = self.get_backend_timeout(timeout)
         if seconds == 0:
             return self.delete(key, version)
-        return _succeeds(lambda: self._bucket.touch(self._key(key, version), ttl_of(seconds)))
+        return self._succeeds(lambda: self._bucket.touch(self._key(key, version), ttl_of(seconds)))
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        return _succeeds(lambda: self._bucket.delete(self._key(key, version), if_exists=True))
+        return self._succeeds(lambda: self._bucket.delete(self._key(key, version), if_exists=True))
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
-        name, missing = self._key(key, version), ValueError(f"Key '{key}' not found")
-        if self.buckets.cache.is_exact and _is_counter(delta):
-            try:
-                return self._bucket.increment(name, "/n", delta, if_exists=True)
-            except Conflict:
-                raise missing from None
-            except Refused as refusal:
-                # Python can add other numbers too. A bucket that was just dropped takes no edits.
-                if refusal.code not in ("wrong-type", "documents-off"):
-                    raise
+        number = self._attempt(lambda: self._add_to(self._key(key, version), delta), None)
+        if number is None:
+            raise ValueError(f"Key '{key}' not found")
+        return number
 
+    def _add_to(self, name: bytes, delta: int) -> Any:
+        """Returns `None` for a missing key."""
+        if not _is_counter(delta):
+            return self._read_and_add(name, delta)
+        try:
+            number = self.buckets.cache.increment(name, delta)
+        except Error as error:
+            if isinstance(error, Conflict) and self.buckets.cache.is_exact:
+                return None
+            if error.code in _ADDED_BY_CLIENT or self._may_add_again(error):
+                return self._read_and_add(name, delta)
+            raise
+        if number is None and (entry := self._bucket.get(name)):
+            return _decode(entry.value)
+        return number
+
+    def _read_and_add(self, name: bytes, delta: int) -> Any:
         def add(draft: Draft[bytes | None]) -> None:
-            if draft.value is None:
-                raise missing
-            draft.value = _encode(_decode(draft.value) + delta)
+            if draft.value is not None:
+                draft.value = _encode(_decode(draft.value) + delta)
 
         while True:
             try:
-                return _decode(self._bucket.update(name, add).value or b"")
+                entry = self._bucket.update(name, add)
             except MaybeWritten as error:
-                # For a rate limit, a double count is better than a failed request.
-                if self.buckets.cache.is_exact or not has_failed_condition(error):
+                if not self._may_add_again(error):
                     raise
+            else:
+                return _decode(entry.value) if entry else None
+
+    def _may_add_again(self, error: Error) -> bool:
+        """For a rate limit, a double count is better than a failed request."""
+        return not self.buckets.cache.is_exact and has_failed_condition(error)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
-        entries = self._bucket.get_many([self._key(key, version) for key in keys])
+        names = [self._key(key, version) for key in keys]
+        entries = self._attempt(lambda: self._bucket.get_many(names), None) or []
         return {key: _decode(entry.value) for key, entry in zip(keys, entries) if entry}
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         seconds = self.get_backend_timeout(timeout)
+        return self._attempt(lambda: self._set_many(data, seconds, version), list(data))
+
+    def _set_many(self, data: Mapping[Any, Any], seconds: float | None, version: int | None) -> list[Any]:
         if seconds != 0 and not self.buckets.cache.is_exact:
             data = self._put_many(data, seconds, version)
         return [key for key, value in data.items() if not self._set(key, value, seconds, version)]
@@ -161,10 +198,10 @@ class Cache(BaseCache):
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         if self.buckets.cache.is_exact:  # See `PreparedBucket.write`.
             return super().delete_many(keys, version)
-        self._bucket.delete_many([self._key(key, version) for key in keys])
+        self._attempt(lambda: self._bucket.delete_many([self._key(key, version) for key in keys]), None)
 
     def clear(self) -> None:
-        self._bucket.delete_many(self._bucket.keys())
+        self._bucket.clear()
 
     # Django runs the other methods in a thread too. For these, it would call `get` and `set` key by key.
 
