@@ -5,6 +5,7 @@ import { countersIn, encodeEdit } from "./edits.js";
 import { edited, read } from "./entry.js";
 import { Refused } from "./errors.js";
 import { checkOptions, } from "./options.js";
+import { allUnpacked } from "./packing.js";
 import { begin, encode, sendBatch } from "./scope.js";
 import { fromListed } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
@@ -96,16 +97,16 @@ export class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
+        const seen = await allUnpacked(planned.map(({ key }, at) => fromListed({ ...results[at], key })));
         return planned.map((one, at) => {
             const counters = one.edit ? countersIn(results[at], one.edit) : {};
             if (!counters)
                 throw fromNoNode(`no counters for the edit of ${one.key}`);
             // A copy would lose a `value` that throws when it is read.
-            return Object.assign(this.entry(one, results[at]), { counters });
+            return Object.assign(this.entry(one, seen[at]), { counters });
         });
     }
-    entry({ key, stored, attributes, edit }, result) {
-        const seen = fromListed({ ...result, key });
+    entry({ stored, attributes, edit }, seen) {
         if (edit)
             return edited(seen);
         return read(this.scope.kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] });

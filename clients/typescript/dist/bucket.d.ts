@@ -64,6 +64,10 @@ export declare class Bucket<T extends V, V = T> {
     getMany(keys: Each<Key>, options?: ReadOptions): Promise<Entry<V, T>[]>;
     /** Deletes many keys. Throws `SomeFailed` if some could not be deleted. */
     deleteMany(keys: Each<Key>, options?: CallOptions): Promise<void>;
+    /** Deletes all keys, and keeps the bucket's properties. Keys that are written meanwhile may stay. */
+    clear(options?: CallOptions): Promise<void>;
+    /** Removes the bucket with its keys and properties for good. Needs every node, and the right `admin`. */
+    drop(options?: Patience): Promise<void>;
     /**
      * Follows the keys with a prefix, page after page, until the caller stops. Pages may be empty. If nodes fail, it
      * retries on others indefinitely. The bucket needs the property `changes`.

@@ -2,6 +2,7 @@
 import { Atomic } from "./atomic.js";
 import { toStore } from "./attributes.js";
 import { changes, wait } from "./changes.js";
+import { drop } from "./dropping.js";
 import { sendEdit } from "./edits.js";
 import { read } from "./entry.js";
 import { Conflict } from "./errors.js";
@@ -9,7 +10,7 @@ import { nameOf } from "./keys.js";
 import { keys, list, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, found, gets, puts } from "./operations.js";
-import { checkKind, } from "./options.js";
+import { checkKind, checkOptions, TAKEN, } from "./options.js";
 import { configure } from "./properties.js";
 import { find, findKeys, findPage } from "./queries.js";
 import { get } from "./reading.js";
@@ -134,6 +135,15 @@ export class Bucket {
         const { bucket } = this.scope.kind;
         const operations = deletes(this.scope, keys);
         check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
+    }
+    /** Deletes all keys, and keeps the bucket's properties. Keys that are written meanwhile may stay. */
+    async clear(options = {}) {
+        checkOptions("clear", options, TAKEN.clear);
+        await this.deleteMany(this.keys("", options), options);
+    }
+    /** Removes the bucket with its keys and properties for good. Needs every node, and the right `admin`. */
+    drop(options = {}) {
+        return drop(this.scope, options);
     }
     /**
      * Follows the keys with a prefix, page after page, until the caller stops. Pages may be empty. If nodes fail, it

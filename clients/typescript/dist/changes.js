@@ -4,6 +4,7 @@ import { read } from "./entry.js";
 import { Refused, Unavailable } from "./errors.js";
 import { keyPath, nameOf, toBytes } from "./keys.js";
 import { milliseconds, readLevel, } from "./options.js";
+import { allUnpacked, unpacked } from "./packing.js";
 import { begin, send } from "./scope.js";
 import { fromAnswer, fromListed, parseJson } from "./seen.js";
 /** How long one request waits. A node that hangs is noticed only after this time. */
@@ -44,7 +45,8 @@ export async function* changes(scope, prefix, options) {
             continue;
         }
         const { next, reset, caught_up: caughtUp } = page;
-        const entries = page.changes.map((change) => read(kind, fromListed(change)));
+        const changed = await allUnpacked(page.changes.map(fromListed));
+        const entries = changed.map((seen) => read(kind, seen));
         // Too few replicas are up.
         if (entries.length === 0 && !caughtUp && next === since)
             await transport.pause(PAUSE_MS, task);
@@ -95,7 +97,7 @@ export async function wait(scope, entry, time, options) {
         };
         const answer = await send(scope, key, request, task);
         if (answer.status !== 304 && (exists || !isMissing(answer))) {
-            const changed = read(kind, fromAnswer(key, answer));
+            const changed = read(kind, await unpacked(fromAnswer(key, answer)));
             // Throws where there is no single value.
             void changed.value;
             return changed;

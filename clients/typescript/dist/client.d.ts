@@ -8,7 +8,7 @@ import { type Fetch } from "./world.js";
 export interface ClientOptions extends Defaults {
     /** The access token. */
     readonly token?: string | undefined;
-    /** In place of the global `fetch`: for proxies, and for certificates of your own. */
+    /** Sends the requests: for proxies, and for certificates of your own. */
     readonly fetch?: Fetch | undefined;
     /** Logs paused nodes, recovered nodes, retries and hints. By default, warnings go to `console`. */
     readonly log?: Log | undefined;

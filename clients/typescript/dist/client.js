@@ -8,6 +8,7 @@ import { Session } from "./session.js";
 import { Transport } from "./transport.js";
 import * as codecs from "./values/codec.js";
 import { realWorld } from "./world.js";
+const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 /** The client of a cluster. Use one for the whole program. It needs no closing. */
@@ -37,9 +38,12 @@ export class Client {
      * any consistency level. The session shares this client's connections.
      */
     session() {
-        const origin = { ...this.origin, session: new Session(this.origin.transport) };
-        // The constructor would make another transport.
-        return Object.assign(Object.create(Client.prototype), { origin });
+        return clientWith({ ...this.origin, session: new Session(this.origin.transport) });
+    }
+    /** @internal For a cache that counts failures as misses. */
+    failingFast() {
+        const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+        return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
     }
     json(name, options = {}) {
         checkOptions(`the bucket ${name}`, options, [...BUCKET_OPTIONS, "encode", "decode"]);
@@ -70,6 +74,10 @@ export class Client {
             milliseconds("timeout", defaults.timeout);
         return new Bucket({ ...this.origin, kind, defaults });
     }
+}
+/** The constructor would make another transport. */
+function clientWith(origin) {
+    return Object.assign(Object.create(Client.prototype), { origin });
 }
 /** Returns a function that copies a bucket's default, because callers may modify it. */
 function copiesOf(value, codec) {

@@ -68,6 +68,7 @@ export async function sendEdit(scope, task, what) {
         },
         body: edit.json,
         id,
+        work: "write",
         sender,
         conflictText: conflictTextOf(condition, bounded),
     };

@@ -60,8 +60,10 @@ function siblingsText(bucket, { key, siblings }) {
     return `${nameOf(bucket, key)} has ${siblings.length} values that were written at the same time. Give the bucket a merge function, or choose one: put it with replaces`;
 }
 function decode({ bucket, codec }, { key, values }) {
-    return values.map(({ bytes, contentEncoding }) => {
+    return values.map(({ bytes, contentEncoding, fault }) => {
         try {
+            if (fault)
+                throw new TypeError(fault);
             if (contentEncoding && contentEncoding !== "identity") {
                 throw new TypeError(`it is stored with Content-Encoding ${contentEncoding}`);
             }

@@ -1,5 +1,6 @@
 import type { Answer } from "./core/answer.js";
-import { type FetchInit, type World } from "./world.js";
+import type { Outgoing } from "./direct.js";
+import { type World } from "./world.js";
 /** The outcome of one attempt. */
 export type Outcome = Answered | Silence;
 /** A node has answered. */
@@ -17,7 +18,7 @@ export interface Silence {
     readonly isUntrusted: boolean;
 }
 /** Sends a request, and reads the answer to its end. Throws `Cancelled`. */
-export declare function exchange(world: World, url: string, init: Omit<FetchInit, "signal" | "redirect" | "cache">, limit: {
+export declare function exchange(world: World, url: string, init: Outgoing, limit: {
     readonly ms: number;
     readonly signal?: AbortSignal | undefined;
 }): Promise<Outcome>;

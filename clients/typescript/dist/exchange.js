@@ -2,19 +2,14 @@
 import { Cancelled, TimeUp, within } from "./world.js";
 /** Sends a request, and reads the answer to its end. Throws `Cancelled`. */
 export async function exchange(world, url, init, limit) {
-    const run = async (signal) => {
-        // Some frameworks cache responses by default.
-        const response = await world.fetch(url, {
-            ...init,
-            signal,
-            redirect: "manual",
-            cache: "no-store",
-        });
-        const body = new Uint8Array(await response.arrayBuffer());
-        return { status: response.status, headers: response.headers, body };
-    };
+    const send = world.direct?.() ?? throughFetch(world);
+    let abort = () => { };
+    const run = () => send(url, init, (own) => {
+        abort = own;
+    });
     try {
-        return { kind: "answer", answer: await within(world, limit.ms, limit.signal, run) };
+        const answer = await within(world, limit.ms, limit.signal, run, () => abort());
+        return { kind: "answer", answer };
     }
     catch (error) {
         if (error instanceof TimeUp) {
@@ -27,6 +22,21 @@ export async function exchange(world, url, init, limit) {
         const isUntrusted = causes(error).some(({ code }) => UNTRUSTED.test(code));
         return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
     }
+}
+function throughFetch(world) {
+    return async (url, init, onAbort) => {
+        const controller = new AbortController();
+        onAbort(() => controller.abort());
+        // Some frameworks cache responses by default.
+        const response = await world.fetch(url, {
+            ...init,
+            signal: controller.signal,
+            redirect: "manual",
+            cache: "no-store",
+        });
+        const body = new Uint8Array(await response.arrayBuffer());
+        return { status: response.status, headers: response.headers, body };
+    };
 }
 /** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;

@@ -19,7 +19,7 @@ export interface SentPage {
 /** One page of a list. */
 export declare function page<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: PageOptions): Promise<Page<T>>;
 /** Reads the values of a page. */
-export declare function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Page<T>;
+export declare function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Promise<Page<T>>;
 /** All keys of a list. Each page has its own timeout. */
 export declare function list<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
 /** All keys of a list, without their values. */

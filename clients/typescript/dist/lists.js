@@ -3,6 +3,7 @@ import { readProperties } from "./builds.js";
 import { read } from "./entry.js";
 import { toBytes } from "./keys.js";
 import { checkOptions, freshness, TAKEN } from "./options.js";
+import { allUnpacked } from "./packing.js";
 import { begin } from "./scope.js";
 import { fromListed, keyOf, parseJson } from "./seen.js";
 export const MOST_KEYS = 1_000;
@@ -11,9 +12,10 @@ export async function page(scope, prefix, options) {
     return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
 }
 /** Reads the values of a page. */
-export function pageOf(scope, { keys, next }) {
+export async function pageOf(scope, { keys, next }) {
+    const all = await allUnpacked(keys.map(fromListed));
     // A listed key has a value, so its entry never shows the default.
-    const entries = keys.map((listed) => read(scope.kind, fromListed(listed)));
+    const entries = all.map((seen) => read(scope.kind, seen));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }
 async function ask(scope, prefix, options, { values }) {
@@ -23,6 +25,7 @@ async function ask(scope, prefix, options, { values }) {
     const beginning = toBytes(prefix);
     const request = {
         method: "GET",
+        work: "list",
         path: `/v1/keys/${kind.bucket}`,
         parameters: {
             prefix: beginning.length > 0 ? beginning : undefined,

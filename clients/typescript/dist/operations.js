@@ -3,6 +3,7 @@ import { operation } from "./batches.js";
 import { read } from "./entry.js";
 import { StarlingError } from "./errors.js";
 import { nameOf } from "./keys.js";
+import { allUnpacked } from "./packing.js";
 import { get } from "./reading.js";
 import { begin, encode } from "./scope.js";
 import { fromListed, nothing } from "./seen.js";
@@ -50,7 +51,7 @@ export async function found(scope, all, options) {
         else
             seen.push({ ...nothing(key), staleness: result?.staleness });
     }
-    return seen.map((one) => read(scope.kind, one));
+    return (await allUnpacked(seen)).map((one) => read(scope.kind, one));
 }
 /** Reads a value that does not fit the response to a batch. If that fails, it notes the error and returns none. */
 async function readAlone(scope, progress, options) {

@@ -109,6 +109,8 @@ export declare const TAKEN: {
     readonly changes: readonly ["timeout", "signal", "since"];
     readonly wait: string[];
     readonly commit: string[];
+    readonly clear: string[];
+    readonly drop: readonly ["timeout", "signal"];
     readonly configure: readonly ["timeout", "signal"];
     readonly request: readonly ["timeout", "signal", "json", "body", "headers"];
 };

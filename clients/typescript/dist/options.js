@@ -26,6 +26,8 @@ export const TAKEN = {
     changes: ["timeout", "signal", "since"],
     wait: CALL,
     commit: CALL,
+    clear: CALL,
+    drop: ["timeout", "signal"],
     configure: ["timeout", "signal"],
     request: ["timeout", "signal", "json", "body", "headers"],
 };
@@ -41,6 +43,7 @@ const KINDS = {
         'an object such as { owner: "ada" }',
     ],
     ifExists: [(value) => typeof value === "boolean", "true or false"],
+    missIfDown: [(value) => typeof value === "boolean", "true or false"],
     encode: [isFunction, "a function"],
     decode: [isFunction, "a function"],
     prefix: [isText, "a string"],

@@ -1,11 +1,9 @@
 // The properties of a bucket, which the cluster keeps.
 import { hasIndex, indexInState, readProperties, untilBuilt } from "./builds.js";
 import { Refused } from "./errors.js";
-import { milliseconds, UNITS_MS } from "./options.js";
-import { begin } from "./scope.js";
+import { UNITS_MS } from "./options.js";
+import { beginWithAllNodes } from "./scope.js";
 import { parseJson } from "./seen.js";
-/** The minimum default timeout of `configure`, which needs the agreement of all nodes. */
-const LEAST_TIMEOUT = "30s";
 export const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 /** Nodes may omit these properties at these values. Other properties default to node settings. */
@@ -20,10 +18,7 @@ const DEFAULTS = {
 /** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */
 export async function configure(scope, properties, options) {
     const { kind, transport } = scope;
-    const { timeout = LEAST_TIMEOUT } = scope.defaults;
-    const isShort = milliseconds("timeout", timeout) < milliseconds("timeout", LEAST_TIMEOUT);
-    const origin = { transport, defaults: { timeout: isShort ? LEAST_TIMEOUT : timeout } };
-    const task = begin(origin, "configure", `configure ${kind.bucket}`, options);
+    const task = beginWithAllNodes(scope, "configure", `configure ${kind.bucket}`, options);
     const { ttl } = properties;
     const patch = { ...properties, ttl: ttlText(ttl) };
     const request = {

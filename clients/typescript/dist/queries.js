@@ -12,7 +12,7 @@ export async function findPage(scope, query) {
 export async function* find(scope, query) {
     checkOptions("find", query.options, TAKEN.find);
     for await (const sent of pages(scope, query, "true"))
-        yield* pageOf(scope, sent);
+        yield* await pageOf(scope, sent);
 }
 /** All keys of a query, without their values. */
 export async function* findKeys(scope, query) {
@@ -37,6 +37,7 @@ async function ask(scope, { index, equal, options }, values) {
     const { start, end, prefix } = options;
     const request = {
         method: "GET",
+        work: "list",
         path: `/v1/index/${kind.bucket}/${index}`,
         parameters: {
             equal: equalJson(equal),

@@ -16,12 +16,16 @@ export interface Seen {
     readonly values: readonly Stored[];
     /** How many versions there are, with deleted ones. */
     readonly versions: number;
+    /** The value's encoding, if the platform may have left its bytes as they are. */
+    readonly rareEncoding?: string | undefined;
 }
 /** A value as it is stored. */
 export interface Stored {
     readonly bytes: Uint8Array;
     /** Set where the bytes are still encoded. `fetch` decodes the value of a key that has just one. */
     readonly contentEncoding?: string | null | undefined;
+    /** Why the bytes could not be unpacked. */
+    readonly fault?: string;
 }
 /** One of several versions, in JSON. */
 interface Version {

@@ -4,6 +4,8 @@ import { describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
 import { fromBase64 } from "./values/base64.js";
+/** Every platform unpacks these. */
+const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
 /** A key that has no value. */
 export function nothing(key) {
     return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
@@ -26,7 +28,13 @@ export function fromAnswer(key, answer) {
     if (answer.status !== 300) {
         const attributes = attributesIn(answer.headers);
         const modified = header("Last-Modified");
-        return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
+        const encoding = header("Content-Encoding");
+        const value = {
+            bytes: answer.body,
+            contentEncoding: answer.isStillEncoded ? encoding : undefined,
+        };
+        const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
+        return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
     }
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };

@@ -21,7 +21,9 @@ export class SharedConnections {
     async take(url, isWait, ms, signal) {
         const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
         let giveBack;
-        const take = async (ended) => {
+        const waiting = new AbortController();
+        const ended = waiting.signal;
+        const take = async () => {
             const taken = await this.lockOne(new URL(url).host, numbers, ended);
             // The caller has stopped waiting, so release the lock.
             if (ended.aborted)
@@ -30,7 +32,7 @@ export class SharedConnections {
                 giveBack = taken;
         };
         try {
-            await within(this.world, ms, signal, take);
+            await within(this.world, ms, signal, take, () => waiting.abort());
         }
         catch (error) {
             if (error instanceof Cancelled) {

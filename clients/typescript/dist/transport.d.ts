@@ -1,5 +1,6 @@
 import { type Answer } from "./core/answer.js";
 import { type Log } from "./core/nodes.js";
+import type { Work } from "./core/pace.js";
 import type { Task } from "./core/task.js";
 import type { Encoded } from "./values/codec.js";
 import { type World } from "./world.js";
@@ -14,6 +15,8 @@ export interface Request {
     readonly body?: Encoded | undefined;
     /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
     readonly id?: string;
+    /** Absent if the request's time says nothing about a node. */
+    readonly work?: Work;
     /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
     readonly sender?: () => string;
     /** Set if the request is not idempotent. It is not retried once a node may have received it. */

@@ -1,3 +1,4 @@
+import { type Direct } from "./direct.js";
 /** The part of `fetch` that is used. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchAnswer>;
 /** The options that the client passes to `fetch`. */
@@ -36,6 +37,8 @@ export interface Browser {
 /** Network, time and randomness. */
 export interface World {
     readonly fetch: Fetch;
+    /** Returns a leaner replacement for `fetch`, if one may be used now. */
+    readonly direct?: (() => Direct | undefined) | undefined;
     readonly browser?: Browser | undefined;
     /** Milliseconds of a clock that never jumps. */
     now(): number;
@@ -54,7 +57,7 @@ export declare class TimeUp extends Error {
 /** The user has ended the call. */
 export declare class Cancelled extends Error {
 }
-/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
-export declare function within<T>(world: World, ms: number, signal: AbortSignal | undefined, run: (signal: AbortSignal) => Promise<T>): Promise<T>;
+/** Runs an asynchronous function with a timeout. Calls `abort` and throws `TimeUp`, or `Cancelled` if the signal aborts. */
+export declare function within<T>(world: World, ms: number, signal: AbortSignal | undefined, run: () => Promise<T>, abort?: () => void): Promise<T>;
 /** Waits. */
 export declare function sleep(world: World, ms: number, signal?: AbortSignal): Promise<void>;

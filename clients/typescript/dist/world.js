@@ -1,10 +1,12 @@
 // The client's environment. Tests substitute a fake clock.
+import { directWay } from "./direct.js";
 const ID_BYTES = 16;
 /** The world of a browser or of Node. */
 export function realWorld(fetch) {
     return {
         // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
         fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
+        direct: fetch === undefined && isNode() ? directWay() : undefined,
         browser: isNode()
             ? undefined
             : { origin: globalThis.origin, locks: globalThis.navigator?.locks },
@@ -39,8 +41,7 @@ function onAbort(signal, end) {
     const { ends, hear } = listeners.get(signal) ?? listen(signal);
     ends.add(end);
     return () => {
-        ends.delete(end);
-        if (ends.size > 0)
+        if (!ends.delete(end) || ends.size > 0)
             return;
         signal.removeEventListener("abort", hear);
         listeners.delete(signal);
@@ -57,31 +58,31 @@ function listen(signal) {
     listeners.set(signal, listener);
     return listener;
 }
-/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
-export async function within(world, ms, signal, run) {
-    if (signal?.aborted)
-        throw new Cancelled();
-    const inner = new AbortController();
-    let forget = () => { };
-    const ended = new Promise((_, reject) => {
-        const end = (error) => {
-            reject(error);
-            inner.abort();
-        };
-        const stopTimer = world.schedule(() => end(new TimeUp()), ms);
-        const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
-        forget = () => {
+/** Runs an asynchronous function with a timeout. Calls `abort` and throws `TimeUp`, or `Cancelled` if the signal aborts. */
+export function within(world, ms, signal, run, abort) {
+    return new Promise((resolve, reject) => {
+        if (signal?.aborted)
+            throw new Cancelled();
+        const forget = () => {
             stopTimer();
             stopListening?.();
         };
+        // A custom `fetch` may ignore signals, so nothing waits for the abort.
+        const end = (error) => {
+            forget();
+            reject(error);
+            abort?.();
+        };
+        const stopTimer = world.schedule(() => end(new TimeUp()), ms);
+        const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
+        run().then((result) => {
+            forget();
+            resolve(result);
+        }, (error) => {
+            forget();
+            reject(error);
+        });
     });
-    try {
-        // A custom `fetch` may ignore signals, so race against the abort.
-        return await Promise.race([run(inner.signal), ended]);
-    }
-    finally {
-        forget();
-    }
 }
 /** Waits. */
 export async function sleep(world, ms, signal) {

@@ -25,6 +25,7 @@ export async function write(scope, task, what) {
         },
         body: value,
         id,
+        work: "write",
         conflictText: conflictTextOf(condition),
     }, task);
     if (answer.status === 204 || (method === "PATCH" && isMissing(answer)))

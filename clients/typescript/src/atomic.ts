@@ -15,8 +15,9 @@ import {
   type PutOptions,
   type Ttl,
 } from "./options.js";
+import { allUnpacked } from "./packing.js";
 import { begin, encode, type Scope, sendBatch } from "./scope.js";
-import { fromListed, type Listed } from "./seen.js";
+import { fromListed, type Seen } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
 import { type Condition, conditionOf, needsValue, unchanged } from "./writing.js";
 
@@ -147,16 +148,18 @@ export class Atomic<T extends V, V = T> {
     if (results.length !== planned.length) {
       throw fromNoNode(`${results.length} results for ${planned.length} operations`);
     }
+    const seen = await allUnpacked(
+      planned.map(({ key }, at) => fromListed({ ...results[at], key })),
+    );
     return planned.map((one, at) => {
       const counters = one.edit ? countersIn(results[at], one.edit) : {};
       if (!counters) throw fromNoNode(`no counters for the edit of ${one.key}`);
       // A copy would lose a `value` that throws when it is read.
-      return Object.assign(this.entry(one, results[at]), { counters });
+      return Object.assign(this.entry(one, seen[at] as Seen), { counters });
     });
   }
 
-  private entry({ key, stored, attributes, edit }: Planned, result?: Listed): Entry<V, T> {
-    const seen = fromListed({ ...result, key });
+  private entry({ stored, attributes, edit }: Planned, seen: Seen): Entry<V, T> {
     if (edit) return edited(seen);
     return read(
       this.scope.kind,

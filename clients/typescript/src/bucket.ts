@@ -5,6 +5,7 @@ import { toStore } from "./attributes.js";
 import { type ChangePage, changes, wait } from "./changes.js";
 import type { Task } from "./core/task.js";
 import type { Tokens } from "./core/tokens.js";
+import { drop } from "./dropping.js";
 import { type Counters, type Edit, sendEdit } from "./edits.js";
 import { type Entry, read } from "./entry.js";
 import { Conflict } from "./errors.js";
@@ -17,6 +18,7 @@ import {
   type ChangesOptions,
   type CreateOptions,
   checkKind,
+  checkOptions,
   type DeleteOptions,
   type Duration,
   type EditOptions,
@@ -29,6 +31,7 @@ import {
   type PutOptions,
   type ReadOptions,
   type Scalar,
+  TAKEN,
   type TouchOptions,
   type WriteOptions,
 } from "./options.js";
@@ -188,6 +191,17 @@ export class Bucket<T extends V, V = T> {
     const { bucket } = this.scope.kind;
     const operations = deletes(this.scope, keys);
     check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
+  }
+
+  /** Deletes all keys, and keeps the bucket's properties. Keys that are written meanwhile may stay. */
+  async clear(options: CallOptions = {}): Promise<void> {
+    checkOptions("clear", options, TAKEN.clear);
+    await this.deleteMany(this.keys("", options), options);
+  }
+
+  /** Removes the bucket with its keys and properties for good. Needs every node, and the right `admin`. */
+  drop(options: Patience = {}): Promise<void> {
+    return drop(this.scope, options);
   }
 
   /**

@@ -12,6 +12,7 @@ import {
   milliseconds,
   readLevel,
 } from "./options.js";
+import { allUnpacked, unpacked } from "./packing.js";
 import { begin, type Scope, send } from "./scope.js";
 import { fromAnswer, fromListed, type Listed, parseJson } from "./seen.js";
 import type { Request, Transport } from "./transport.js";
@@ -77,7 +78,8 @@ export async function* changes<T extends V, V>(
       continue;
     }
     const { next, reset, caught_up: caughtUp } = page;
-    const entries = page.changes.map((change) => read(kind, fromListed(change)));
+    const changed = await allUnpacked(page.changes.map(fromListed));
+    const entries = changed.map((seen) => read(kind, seen));
     // Too few replicas are up.
     if (entries.length === 0 && !caughtUp && next === since) await transport.pause(PAUSE_MS, task);
     since = next;
@@ -139,7 +141,7 @@ export async function wait<T extends V, V>(
     };
     const answer = await send(scope, key, request, task);
     if (answer.status !== 304 && (exists || !isMissing(answer))) {
-      const changed = read(kind, fromAnswer(key, answer));
+      const changed = read(kind, await unpacked(fromAnswer(key, answer)));
       // Throws where there is no single value.
       void changed.value;
       return changed;

@@ -16,7 +16,7 @@ import { type Fetch, realWorld, type World } from "./world.js";
 export interface ClientOptions extends Defaults {
   /** The access token. */
   readonly token?: string | undefined;
-  /** In place of the global `fetch`: for proxies, and for certificates of your own. */
+  /** Sends the requests: for proxies, and for certificates of your own. */
   readonly fetch?: Fetch | undefined;
   /** Logs paused nodes, recovered nodes, retries and hints. By default, warnings go to `console`. */
   readonly log?: Log | undefined;
@@ -39,6 +39,7 @@ export interface WithDefault<T> {
   readonly default: T;
 }
 
+const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 
@@ -81,9 +82,13 @@ export class Client {
    * any consistency level. The session shares this client's connections.
    */
   session(): Client {
-    const origin: Origin = { ...this.origin, session: new Session(this.origin.transport) };
-    // The constructor would make another transport.
-    return Object.assign(Object.create(Client.prototype), { origin });
+    return clientWith({ ...this.origin, session: new Session(this.origin.transport) });
+  }
+
+  /** @internal For a cache that counts failures as misses. */
+  failingFast(): Client {
+    const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+    return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
   }
 
   /** Opens a bucket of JSON values. */
@@ -146,6 +151,11 @@ export class Client {
     if (defaults.timeout !== undefined) milliseconds("timeout", defaults.timeout);
     return new Bucket<T, T | undefined>({ ...this.origin, kind, defaults });
   }
+}
+
+/** The constructor would make another transport. */
+function clientWith(origin: Origin): Client {
+  return Object.assign(Object.create(Client.prototype), { origin });
 }
 
 /** Returns a function that copies a bucket's default, because callers may modify it. */

@@ -106,6 +106,7 @@ export async function sendEdit<T, V>(
     },
     body: edit.json,
     id,
+    work: "write" as const,
     sender,
     conflictText: conflictTextOf(condition, bounded),
   };

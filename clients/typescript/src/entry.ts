@@ -117,8 +117,9 @@ function siblingsText(bucket: string, { key, siblings }: EntryDetails<unknown>):
 }
 
 function decode<T, V>({ bucket, codec }: Kind<T, V>, { key, values }: Seen): T[] {
-  return values.map(({ bytes, contentEncoding }) => {
+  return values.map(({ bytes, contentEncoding, fault }) => {
     try {
+      if (fault) throw new TypeError(fault);
       if (contentEncoding && contentEncoding !== "identity") {
         throw new TypeError(`it is stored with Content-Encoding ${contentEncoding}`);
       }

@@ -1,7 +1,8 @@
 // One request to one node: an answer, or the reason why there is none.
 
 import type { Answer } from "./core/answer.js";
-import { Cancelled, type FetchInit, TimeUp, type World, within } from "./world.js";
+import type { Direct, Outgoing } from "./direct.js";
+import { Cancelled, TimeUp, type World, within } from "./world.js";
 
 /** The outcome of one attempt. */
 export type Outcome = Answered | Silence;
@@ -26,22 +27,18 @@ export interface Silence {
 export async function exchange(
   world: World,
   url: string,
-  init: Omit<FetchInit, "signal" | "redirect" | "cache">,
+  init: Outgoing,
   limit: { readonly ms: number; readonly signal?: AbortSignal | undefined },
 ): Promise<Outcome> {
-  const run = async (signal: AbortSignal): Promise<Answer> => {
-    // Some frameworks cache responses by default.
-    const response = await world.fetch(url, {
-      ...init,
-      signal,
-      redirect: "manual",
-      cache: "no-store",
+  const send = world.direct?.() ?? throughFetch(world);
+  let abort = () => {};
+  const run = () =>
+    send(url, init, (own) => {
+      abort = own;
     });
-    const body = new Uint8Array(await response.arrayBuffer());
-    return { status: response.status, headers: response.headers, body };
-  };
   try {
-    return { kind: "answer", answer: await within(world, limit.ms, limit.signal, run) };
+    const answer = await within(world, limit.ms, limit.signal, run, () => abort());
+    return { kind: "answer", answer };
   } catch (error) {
     if (error instanceof TimeUp) {
       const reason = `no answer within ${Math.round(limit.ms)} ms`;
@@ -52,6 +49,22 @@ export async function exchange(
     const isUntrusted = causes(error).some(({ code }) => UNTRUSTED.test(code));
     return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
   }
+}
+
+function throughFetch(world: World): Direct {
+  return async (url, init, onAbort) => {
+    const controller = new AbortController();
+    onAbort(() => controller.abort());
+    // Some frameworks cache responses by default.
+    const response = await world.fetch(url, {
+      ...init,
+      signal: controller.signal,
+      redirect: "manual",
+      cache: "no-store",
+    });
+    const body = new Uint8Array(await response.arrayBuffer());
+    return { status: response.status, headers: response.headers, body };
+  };
 }
 
 /** Errors while connecting, after which the request was certainly not sent. */

@@ -4,6 +4,7 @@ import { readProperties } from "./builds.js";
 import { type Entry, read } from "./entry.js";
 import { type Key, toBytes } from "./keys.js";
 import { checkOptions, freshness, type ListOptions, type PageOptions, TAKEN } from "./options.js";
+import { allUnpacked } from "./packing.js";
 import { begin, type Scope } from "./scope.js";
 import { fromListed, keyOf, type Listed, parseJson } from "./seen.js";
 
@@ -33,9 +34,13 @@ export async function page<T extends V, V>(
 }
 
 /** Reads the values of a page. */
-export function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Page<T> {
+export async function pageOf<T extends V, V>(
+  scope: Scope<T, V>,
+  { keys, next }: SentPage,
+): Promise<Page<T>> {
+  const all = await allUnpacked(keys.map(fromListed));
   // A listed key has a value, so its entry never shows the default.
-  const entries = keys.map((listed) => read(scope.kind, fromListed(listed)) as unknown as Entry<T>);
+  const entries = all.map((seen) => read(scope.kind, seen) as unknown as Entry<T>);
   return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }
 
@@ -51,6 +56,7 @@ async function ask<T, V>(
   const beginning = toBytes(prefix);
   const request = {
     method: "GET",
+    work: "list" as const,
     path: `/v1/keys/${kind.bucket}`,
     parameters: {
       prefix: beginning.length > 0 ? beginning : undefined,

@@ -15,6 +15,7 @@ import {
 import { type Freshness, freshness, type ReadOptions } from "./options.js";
 import { begin, type Origin, sendBatch } from "./scope.js";
 import { type Listed, parseJson } from "./seen.js";
+import type { Request } from "./transport.js";
 
 const FIRST_PAUSE_MS = 50;
 const LONGEST_PAUSE_MS = 1_000;
@@ -90,12 +91,14 @@ async function advance(
   task: Task,
 ): Promise<readonly Progress[]> {
   const { transport } = origin;
-  const request = {
+  const request: Request = {
     method: "POST",
     path: "/v1/batch",
     parameters: { ...levelOf(origin, many), timeout: true } as const,
     headers: { "Content-Type": "application/json" },
-    ...(many.call === "getMany" ? {} : { id: transport.world.id() }),
+    ...(many.call === "getMany"
+      ? { work: "getMany" }
+      : { work: "writeMany", id: transport.world.id() }),
   };
   const batch = { bucket: many.bucket, operations: sent.map(({ operation }) => operation) };
   for (let round = 0; ; round += 1) {
@@ -121,7 +124,7 @@ async function advance(
     const ownMs = Math.min(FIRST_PAUSE_MS * 2 ** round, LONGEST_PAUSE_MS);
     const pauseMs =
       (waits.length > 0 ? Math.min(...waits) * 1_000 : 0) + ownMs * transport.world.random();
-    if (!task.hasTimeAfter(pauseMs, transport.world.now())) {
+    if (task.failsFast || !task.hasTimeAfter(pauseMs, transport.world.now())) {
       throw task.outOfTime(String(left[0]?.result?.detail), {});
     }
     await transport.pause(pauseMs, task);

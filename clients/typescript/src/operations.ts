@@ -6,6 +6,7 @@ import { StarlingError } from "./errors.js";
 import { type Key, nameOf } from "./keys.js";
 import type { Progress } from "./many.js";
 import type { ReadOptions, WriteOptions } from "./options.js";
+import { allUnpacked } from "./packing.js";
 import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { fromListed, nothing, type Seen } from "./seen.js";
@@ -69,7 +70,7 @@ export async function found<T extends V, V>(
     else if (result && result.status !== 404) seen.push({ ...fromListed(result), key });
     else seen.push({ ...nothing(key), staleness: result?.staleness });
   }
-  return seen.map((one) => read(scope.kind, one));
+  return (await allUnpacked(seen)).map((one) => read(scope.kind, one));
 }
 
 /** Reads a value that does not fit the response to a batch. If that fails, it notes the error and returns none. */

@@ -135,6 +135,8 @@ export const TAKEN = {
   changes: ["timeout", "signal", "since"],
   wait: CALL,
   commit: CALL,
+  clear: CALL,
+  drop: ["timeout", "signal"],
   configure: ["timeout", "signal"],
   request: ["timeout", "signal", "json", "body", "headers"],
 } as const;
@@ -154,6 +156,7 @@ const KINDS: Readonly<Record<string, Kind>> = {
     'an object such as { owner: "ada" }',
   ],
   ifExists: [(value) => typeof value === "boolean", "true or false"],
+  missIfDown: [(value) => typeof value === "boolean", "true or false"],
   encode: [isFunction, "a function"],
   decode: [isFunction, "a function"],
   prefix: [isText, "a string"],

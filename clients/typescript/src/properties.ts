@@ -2,12 +2,10 @@
 
 import { hasIndex, indexInState, readProperties, untilBuilt } from "./builds.js";
 import { Refused } from "./errors.js";
-import { milliseconds, type Patience, UNITS_MS } from "./options.js";
-import { begin, type Scope } from "./scope.js";
+import { type Patience, UNITS_MS } from "./options.js";
+import { beginWithAllNodes, type Scope } from "./scope.js";
 import { parseJson } from "./seen.js";
 
-/** The minimum default timeout of `configure`, which needs the agreement of all nodes. */
-const LEAST_TIMEOUT = "30s";
 export const LONGEST_TTL_MS = 3_650 * UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 
@@ -70,10 +68,7 @@ export async function configure<T, V>(
   options: Patience,
 ): Promise<Properties> {
   const { kind, transport } = scope;
-  const { timeout = LEAST_TIMEOUT } = scope.defaults;
-  const isShort = milliseconds("timeout", timeout) < milliseconds("timeout", LEAST_TIMEOUT);
-  const origin = { transport, defaults: { timeout: isShort ? LEAST_TIMEOUT : timeout } } as const;
-  const task = begin(origin, "configure", `configure ${kind.bucket}`, options);
+  const task = beginWithAllNodes(scope, "configure", `configure ${kind.bucket}`, options);
   const { ttl } = properties;
   const patch = { ...properties, ttl: ttlText(ttl) };
   const request = {

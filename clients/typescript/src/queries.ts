@@ -34,7 +34,7 @@ export async function* find<T extends V, V>(
   query: Query<FindOptions>,
 ): AsyncGenerator<Entry<T>, void, undefined> {
   checkOptions("find", query.options, TAKEN.find);
-  for await (const sent of pages(scope, query, "true")) yield* pageOf(scope, sent);
+  for await (const sent of pages(scope, query, "true")) yield* await pageOf(scope, sent);
 }
 
 /** All keys of a query, without their values. */
@@ -72,6 +72,7 @@ async function ask<T, V>(
   const { start, end, prefix } = options;
   const request = {
     method: "GET",
+    work: "list" as const,
     path: `/v1/index/${kind.bucket}/${index}`,
     parameters: {
       equal: equalJson(equal),

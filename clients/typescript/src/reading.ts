@@ -3,6 +3,7 @@
 import type { Task } from "./core/task.js";
 import { type Key, keyPath, keyText } from "./keys.js";
 import { freshness, type ReadOptions } from "./options.js";
+import { unpacked } from "./packing.js";
 import { type Scope, send } from "./scope.js";
 import { fromAnswer, type Seen } from "./seen.js";
 
@@ -14,6 +15,6 @@ export async function get<T, V>(
 ): Promise<Seen> {
   const parameters = { ...freshness(options, scope.defaults), timeout: true } as const;
   const path = keyPath(scope.kind.bucket, key);
-  const answer = await send(scope, key, { method: "GET", path, parameters }, task);
-  return fromAnswer(keyText(key), answer);
+  const answer = await send(scope, key, { method: "GET", path, parameters, work: "get" }, task);
+  return unpacked(fromAnswer(keyText(key), answer));
 }

@@ -18,11 +18,14 @@ import type { Request, Transport } from "./transport.js";
 import { type Encoded, messageOf } from "./values/codec.js";
 
 const DEFAULT_TIMEOUT = "5s";
+const AGREEMENT_TIMEOUT = "30s";
 
 /** The transport, session and default options of calls. */
 export interface Origin {
   readonly transport: Transport;
   readonly session?: Session | undefined;
+  /** See `Task.failsFast`. */
+  readonly failsFast?: boolean;
   /** The client's options, overridden by the bucket's. */
   readonly defaults: Defaults & { readonly ttl?: Ttl | undefined };
 }
@@ -53,7 +56,25 @@ export function begin(
   checkOptions(call, options, TAKEN[call]);
   const timeout = options.timeout ?? origin.defaults.timeout ?? DEFAULT_TIMEOUT;
   const now = origin.transport.world.now();
-  return new Task(label, milliseconds("timeout", timeout), now, options.signal);
+  const task = new Task(label, milliseconds("timeout", timeout), now, options.signal);
+  task.failsFast = origin.failsFast === true;
+  return task;
+}
+
+/** As `begin`, with a longer default timeout: all nodes have to agree. */
+export function beginWithAllNodes(
+  { transport, defaults }: Origin,
+  call: keyof typeof TAKEN,
+  label: string,
+  options: CallOptions,
+): Task {
+  const { timeout = AGREEMENT_TIMEOUT } = defaults;
+  const isShort = milliseconds("timeout", timeout) < milliseconds("timeout", AGREEMENT_TIMEOUT);
+  const origin = {
+    transport,
+    defaults: { timeout: isShort ? AGREEMENT_TIMEOUT : timeout },
+  } as const;
+  return begin(origin, call, label, options);
 }
 
 /** Sends a request for one key, in the session if there is one. */

@@ -6,6 +6,9 @@ import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
 import { fromBase64 } from "./values/base64.js";
 
+/** Every platform unpacks these. */
+const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
+
 /** A key as a node shows it. */
 export interface Seen {
   readonly key: string;
@@ -22,6 +25,8 @@ export interface Seen {
   readonly values: readonly Stored[];
   /** How many versions there are, with deleted ones. */
   readonly versions: number;
+  /** The value's encoding, if the platform may have left its bytes as they are. */
+  readonly rareEncoding?: string | undefined;
 }
 
 /** A value as it is stored. */
@@ -29,6 +34,8 @@ export interface Stored {
   readonly bytes: Uint8Array;
   /** Set where the bytes are still encoded. `fetch` decodes the value of a key that has just one. */
   readonly contentEncoding?: string | null | undefined;
+  /** Why the bytes could not be unpacked. */
+  readonly fault?: string;
 }
 
 /** One of several versions, in JSON. */
@@ -80,7 +87,14 @@ export function fromAnswer(key: string, answer: Answer): Seen {
   if (answer.status !== 300) {
     const attributes = attributesIn(answer.headers);
     const modified = header("Last-Modified");
-    return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
+    const encoding = header("Content-Encoding");
+    const value = {
+      bytes: answer.body,
+      contentEncoding: answer.isStillEncoded ? encoding : undefined,
+    };
+    const rareEncoding =
+      encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
+    return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
   }
   const { siblings } = parseJson<{ siblings: readonly Version[] }>(answer);
   return { ...seen, ...contentsOf(siblings), versions: siblings.length };

@@ -29,14 +29,16 @@ export class SharedConnections {
   ): Promise<(() => void) | undefined> {
     const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
     let giveBack: (() => void) | undefined;
-    const take = async (ended: AbortSignal) => {
+    const waiting = new AbortController();
+    const ended = waiting.signal;
+    const take = async () => {
       const taken = await this.lockOne(new URL(url).host, numbers, ended);
       // The caller has stopped waiting, so release the lock.
       if (ended.aborted) taken();
       else giveBack = taken;
     };
     try {
-      await within(this.world, ms, signal, take);
+      await within(this.world, ms, signal, take, () => waiting.abort());
     } catch (error) {
       if (error instanceof Cancelled) {
         giveBack?.();

@@ -3,6 +3,7 @@
 import {
   type Answer,
   isAboutStoredData,
+  isSuccess,
   judge,
   judgeError,
   NOT_UNIQUE,
@@ -10,6 +11,7 @@ import {
 } from "./core/answer.js";
 import { Connections } from "./core/connections.js";
 import { type Log, Node, Nodes } from "./core/nodes.js";
+import type { Work } from "./core/pace.js";
 import type { Task } from "./core/task.js";
 import { Tries } from "./core/tries.js";
 import { Turns } from "./core/turns.js";
@@ -25,7 +27,9 @@ const PROBE_MS = 250;
 /** The share of an attempt's time that the node gets as its timeout. The rest is for the network. */
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
-/** Node.js can reuse a connection only a moment after the response. Before that, it would open another one. */
+/** Timers may end this much too early. */
+const EARLY_MS = 2;
+/** The `fetch` of Node.js can reuse a connection only a moment after the response. Before that, it would open another one. */
 const REUSE_MS = 1;
 /** The pause for a busy or unready node that sends no `Retry-After`. */
 const BUSY_MS = 1_000;
@@ -54,6 +58,8 @@ export interface Request {
   readonly body?: Encoded | undefined;
   /** Identifies a write across retries. Reads have no id, because a custom header causes a CORS preflight. */
   readonly id?: string;
+  /** Absent if the request's time says nothing about a node. */
+  readonly work?: Work;
   /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
   readonly sender?: () => string;
   /** Set if the request is not idempotent. It is not retried once a node may have received it. */
@@ -72,6 +78,8 @@ interface Call {
   readonly task: Task;
   readonly tries: Tries;
   readonly connections: Connections;
+  /** Whether the request has been sent to a node. */
+  wasSent: boolean;
 }
 
 /** The nodes of a client, and its connections to them. */
@@ -106,6 +114,7 @@ export class Transport {
       task,
       tries: new Tries(this.nodes.inTurn(this.world.now()), task, request.id),
       connections: request.waitsUntil === undefined ? this.calls : this.waits,
+      wasSent: false,
     };
     try {
       for (;;) {
@@ -169,16 +178,21 @@ export class Transport {
   private async askOneOf(nodes: readonly Node[], call: Call): Promise<Answer | undefined> {
     const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
     if (!node) return undefined;
+    const calls = call.connections === this.calls ? 1 : 0;
     let giveBack: (() => void) | undefined;
+    node.openCalls += calls;
     try {
-      giveBack = await this.shareWithTabs(node, nodes.length - 1, call);
-      if (!giveBack) return undefined;
+      if (this.shared) {
+        giveBack = await this.shareWithTabs(this.shared, node, nodes.length - 1, call);
+        if (!giveBack) return undefined;
+      }
       // The node may have failed while this call waited for a connection.
       if (!call.tries.isNext(node, this.world.now())) return undefined;
       if (node.isToBeProbed(this.world.now()) && !(await this.isReady(node, call)))
         return undefined;
       return await this.ask(node, call);
     } finally {
+      node.openCalls -= calls;
       giveBack?.();
       this.release(node, call);
     }
@@ -186,21 +200,21 @@ export class Transport {
 
   private release(node: Node, { connections }: Call): void {
     // Release at once in browsers: they throttle timers in hidden pages, and limit connections themselves.
-    if (this.world.browser) connections.release(node);
+    if (this.world.browser || this.world.direct?.()) connections.release(node);
     else this.world.schedule(() => connections.release(node), REUSE_MS);
   }
 
   /** Waits for a connection that no tab uses. Returns its release function, or `undefined` to try other nodes first. */
   private async shareWithTabs(
+    shared: SharedConnections,
     node: Node,
     others: number,
     { task, tries, connections }: Call,
   ): Promise<(() => void) | undefined> {
-    if (!this.shared) return () => {};
     const now = this.world.now();
     const longestMs = task.remainingMs(now) - task.shareMs(now);
     const ms = others > 0 ? Math.min(longestMs, TABS_MS) : longestMs;
-    const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
+    const giveBack = await shared.take(node.url, connections === this.waits, ms, task.signal);
     if (giveBack) return giveBack;
     // Try the last node even without a lock, because a tab paused in a debugger never releases its locks.
     if (others === 0) return () => {};
@@ -250,29 +264,39 @@ export class Transport {
     };
     const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
     const url = node.url + targetOf(request, ms, waitMs);
+    const patienceMs = this.nodes.patienceMs(node, request.work, began);
+    const isFirstRead = request.id === undefined && !call.wasSent;
+    // The node is told the whole time, because it would otherwise count a timeout.
+    const limitMs = isFirstRead ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
     let outcome: Outcome;
     task.tries += 1;
+    call.wasSent = true;
     try {
-      outcome = await exchange(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
+      outcome = await exchange(this.world, url, init, { ms: limitMs, signal: task.signal });
     } catch (error) {
       task.isInDoubt ||= request.id !== undefined;
       throw error;
     }
+    const now = this.world.now();
+    const isSlow = now - began >= patienceMs - EARLY_MS;
+    const isServed = outcome.kind === "answer" && isSuccess(outcome.answer);
+    if (request.work && (isSlow || isServed)) {
+      this.nodes.record(node, request.work, began, now, isSlow);
+    }
     if (outcome.kind === "answer") return this.conclude(node, outcome.answer, call);
     task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
-    if (task.isFairShare(ms)) node.failed(began, this.world.now(), outcome.reason);
+    const isGivenUp = isFirstRead && isSlow;
+    if (!isGivenUp && task.isFairShare(ms)) node.failed(began, now, outcome.reason);
     this.passOver(node, outcome.reason, call, outcome.isUntrusted);
     return undefined;
   }
 
   /** The client's headers and the write's id, except headers that the request sets itself, ignoring case. */
   private headersBeside(own: Request["headers"] = {}, id?: string): Record<string, string> {
+    const general = Object.entries({ ...this.headers, ...idHeader(id) });
+    if (general.length === 0) return {};
     const named = new Set(Object.keys(own).map((name) => name.toLowerCase()));
-    return Object.fromEntries(
-      Object.entries({ ...this.headers, ...idHeader(id) }).filter(
-        ([name]) => !named.has(name.toLowerCase()),
-      ),
-    );
+    return Object.fromEntries(general.filter(([name]) => !named.has(name.toLowerCase())));
   }
 
   /** Returns a final response, or throws its error. It may send a request, so the call must hold no connection. */
@@ -281,7 +305,7 @@ export class Transport {
     const isWrite = request.id !== undefined;
     if (task.isInDoubt && (await this.endsDoubt(answer, call))) task.isInDoubt = false;
     const isUnknown = isWrite && task.isInDoubt && isAboutStoredData(answer);
-    if (!isUnknown && judge(answer).kind === "done") return answer;
+    if (!isUnknown && isSuccess(answer)) return answer;
     const verdict = judgeError(answer);
     const maybeApplied = (isWrite && verdict.failure.maybeApplied) || task.isInDoubt;
     const failure = { ...verdict.failure, maybeApplied };
@@ -352,7 +376,8 @@ export class Transport {
   private async isReady(node: Node, call: Call): Promise<boolean> {
     const { task } = call;
     const began = this.world.now();
-    const limit = { ms: Math.min(PROBE_MS, task.shareMs(began)), signal: task.signal };
+    const patienceMs = this.nodes.patienceMs(node, call.request.work, began);
+    const limit = { ms: Math.min(PROBE_MS, patienceMs, task.shareMs(began)), signal: task.signal };
     const init = { method: "GET", headers: {} };
     node.beginProbe();
     let outcome: Outcome;

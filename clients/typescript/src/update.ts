@@ -69,6 +69,11 @@ async function attempt<T extends V, V>(
     // Time spent in the caller's function does not count towards the timeout.
     task.extend(world.now() - began);
     if (change === undefined) return entry;
+    if (change !== "delete" && seen.rareEncoding && typeof change.encoded !== "string") {
+      throw new TypeError(
+        `${task.label}: the value is compressed (${seen.rareEncoding}), and the client can't tell whether the new bytes are too: write them with put or db.request`,
+      );
+    }
     try {
       return await store(scope, task, { key, change, entry, options });
     } catch (error) {

@@ -1,5 +1,7 @@
 // The client's environment. Tests substitute a fake clock.
 
+import { type Direct, directWay } from "./direct.js";
+
 /** The part of `fetch` that is used. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchAnswer>;
 
@@ -45,6 +47,8 @@ export interface Browser {
 /** Network, time and randomness. */
 export interface World {
   readonly fetch: Fetch;
+  /** Returns a leaner replacement for `fetch`, if one may be used now. */
+  readonly direct?: (() => Direct | undefined) | undefined;
   readonly browser?: Browser | undefined;
   /** Milliseconds of a clock that never jumps. */
   now(): number;
@@ -63,6 +67,7 @@ export function realWorld(fetch: Fetch | undefined): World {
   return {
     // Look up the global `fetch` on each call, because frameworks replace it. Browsers reject calling it as a method.
     fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
+    direct: fetch === undefined && isNode() ? directWay() : undefined,
     browser: isNode()
       ? undefined
       : { origin: globalThis.origin, locks: globalThis.navigator?.locks },
@@ -109,8 +114,7 @@ function onAbort(signal: AbortSignal, end: () => void): () => void {
   const { ends, hear } = listeners.get(signal) ?? listen(signal);
   ends.add(end);
   return () => {
-    ends.delete(end);
-    if (ends.size > 0) return;
+    if (!ends.delete(end) || ends.size > 0) return;
     signal.removeEventListener("abort", hear);
     listeners.delete(signal);
   };
@@ -127,34 +131,39 @@ function listen(signal: AbortSignal): Listener {
   return listener;
 }
 
-/** Runs a function with a timeout. Throws `TimeUp`, or `Cancelled` if the signal aborts. */
-export async function within<T>(
+/** Runs an asynchronous function with a timeout. Calls `abort` and throws `TimeUp`, or `Cancelled` if the signal aborts. */
+export function within<T>(
   world: World,
   ms: number,
   signal: AbortSignal | undefined,
-  run: (signal: AbortSignal) => Promise<T>,
+  run: () => Promise<T>,
+  abort?: () => void,
 ): Promise<T> {
-  if (signal?.aborted) throw new Cancelled();
-  const inner = new AbortController();
-  let forget = () => {};
-  const ended = new Promise<never>((_, reject) => {
-    const end = (error: Error) => {
-      reject(error);
-      inner.abort();
-    };
-    const stopTimer = world.schedule(() => end(new TimeUp()), ms);
-    const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
-    forget = () => {
+  return new Promise((resolve, reject) => {
+    if (signal?.aborted) throw new Cancelled();
+    const forget = () => {
       stopTimer();
       stopListening?.();
     };
+    // A custom `fetch` may ignore signals, so nothing waits for the abort.
+    const end = (error: Error) => {
+      forget();
+      reject(error);
+      abort?.();
+    };
+    const stopTimer = world.schedule(() => end(new TimeUp()), ms);
+    const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
+    run().then(
+      (result) => {
+        forget();
+        resolve(result);
+      },
+      (error: unknown) => {
+        forget();
+        reject(error);
+      },
+    );
   });
-  try {
-    // A custom `fetch` may ignore signals, so race against the abort.
-    return await Promise.race([run(inner.signal), ended]);
-  } finally {
-    forget();
-  }
 }
 
 /** Waits. */

@@ -48,6 +48,7 @@ export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): 
       },
       body: value,
       id,
+      work: "write",
       conflictText: conflictTextOf(condition),
     },
     task,

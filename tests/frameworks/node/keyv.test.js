@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import Keyv5 from "keyv";
 import Keyv6 from "keyv6";
 import { KeyvStore } from "starling/keyv";
@@ -89,3 +90,31 @@ test("too large a value deletes its key, and is logged", async () => {
   assert.deepEqual(await store.getMany(["a", "b", "c"]), [undefined, undefined, "new"]);
   assert.equal(warnings.filter((text) => text.includes("too large to be cached")).length, 2);
 });
+
+for (const [version, Keyv] of Object.entries({ 5: Keyv5, 6: Keyv6 })) {
+  test(`Keyv ${version}: with missIfDown, an outage is a logged miss without retries`, async () => {
+    const warnings = [];
+    let failed = 0;
+    let isDown = false;
+    const nodes = client({
+      log: { warn: (message) => warnings.push(message) },
+      fetch(url, init) {
+        failed += isDown ? 1 : 0;
+        return isDown ? lose() : fetch(url, init);
+      },
+    });
+    const store = new KeyvStore(nodes, { bucket: unique(), missIfDown: true });
+    const keyv = new Keyv(store, { throwOnErrors: true });
+    await keyv.set("a", 1);
+    isDown = true;
+    assert.equal(await keyv.get("a"), undefined);
+    assert.equal(failed, 3);
+    assert.deepEqual(await keyv.getMany(["a", "b"]), [undefined, undefined]);
+    assert.deepEqual([await store.set("a", "2"), await keyv.delete("a")], [false, false]);
+    assert.deepEqual(await store.setMany([{ key: "a", value: "3" }]), [false]);
+    assert.ok(warnings.some((text) => text.includes("count as misses")));
+    isDown = false;
+    while ((await keyv.get("a")) === undefined) await sleep(100);
+    assert.equal(await keyv.get("a"), 1);
+  });
+}

@@ -7,15 +7,17 @@ import { GatheredReads } from "./reads.js";
 export type Nodes = Client | string | readonly string[];
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export declare class Backend<T> {
-    private readonly client;
     private readonly name;
     readonly order: KeyOrder<T>;
     readonly reads: GatheredReads<T>;
     private readonly slots;
     private readonly bucket;
+    private readonly client;
     private checking;
     private checkedAt;
-    constructor(client: Client, name: string, open: (client: Client) => Bucket<T, T | undefined>);
+    constructor(client: Client, name: string, open: (client: Client) => Bucket<T, T | undefined>, { failsFast }?: {
+        failsFast?: boolean | undefined;
+    });
     /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
     use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R>;
     warn(message: string): void;

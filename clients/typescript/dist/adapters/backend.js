@@ -16,18 +16,18 @@ const openCalls = new WeakMap();
 const clients = new Map();
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend {
-    client;
     name;
     order;
     reads = new GatheredReads((work) => this.use(work));
     slots;
     bucket;
+    client;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
-    constructor(client, name, open) {
-        this.client = client;
+    constructor(client, name, open, { failsFast = false } = {}) {
         this.name = name;
-        this.bucket = open(client);
+        this.client = failsFast ? client.failingFast() : client;
+        this.bucket = open(this.client);
         const calls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
         openCalls.set(client, calls);
         this.slots = calls.slots;

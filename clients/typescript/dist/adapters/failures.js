@@ -7,6 +7,12 @@ export function isUnreachable(error) {
     }
     return (error instanceof Unavailable || (error instanceof MaybeWritten && !retryFailedCondition(error)));
 }
+/** Whether all failures of a call come from nodes that are down. Some of its keys may be done. */
+export function isOutage(error) {
+    if (error instanceof SomeFailed)
+        return [...error.errors.values()].every(isUnreachable);
+    return isUnreachable(error);
+}
 /** Whether a response was lost, and the retry then failed its condition or found no value. */
 export function retryFailedCondition(error) {
     return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);

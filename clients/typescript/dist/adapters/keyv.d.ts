@@ -3,6 +3,8 @@ import { type Nodes } from "./backend.js";
 export interface KeyvStoreOptions {
     /** `"keyv"` by default. */
     readonly bucket?: string | undefined;
+    /** While the cluster is unreachable, reads miss and writes return `false`, quickly and without an error. */
+    readonly missIfDown?: boolean | undefined;
 }
 /** An item of `setMany`. Its `ttl` is in milliseconds. */
 export interface KeyvItem {
@@ -20,6 +22,8 @@ export declare class KeyvStore {
     };
     private readonly backend;
     private readonly listeners;
+    private readonly missIfDown;
+    private warnedAt;
     private isKeyv6;
     constructor(nodes: Nodes, options?: KeyvStoreOptions);
     get<Value>(key: string): Promise<Value | undefined>;
@@ -39,6 +43,9 @@ export declare class KeyvStore {
     disconnect(): Promise<void>;
     /** Keyv listens for `"error"`, and passes the event on. Calls throw their errors too. */
     on(event?: string, listener?: (error: unknown) => void): this;
+    private unlessDown;
+    /** Whether a failure counts as a miss. Logs such failures, but not each of a flood. */
+    private forgives;
     /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */
     private reported;
     /** Returns the names whose values are too large. */

@@ -4,9 +4,10 @@ import { Conflict, SomeFailed } from "../errors.js";
 import { checkOptions } from "../options.js";
 import { readJson, writeJson } from "../values/json.js";
 import { Backend, clientOf, merge, ttlOf } from "./backend.js";
-import { isTooLarge, retryFailedCondition } from "./failures.js";
+import { isOutage, isTooLarge, retryFailedCondition } from "./failures.js";
 /** A namespace and a key have to fit in 2,048 bytes together. */
 const MOST_PART_BYTES = 1_000;
+const WARN_EVERY_MS = 10_000;
 /** Keeps the values of one Keyv instance in Starling. */
 export class KeyvStore {
     /** Set by Keyv. */
@@ -15,11 +16,17 @@ export class KeyvStore {
     opts = { dialect: "etcd" };
     backend;
     listeners = new Set();
+    missIfDown;
+    warnedAt = Number.NEGATIVE_INFINITY;
     isKeyv6 = false;
     constructor(nodes, options = {}) {
-        checkOptions("KeyvStore", options, ["bucket"]);
-        const { bucket = "keyv" } = options;
-        this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, (db) => db.json(bucket, { merge }));
+        checkOptions("KeyvStore", options, ["bucket", "missIfDown"]);
+        const { bucket = "keyv", missIfDown = false } = options;
+        const open = (db) => db.json(bucket, { merge });
+        this.missIfDown = missIfDown;
+        this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, open, {
+            failsFast: missIfDown,
+        });
     }
     /** @internal Only Keyv 6 reads this property, and nothing else tells the versions apart. */
     get capabilities() {
@@ -34,6 +41,8 @@ export class KeyvStore {
             return (stored && copyOf(stored).value);
         }
         catch (error) {
+            if (this.forgives(error))
+                return undefined;
             throw this.reported(error);
         }
     }
@@ -45,6 +54,8 @@ export class KeyvStore {
             return entries.map(({ value }) => value?.value);
         }
         catch (error) {
+            if (this.forgives(error))
+                return keys.map(() => undefined);
             throw this.reported(error);
         }
     }
@@ -58,7 +69,7 @@ export class KeyvStore {
     async set(key, value, ttl) {
         const name = this.nameOf(key);
         const stored = copyOf({ key, value });
-        return this.backend.order.save(name, stored, async () => {
+        const saved = this.backend.order.save(name, stored, async () => {
             try {
                 await this.backend.use((bucket) => bucket.put(name, stored, expiring(ttl)));
                 return true;
@@ -68,6 +79,7 @@ export class KeyvStore {
                 return false;
             }
         });
+        return this.unlessDown(saved, false);
     }
     // biome-ignore lint/suspicious/noExplicitAny: Keyv 5 declares `void`, but returns this result as `boolean[]`.
     async setMany(items) {
@@ -77,9 +89,9 @@ export class KeyvStore {
         for (const [name, { key, value, ttl }] of latest) {
             byTtl.set(ttl, (byTtl.get(ttl) ?? new Map()).set(name, copyOf({ key, value })));
         }
-        const writes = Array.from(byTtl, ([ttl, group]) => this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)));
-        const tooLarge = new Set((await Promise.all(writes)).flat());
-        return names.map((name) => !tooLarge.has(name));
+        const writes = Array.from(byTtl, ([ttl, group]) => this.unlessDown(this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)), [...group.keys()]));
+        const unstored = new Set((await Promise.all(writes)).flat());
+        return names.map((name) => !unstored.has(name));
     }
     /** Returns true only if it has certainly removed a value. */
     async delete(key) {
@@ -90,7 +102,7 @@ export class KeyvStore {
             return true;
         }
         catch (error) {
-            if (error instanceof Conflict || retryFailedCondition(error))
+            if (error instanceof Conflict || retryFailedCondition(error) || this.forgives(error))
                 return false;
             throw error;
         }
@@ -125,6 +137,26 @@ export class KeyvStore {
         if (event === "error" && listener)
             this.listeners.add(listener);
         return this;
+    }
+    async unlessDown(call, ifDown) {
+        try {
+            return await call;
+        }
+        catch (error) {
+            if (this.forgives(error))
+                return ifDown;
+            throw error;
+        }
+    }
+    /** Whether a failure counts as a miss. Logs such failures, but not each of a flood. */
+    forgives(error) {
+        if (!this.missIfDown || !isOutage(error))
+            return false;
+        if (performance.now() - this.warnedAt >= WARN_EVERY_MS) {
+            this.warnedAt = performance.now();
+            this.backend.warn(`the cache is unreachable, so its calls count as misses: ${error.message}`);
+        }
+        return true;
     }
     /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */
     reported(error) {

@@ -7,6 +7,7 @@ const edits_js_1 = require("./edits.js");
 const entry_js_1 = require("./entry.js");
 const errors_js_1 = require("./errors.js");
 const options_js_1 = require("./options.js");
+const packing_js_1 = require("./packing.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 const codec_js_1 = require("./values/codec.js");
@@ -85,15 +86,15 @@ class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
+        const seen = await (0, packing_js_1.allUnpacked)(planned.map(({ key }, at) => (0, seen_js_1.fromListed)({ ...results[at], key })));
         return planned.map((one, at) => {
             const counters = one.edit ? (0, edits_js_1.countersIn)(results[at], one.edit) : {};
             if (!counters)
                 throw fromNoNode(`no counters for the edit of ${one.key}`);
-            return Object.assign(this.entry(one, results[at]), { counters });
+            return Object.assign(this.entry(one, seen[at]), { counters });
         });
     }
-    entry({ key, stored, attributes, edit }, result) {
-        const seen = (0, seen_js_1.fromListed)({ ...result, key });
+    entry({ stored, attributes, edit }, seen) {
         if (edit)
             return (0, entry_js_1.edited)(seen);
         return (0, entry_js_1.read)(this.scope.kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: (0, codec_js_1.bytesOf)(stored) }] });

@@ -4,6 +4,7 @@ exports.Bucket = void 0;
 const atomic_js_1 = require("./atomic.js");
 const attributes_js_1 = require("./attributes.js");
 const changes_js_1 = require("./changes.js");
+const dropping_js_1 = require("./dropping.js");
 const edits_js_1 = require("./edits.js");
 const entry_js_1 = require("./entry.js");
 const errors_js_1 = require("./errors.js");
@@ -98,6 +99,13 @@ class Bucket {
         const { bucket } = this.scope.kind;
         const operations = (0, operations_js_1.deletes)(this.scope, keys);
         (0, many_js_1.check)(await (0, many_js_1.run)(this.scope, { call: "deleteMany", bucket, operations, options }));
+    }
+    async clear(options = {}) {
+        (0, options_js_1.checkOptions)("clear", options, options_js_1.TAKEN.clear);
+        await this.deleteMany(this.keys("", options), options);
+    }
+    drop(options = {}) {
+        return (0, dropping_js_1.drop)(this.scope, options);
     }
     changes(prefix = "", options = {}) {
         return (0, changes_js_1.changes)(this.scope, prefix, options);

@@ -7,6 +7,7 @@ const entry_js_1 = require("./entry.js");
 const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
 const options_js_1 = require("./options.js");
+const packing_js_1 = require("./packing.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 const POLL_MS = 15_000;
@@ -42,7 +43,8 @@ async function* changes(scope, prefix, options) {
             continue;
         }
         const { next, reset, caught_up: caughtUp } = page;
-        const entries = page.changes.map((change) => (0, entry_js_1.read)(kind, (0, seen_js_1.fromListed)(change)));
+        const changed = await (0, packing_js_1.allUnpacked)(page.changes.map(seen_js_1.fromListed));
+        const entries = changed.map((seen) => (0, entry_js_1.read)(kind, seen));
         if (entries.length === 0 && !caughtUp && next === since)
             await transport.pause(PAUSE_MS, task);
         since = next;
@@ -89,7 +91,7 @@ async function wait(scope, entry, time, options) {
         };
         const answer = await (0, scope_js_1.send)(scope, key, request, task);
         if (answer.status !== 304 && (exists || !(0, answer_js_1.isMissing)(answer))) {
-            const changed = (0, entry_js_1.read)(kind, (0, seen_js_1.fromAnswer)(key, answer));
+            const changed = (0, entry_js_1.read)(kind, await (0, packing_js_1.unpacked)((0, seen_js_1.fromAnswer)(key, answer)));
             void changed.value;
             return changed;
         }

@@ -43,6 +43,7 @@ const session_js_1 = require("./session.js");
 const transport_js_1 = require("./transport.js");
 const codecs = __importStar(require("./values/codec.js"));
 const world_js_1 = require("./world.js");
+const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 class Client {
@@ -65,8 +66,11 @@ class Client {
         return this.origin.transport.log;
     }
     session() {
-        const origin = { ...this.origin, session: new session_js_1.Session(this.origin.transport) };
-        return Object.assign(Object.create(Client.prototype), { origin });
+        return clientWith({ ...this.origin, session: new session_js_1.Session(this.origin.transport) });
+    }
+    failingFast() {
+        const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+        return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
     }
     json(name, options = {}) {
         (0, options_js_1.checkOptions)(`the bucket ${name}`, options, [...BUCKET_OPTIONS, "encode", "decode"]);
@@ -98,6 +102,9 @@ class Client {
     }
 }
 exports.Client = Client;
+function clientWith(origin) {
+    return Object.assign(Object.create(Client.prototype), { origin });
+}
 function copiesOf(value, codec) {
     if (value === undefined)
         return () => undefined;

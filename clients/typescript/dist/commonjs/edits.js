@@ -65,6 +65,7 @@ async function sendEdit(scope, task, what) {
         },
         body: edit.json,
         id,
+        work: "write",
         sender,
         conflictText: (0, writing_js_1.conflictTextOf)(condition, bounded),
     };

@@ -3,18 +3,14 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.exchange = exchange;
 const world_js_1 = require("./world.js");
 async function exchange(world, url, init, limit) {
-    const run = async (signal) => {
-        const response = await world.fetch(url, {
-            ...init,
-            signal,
-            redirect: "manual",
-            cache: "no-store",
-        });
-        const body = new Uint8Array(await response.arrayBuffer());
-        return { status: response.status, headers: response.headers, body };
-    };
+    const send = world.direct?.() ?? throughFetch(world);
+    let abort = () => { };
+    const run = () => send(url, init, (own) => {
+        abort = own;
+    });
     try {
-        return { kind: "answer", answer: await (0, world_js_1.within)(world, limit.ms, limit.signal, run) };
+        const answer = await (0, world_js_1.within)(world, limit.ms, limit.signal, run, () => abort());
+        return { kind: "answer", answer };
     }
     catch (error) {
         if (error instanceof world_js_1.TimeUp) {
@@ -27,6 +23,20 @@ async function exchange(world, url, init, limit) {
         const isUntrusted = causes(error).some(({ code }) => UNTRUSTED.test(code));
         return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
     }
+}
+function throughFetch(world) {
+    return async (url, init, onAbort) => {
+        const controller = new AbortController();
+        onAbort(() => controller.abort());
+        const response = await world.fetch(url, {
+            ...init,
+            signal: controller.signal,
+            redirect: "manual",
+            cache: "no-store",
+        });
+        const body = new Uint8Array(await response.arrayBuffer());
+        return { status: response.status, headers: response.headers, body };
+    };
 }
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;

@@ -9,14 +9,16 @@ const builds_js_1 = require("./builds.js");
 const entry_js_1 = require("./entry.js");
 const keys_js_1 = require("./keys.js");
 const options_js_1 = require("./options.js");
+const packing_js_1 = require("./packing.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
 exports.MOST_KEYS = 1_000;
 async function page(scope, prefix, options) {
     return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
 }
-function pageOf(scope, { keys, next }) {
-    const entries = keys.map((listed) => (0, entry_js_1.read)(scope.kind, (0, seen_js_1.fromListed)(listed)));
+async function pageOf(scope, { keys, next }) {
+    const all = await (0, packing_js_1.allUnpacked)(keys.map(seen_js_1.fromListed));
+    const entries = all.map((seen) => (0, entry_js_1.read)(scope.kind, seen));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }
 async function ask(scope, prefix, options, { values }) {
@@ -26,6 +28,7 @@ async function ask(scope, prefix, options, { values }) {
     const beginning = (0, keys_js_1.toBytes)(prefix);
     const request = {
         method: "GET",
+        work: "list",
         path: `/v1/keys/${kind.bucket}`,
         parameters: {
             prefix: beginning.length > 0 ? beginning : undefined,

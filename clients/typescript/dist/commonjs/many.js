@@ -56,7 +56,9 @@ async function advance(origin, many, sent, task) {
         path: "/v1/batch",
         parameters: { ...levelOf(origin, many), timeout: true },
         headers: { "Content-Type": "application/json" },
-        ...(many.call === "getMany" ? {} : { id: transport.world.id() }),
+        ...(many.call === "getMany"
+            ? { work: "getMany" }
+            : { work: "writeMany", id: transport.world.id() }),
     };
     const batch = { bucket: many.bucket, operations: sent.map(({ operation }) => operation) };
     for (let round = 0;; round += 1) {
@@ -82,7 +84,7 @@ async function advance(origin, many, sent, task) {
         const waits = left.flatMap(({ result }) => result?.retry_after ?? []);
         const ownMs = Math.min(FIRST_PAUSE_MS * 2 ** round, LONGEST_PAUSE_MS);
         const pauseMs = (waits.length > 0 ? Math.min(...waits) * 1_000 : 0) + ownMs * transport.world.random();
-        if (!task.hasTimeAfter(pauseMs, transport.world.now())) {
+        if (task.failsFast || !task.hasTimeAfter(pauseMs, transport.world.now())) {
             throw task.outOfTime(String(left[0]?.result?.detail), {});
         }
         await transport.pause(pauseMs, task);

@@ -8,6 +8,7 @@ const batches_js_1 = require("./batches.js");
 const entry_js_1 = require("./entry.js");
 const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
+const packing_js_1 = require("./packing.js");
 const reading_js_1 = require("./reading.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
@@ -50,7 +51,7 @@ async function found(scope, all, options) {
         else
             seen.push({ ...(0, seen_js_1.nothing)(key), staleness: result?.staleness });
     }
-    return seen.map((one) => (0, entry_js_1.read)(scope.kind, one));
+    return (await (0, packing_js_1.allUnpacked)(seen)).map((one) => (0, entry_js_1.read)(scope.kind, one));
 }
 async function readAlone(scope, progress, options) {
     const { key } = progress.operation;

@@ -7,7 +7,6 @@ const errors_js_1 = require("./errors.js");
 const options_js_1 = require("./options.js");
 const scope_js_1 = require("./scope.js");
 const seen_js_1 = require("./seen.js");
-const LEAST_TIMEOUT = "30s";
 exports.LONGEST_TTL_MS = 3_650 * options_js_1.UNITS_MS.d;
 const DURATION_PART = /(\d+(?:\.\d+)?)(ms|s|m|h|d)/g;
 const DEFAULTS = {
@@ -20,10 +19,7 @@ const DEFAULTS = {
 };
 async function configure(scope, properties, options) {
     const { kind, transport } = scope;
-    const { timeout = LEAST_TIMEOUT } = scope.defaults;
-    const isShort = (0, options_js_1.milliseconds)("timeout", timeout) < (0, options_js_1.milliseconds)("timeout", LEAST_TIMEOUT);
-    const origin = { transport, defaults: { timeout: isShort ? LEAST_TIMEOUT : timeout } };
-    const task = (0, scope_js_1.begin)(origin, "configure", `configure ${kind.bucket}`, options);
+    const task = (0, scope_js_1.beginWithAllNodes)(scope, "configure", `configure ${kind.bucket}`, options);
     const { ttl } = properties;
     const patch = { ...properties, ttl: ttlText(ttl) };
     const request = {

@@ -14,7 +14,7 @@ async function findPage(scope, query) {
 async function* find(scope, query) {
     (0, options_js_1.checkOptions)("find", query.options, options_js_1.TAKEN.find);
     for await (const sent of pages(scope, query, "true"))
-        yield* (0, lists_js_1.pageOf)(scope, sent);
+        yield* await (0, lists_js_1.pageOf)(scope, sent);
 }
 async function* findKeys(scope, query) {
     (0, options_js_1.checkOptions)("findKeys", query.options, options_js_1.TAKEN.find);
@@ -37,6 +37,7 @@ async function ask(scope, { index, equal, options }, values) {
     const { start, end, prefix } = options;
     const request = {
         method: "GET",
+        work: "list",
         path: `/v1/index/${kind.bucket}/${index}`,
         parameters: {
             equal: equalJson(equal),

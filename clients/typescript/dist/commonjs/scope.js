@@ -2,6 +2,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.encode = encode;
 exports.begin = begin;
+exports.beginWithAllNodes = beginWithAllNodes;
 exports.send = send;
 exports.sendBatch = sendBatch;
 const batches_js_1 = require("./batches.js");
@@ -10,6 +11,7 @@ const keys_js_1 = require("./keys.js");
 const options_js_1 = require("./options.js");
 const codec_js_1 = require("./values/codec.js");
 const DEFAULT_TIMEOUT = "5s";
+const AGREEMENT_TIMEOUT = "30s";
 function encode(kind, key, value) {
     try {
         return kind.codec.encode(value);
@@ -24,7 +26,18 @@ function begin(origin, call, label, options) {
     (0, options_js_1.checkOptions)(call, options, options_js_1.TAKEN[call]);
     const timeout = options.timeout ?? origin.defaults.timeout ?? DEFAULT_TIMEOUT;
     const now = origin.transport.world.now();
-    return new task_js_1.Task(label, (0, options_js_1.milliseconds)("timeout", timeout), now, options.signal);
+    const task = new task_js_1.Task(label, (0, options_js_1.milliseconds)("timeout", timeout), now, options.signal);
+    task.failsFast = origin.failsFast === true;
+    return task;
+}
+function beginWithAllNodes({ transport, defaults }, call, label, options) {
+    const { timeout = AGREEMENT_TIMEOUT } = defaults;
+    const isShort = (0, options_js_1.milliseconds)("timeout", timeout) < (0, options_js_1.milliseconds)("timeout", AGREEMENT_TIMEOUT);
+    const origin = {
+        transport,
+        defaults: { timeout: isShort ? AGREEMENT_TIMEOUT : timeout },
+    };
+    return begin(origin, call, label, options);
 }
 function send({ transport, session, kind }, key, request, task) {
     return session ? session.send(kind.bucket, key, request, task) : transport.send(request, task);

@@ -10,6 +10,7 @@ const answer_js_1 = require("./core/answer.js");
 const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
 const base64_js_1 = require("./values/base64.js");
+const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
 function nothing(key) {
     return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
 }
@@ -30,7 +31,13 @@ function fromAnswer(key, answer) {
     if (answer.status !== 300) {
         const attributes = (0, attributes_js_1.attributesIn)(answer.headers);
         const modified = header("Last-Modified");
-        return { ...seen, attributes, modified, values: [{ bytes: answer.body }], versions: 1 };
+        const encoding = header("Content-Encoding");
+        const value = {
+            bytes: answer.body,
+            contentEncoding: answer.isStillEncoded ? encoding : undefined,
+        };
+        const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
+        return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
     }
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };

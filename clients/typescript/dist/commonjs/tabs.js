@@ -16,7 +16,9 @@ class SharedConnections {
     async take(url, isWait, ms, signal) {
         const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
         let giveBack;
-        const take = async (ended) => {
+        const waiting = new AbortController();
+        const ended = waiting.signal;
+        const take = async () => {
             const taken = await this.lockOne(new URL(url).host, numbers, ended);
             if (ended.aborted)
                 taken();
@@ -24,7 +26,7 @@ class SharedConnections {
                 giveBack = taken;
         };
         try {
-            await (0, world_js_1.within)(this.world, ms, signal, take);
+            await (0, world_js_1.within)(this.world, ms, signal, take, () => waiting.abort());
         }
         catch (error) {
             if (error instanceof world_js_1.Cancelled) {

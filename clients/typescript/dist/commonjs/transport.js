@@ -15,6 +15,7 @@ const world_js_1 = require("./world.js");
 const PROBE_MS = 250;
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
+const EARLY_MS = 2;
 const REUSE_MS = 1;
 const BUSY_MS = 1_000;
 const TABS_MS = 250;
@@ -51,6 +52,7 @@ class Transport {
             task,
             tries: new tries_js_1.Tries(this.nodes.inTurn(this.world.now()), task, request.id),
             connections: request.waitsUntil === undefined ? this.calls : this.waits,
+            wasSent: false,
         };
         try {
             for (;;) {
@@ -110,11 +112,15 @@ class Transport {
         const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
         if (!node)
             return undefined;
+        const calls = call.connections === this.calls ? 1 : 0;
         let giveBack;
+        node.openCalls += calls;
         try {
-            giveBack = await this.shareWithTabs(node, nodes.length - 1, call);
-            if (!giveBack)
-                return undefined;
+            if (this.shared) {
+                giveBack = await this.shareWithTabs(this.shared, node, nodes.length - 1, call);
+                if (!giveBack)
+                    return undefined;
+            }
             if (!call.tries.isNext(node, this.world.now()))
                 return undefined;
             if (node.isToBeProbed(this.world.now()) && !(await this.isReady(node, call)))
@@ -122,23 +128,22 @@ class Transport {
             return await this.ask(node, call);
         }
         finally {
+            node.openCalls -= calls;
             giveBack?.();
             this.release(node, call);
         }
     }
     release(node, { connections }) {
-        if (this.world.browser)
+        if (this.world.browser || this.world.direct?.())
             connections.release(node);
         else
             this.world.schedule(() => connections.release(node), REUSE_MS);
     }
-    async shareWithTabs(node, others, { task, tries, connections }) {
-        if (!this.shared)
-            return () => { };
+    async shareWithTabs(shared, node, others, { task, tries, connections }) {
         const now = this.world.now();
         const longestMs = task.remainingMs(now) - task.shareMs(now);
         const ms = others > 0 ? Math.min(longestMs, TABS_MS) : longestMs;
-        const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
+        const giveBack = await shared.take(node.url, connections === this.waits, ms, task.signal);
         if (giveBack)
             return giveBack;
         if (others === 0)
@@ -186,26 +191,40 @@ class Transport {
         };
         const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
         const url = node.url + targetOf(request, ms, waitMs);
+        const patienceMs = this.nodes.patienceMs(node, request.work, began);
+        const isFirstRead = request.id === undefined && !call.wasSent;
+        const limitMs = isFirstRead ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
         let outcome;
         task.tries += 1;
+        call.wasSent = true;
         try {
-            outcome = await (0, exchange_js_1.exchange)(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
+            outcome = await (0, exchange_js_1.exchange)(this.world, url, init, { ms: limitMs, signal: task.signal });
         }
         catch (error) {
             task.isInDoubt ||= request.id !== undefined;
             throw error;
         }
+        const now = this.world.now();
+        const isSlow = now - began >= patienceMs - EARLY_MS;
+        const isServed = outcome.kind === "answer" && (0, answer_js_1.isSuccess)(outcome.answer);
+        if (request.work && (isSlow || isServed)) {
+            this.nodes.record(node, request.work, began, now, isSlow);
+        }
         if (outcome.kind === "answer")
             return this.conclude(node, outcome.answer, call);
         task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
-        if (task.isFairShare(ms))
-            node.failed(began, this.world.now(), outcome.reason);
+        const isGivenUp = isFirstRead && isSlow;
+        if (!isGivenUp && task.isFairShare(ms))
+            node.failed(began, now, outcome.reason);
         this.passOver(node, outcome.reason, call, outcome.isUntrusted);
         return undefined;
     }
     headersBeside(own = {}, id) {
+        const general = Object.entries({ ...this.headers, ...idHeader(id) });
+        if (general.length === 0)
+            return {};
         const named = new Set(Object.keys(own).map((name) => name.toLowerCase()));
-        return Object.fromEntries(Object.entries({ ...this.headers, ...idHeader(id) }).filter(([name]) => !named.has(name.toLowerCase())));
+        return Object.fromEntries(general.filter(([name]) => !named.has(name.toLowerCase())));
     }
     async finish(answer, call) {
         const { request, task } = call;
@@ -213,7 +232,7 @@ class Transport {
         if (task.isInDoubt && (await this.endsDoubt(answer, call)))
             task.isInDoubt = false;
         const isUnknown = isWrite && task.isInDoubt && (0, answer_js_1.isAboutStoredData)(answer);
-        if (!isUnknown && (0, answer_js_1.judge)(answer).kind === "done")
+        if (!isUnknown && (0, answer_js_1.isSuccess)(answer))
             return answer;
         const verdict = (0, answer_js_1.judgeError)(answer);
         const maybeApplied = (isWrite && verdict.failure.maybeApplied) || task.isInDoubt;
@@ -275,7 +294,8 @@ class Transport {
     async isReady(node, call) {
         const { task } = call;
         const began = this.world.now();
-        const limit = { ms: Math.min(PROBE_MS, task.shareMs(began)), signal: task.signal };
+        const patienceMs = this.nodes.patienceMs(node, call.request.work, began);
+        const limit = { ms: Math.min(PROBE_MS, patienceMs, task.shareMs(began)), signal: task.signal };
         const init = { method: "GET", headers: {} };
         node.beginProbe();
         let outcome;

@@ -36,6 +36,9 @@ async function attempt(scope, task, { key, change: run, options }) {
         task.extend(world.now() - began);
         if (change === undefined)
             return entry;
+        if (change !== "delete" && seen.rareEncoding && typeof change.encoded !== "string") {
+            throw new TypeError(`${task.label}: the value is compressed (${seen.rareEncoding}), and the client can't tell whether the new bytes are too: write them with put or db.request`);
+        }
         try {
             return await store(scope, task, { key, change, entry, options });
         }

@@ -4,10 +4,12 @@ exports.Cancelled = exports.TimeUp = void 0;
 exports.realWorld = realWorld;
 exports.within = within;
 exports.sleep = sleep;
+const direct_js_1 = require("./direct.js");
 const ID_BYTES = 16;
 function realWorld(fetch) {
     return {
         fetch: (url, init) => (fetch ?? globalThis.fetch)(url, init),
+        direct: fetch === undefined && isNode() ? (0, direct_js_1.directWay)() : undefined,
         browser: isNode()
             ? undefined
             : { origin: globalThis.origin, locks: globalThis.navigator?.locks },
@@ -38,8 +40,7 @@ function onAbort(signal, end) {
     const { ends, hear } = listeners.get(signal) ?? listen(signal);
     ends.add(end);
     return () => {
-        ends.delete(end);
-        if (ends.size > 0)
+        if (!ends.delete(end) || ends.size > 0)
             return;
         signal.removeEventListener("abort", hear);
         listeners.delete(signal);
@@ -56,29 +57,29 @@ function listen(signal) {
     listeners.set(signal, listener);
     return listener;
 }
-async function within(world, ms, signal, run) {
-    if (signal?.aborted)
-        throw new Cancelled();
-    const inner = new AbortController();
-    let forget = () => { };
-    const ended = new Promise((_, reject) => {
-        const end = (error) => {
-            reject(error);
-            inner.abort();
-        };
-        const stopTimer = world.schedule(() => end(new TimeUp()), ms);
-        const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
-        forget = () => {
+function within(world, ms, signal, run, abort) {
+    return new Promise((resolve, reject) => {
+        if (signal?.aborted)
+            throw new Cancelled();
+        const forget = () => {
             stopTimer();
             stopListening?.();
         };
+        const end = (error) => {
+            forget();
+            reject(error);
+            abort?.();
+        };
+        const stopTimer = world.schedule(() => end(new TimeUp()), ms);
+        const stopListening = signal && onAbort(signal, () => end(new Cancelled()));
+        run().then((result) => {
+            forget();
+            resolve(result);
+        }, (error) => {
+            forget();
+            reject(error);
+        });
     });
-    try {
-        return await Promise.race([run(inner.signal), ended]);
-    }
-    finally {
-        forget();
-    }
 }
 async function sleep(world, ms, signal) {
     try {

@@ -31,6 +31,7 @@ async function write(scope, task, what) {
         },
         body: value,
         id,
+        work: "write",
         conflictText: conflictTextOf(condition),
     }, task);
     if (answer.status === 204 || (method === "PATCH" && (0, answer_js_1.isMissing)(answer)))

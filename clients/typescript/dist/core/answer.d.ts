@@ -5,6 +5,8 @@ export interface Answer {
     readonly status: number;
     readonly headers: AnswerHeaders;
     readonly body: Uint8Array<ArrayBuffer>;
+    /** Set if the body could not be unpacked as its `Content-Encoding` says. */
+    readonly isStillEncoded?: boolean;
 }
 /** A node's problem document. */
 export interface Problem {
@@ -44,6 +46,8 @@ export declare const HAS_SIBLINGS = "has-siblings";
 export declare const INDEX_BUILDING = "index-building";
 /** Whether the same request may succeed later, or at another node. */
 export declare function isForNow(status: number): boolean;
+/** Whether the request has succeeded. Siblings and a missing key count as success. */
+export declare function isSuccess(answer: Answer): boolean;
 /** Classifies a response. */
 export declare function judge(answer: Answer): Verdict;
 /** Classifies a response that is not a success. */

@@ -11,13 +11,14 @@ const MOST_BYTES = 1_000;
 export function isForNow(status) {
     return TRIED_AGAIN.has(status);
 }
+/** Whether the request has succeeded. Siblings and a missing key count as success. */
+export function isSuccess(answer) {
+    const { status } = answer;
+    return (status >= 200 && status <= 300) || status === 304 || isMissing(answer);
+}
 /** Classifies a response. */
 export function judge(answer) {
-    const { status } = answer;
-    if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
-        return { kind: "done" };
-    }
-    return judgeError(answer);
+    return isSuccess(answer) ? { kind: "done" } : judgeError(answer);
 }
 /** Classifies a response that is not a success. */
 export function judgeError(answer) {

@@ -15,7 +15,7 @@ export declare class Connections {
     static forCalls(nodes: readonly Node[], isInBrowser: boolean): Connections;
     /** The connections for requests that wait for changes. Outside browsers, only the nodes limit their number. */
     static forWaits(nodes: readonly Node[], isInBrowser: boolean): Connections;
-    /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */
+    /** Takes a connection to the first of the nodes with the fewest open calls; `undefined` if all connections are busy. */
     take(nodes: readonly Node[]): Node | undefined;
     /** Calls `take` with the first node that has a free connection. Returns a function that cancels the wait. */
     wait(nodes: readonly Node[], take: (node: Node) => void): () => void;

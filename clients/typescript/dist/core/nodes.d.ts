@@ -1,3 +1,4 @@
+import { Pace, type Work } from "./pace.js";
 /** A logger, such as `console`. */
 export interface Log {
     /** A node is paused, or a response has a hint. */
@@ -15,6 +16,11 @@ export declare class Node {
     private failures;
     private pausedUntil;
     private isBeingProbed;
+    /** When the latest pause for slowness ends. No response ends it earlier. */
+    private slowUntil;
+    /** Requests that wait for changes don't count. */
+    openCalls: number;
+    readonly paces: Readonly<Record<Work, Pace>>;
     constructor(url: string, log: Log);
     /** Whether other nodes go first. */
     isPaused(now: number): boolean;
@@ -30,7 +36,10 @@ export declare class Node {
     answered(): void;
     /** Pauses a node that reports that it is busy. */
     refused(now: number, pauseMs: number, reason: string): void;
+    /** Pauses a node that stays slow. */
+    lags(now: number, pauseMs: number): void;
     private pause;
+    private warn;
 }
 /** All nodes of a client. Calls begin with each in turn. */
 export declare class Nodes {
@@ -39,6 +48,10 @@ export declare class Nodes {
     constructor(all: readonly Node[]);
     /** Orders the nodes for a call. The turns of paused nodes are spread evenly over the others. */
     inTurn(now: number): readonly Node[];
+    /** The time after which an attempt at this node is slow. Infinite if there is no node to compare it with. */
+    patienceMs(node: Node, work: Work | undefined, now: number): number;
+    /** Records the time of an attempt, and pauses a node that stays slow. */
+    record(node: Node, work: Work, began: number, now: number, isSlow: boolean): void;
 }
 /** Returns the nodes to try next. Includes paused nodes only if there are no others. */
 export declare function best(nodes: readonly Node[], now: number): readonly Node[];

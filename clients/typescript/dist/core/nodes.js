@@ -1,7 +1,7 @@
-// Chooses the order of the nodes. A failed node is paused, and then probed before it gets another call. Nothing here
-// does I/O or reads a clock.
+// Chooses the order of the nodes. A failed node is paused, and then probed before it gets another call. A slow node is
+// paused too. Nothing here does I/O or reads a clock.
+import { LONGEST_PAUSE_MS, Pace, patienceBeside } from "./pace.js";
 const FIRST_PAUSE_MS = 1_000;
-const LONGEST_PAUSE_MS = 30_000;
 /** The health of one node. */
 export class Node {
     url;
@@ -10,13 +10,24 @@ export class Node {
     failures = 0;
     pausedUntil = 0;
     isBeingProbed = false;
+    /** When the latest pause for slowness ends. No response ends it earlier. */
+    slowUntil = 0;
+    /** Requests that wait for changes don't count. */
+    openCalls = 0;
+    paces = {
+        get: new Pace(),
+        write: new Pace(),
+        getMany: new Pace(),
+        writeMany: new Pace(),
+        list: new Pace(),
+    };
     constructor(url, log) {
         this.url = url;
         this.log = log;
     }
     /** Whether other nodes go first. */
     isPaused(now) {
-        return now < this.pausedUntil || this.isBeingProbed;
+        return now < this.pausedUntil || now < this.slowUntil || this.isBeingProbed;
     }
     /** Whether the pause after a failure is over, so that one call has to probe the node. */
     isToBeProbed(now) {
@@ -53,12 +64,19 @@ export class Node {
         if (now + pauseMs > this.pausedUntil)
             this.pause(now, pauseMs, reason);
     }
+    /** Pauses a node that stays slow. */
+    lags(now, pauseMs) {
+        this.slowUntil = now + pauseMs;
+        this.warn(pauseMs, "it is much slower than the others");
+    }
     pause(now, pauseMs, reason) {
         const wasPaused = this.isPaused(now);
         this.pausedUntil = now + pauseMs;
         // Log only once when many calls fail together.
-        if (wasPaused)
-            return;
+        if (!wasPaused)
+            this.warn(pauseMs, reason);
+    }
+    warn(pauseMs, reason) {
         this.log.warn?.(`starling: ${this.url} is paused for ${pauseMs / 1_000} s: ${reason}`);
     }
 }
@@ -76,6 +94,27 @@ export class Nodes {
         const first = this.turn % (ready.length || 1);
         this.turn += 1;
         return [...ready.slice(first), ...ready.slice(0, first), ...paused];
+    }
+    /** The time after which an attempt at this node is slow. Infinite if there is no node to compare it with. */
+    patienceMs(node, work, now) {
+        let leastMs = Number.POSITIVE_INFINITY;
+        for (const other of this.all) {
+            const usualMs = work && other.paces[work].usualMs;
+            if (usualMs === undefined || other === node || other.isPaused(now))
+                continue;
+            leastMs = Math.min(leastMs, usualMs);
+        }
+        return patienceBeside(leastMs);
+    }
+    /** Records the time of an attempt, and pauses a node that stays slow. */
+    record(node, work, began, now, isSlow) {
+        const pauseMs = node.paces[work].record(began, now, isSlow);
+        if (pauseMs === undefined || node.isPaused(now))
+            return;
+        // If all nodes get slow at once, half of them have to stay in use.
+        const paused = this.all.filter((other) => other.isPaused(now)).length;
+        if (2 * (paused + 1) <= this.all.length)
+            node.lags(now, pauseMs);
     }
 }
 /** Returns the nodes to try next. Includes paused nodes only if there are no others. */

@@ -9,6 +9,8 @@ export declare class Task {
     isInDoubt: boolean;
     /** How often its requests were sent. Probes of nodes don't count. */
     tries: number;
+    /** Whether it asks only the nodes that are not paused, and each of them once. */
+    failsFast: boolean;
     private endsAt;
     constructor(
     /** Describes the call in messages: `PUT carts/ada`. */

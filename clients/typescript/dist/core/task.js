@@ -12,6 +12,8 @@ export class Task {
     isInDoubt = false;
     /** How often its requests were sent. Probes of nodes don't count. */
     tries = 0;
+    /** Whether it asks only the nodes that are not paused, and each of them once. */
+    failsFast = false;
     endsAt;
     constructor(
     /** Describes the call in messages: `PUT carts/ada`. */

@@ -28,6 +28,9 @@ export class Tries {
             return this.distrust();
         if (!this.task.hasTimeAfter(0, now))
             return this.fail();
+        if (this.task.failsFast && this.unasked.every((node) => node.isPaused(now))) {
+            return this.fail("All nodes are paused");
+        }
         if (this.unasked.length > 0)
             return { kind: "ask", nodes: best(this.unasked, now) };
         const waitMs = Math.min(FIRST_WAIT_MS * 2 ** this.rounds, LONGEST_WAIT_MS);
@@ -66,9 +69,9 @@ export class Tries {
         const message = `${this.task.label}: no node has a trusted certificate (${this.allReasons()}). Name the cluster's certificate authority in NODE_EXTRA_CA_CERTS, and use addresses that the certificates have`;
         return { kind: "fail", error: new Refused(message, { requestId: this.failure.requestId }) };
     }
-    fail() {
+    fail(usual = "All connections were busy") {
         const building = this.failure.code === INDEX_BUILDING ? "The index is being built. " : "";
-        const reason = building + (this.allReasons() || "All connections were busy");
+        const reason = building + (this.allReasons() || usual);
         return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
     }
     allReasons() {

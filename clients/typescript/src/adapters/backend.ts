@@ -37,15 +37,18 @@ export class Backend<T> {
   readonly reads = new GatheredReads<T>((work) => this.use(work));
   private readonly slots: Slots;
   private readonly bucket: Bucket<T, T | undefined>;
+  private readonly client: Client;
   private checking: Promise<void> | undefined;
   private checkedAt = Number.NEGATIVE_INFINITY;
 
   constructor(
-    private readonly client: Client,
+    client: Client,
     private readonly name: string,
     open: (client: Client) => Bucket<T, T | undefined>,
+    { failsFast = false } = {},
   ) {
-    this.bucket = open(client);
+    this.client = failsFast ? client.failingFast() : client;
+    this.bucket = open(this.client);
     const calls: OpenCalls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
     openCalls.set(client, calls);
     this.slots = calls.slots;

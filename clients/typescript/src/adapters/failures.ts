@@ -12,6 +12,12 @@ export function isUnreachable(error: unknown): error is Error {
   );
 }
 
+/** Whether all failures of a call come from nodes that are down. Some of its keys may be done. */
+export function isOutage(error: unknown): error is Error {
+  if (error instanceof SomeFailed) return [...error.errors.values()].every(isUnreachable);
+  return isUnreachable(error);
+}
+
 /** Whether a response was lost, and the retry then failed its condition or found no value. */
 export function retryFailedCondition(error: unknown): boolean {
   return error instanceof MaybeWritten && (error.status === 412 || error.status === 404);

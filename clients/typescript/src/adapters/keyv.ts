@@ -1,16 +1,19 @@
 // The store for Keyv. It has the contract of Keyv 5, with a relative ttl, to which Keyv 6 adapts.
 
 import { createHash } from "node:crypto";
+import type { Client } from "../client.js";
 import { Conflict, SomeFailed } from "../errors.js";
 import { checkOptions } from "../options.js";
 import { readJson, writeJson } from "../values/json.js";
 import { Backend, clientOf, merge, type Nodes, ttlOf } from "./backend.js";
-import { isTooLarge, retryFailedCondition } from "./failures.js";
+import { isOutage, isTooLarge, retryFailedCondition } from "./failures.js";
 
 /** The options of a `KeyvStore`. */
 export interface KeyvStoreOptions {
   /** `"keyv"` by default. */
   readonly bucket?: string | undefined;
+  /** While the cluster is unreachable, reads miss and writes return `false`, quickly and without an error. */
+  readonly missIfDown?: boolean | undefined;
 }
 
 /** An item of `setMany`. Its `ttl` is in milliseconds. */
@@ -25,6 +28,7 @@ type Stored = Omit<KeyvItem, "ttl">;
 
 /** A namespace and a key have to fit in 2,048 bytes together. */
 const MOST_PART_BYTES = 1_000;
+const WARN_EVERY_MS = 10_000;
 
 /** Keeps the values of one Keyv instance in Starling. */
 export class KeyvStore {
@@ -34,14 +38,18 @@ export class KeyvStore {
   readonly opts = { dialect: "etcd" };
   private readonly backend: Backend<Stored>;
   private readonly listeners = new Set<(error: unknown) => void>();
+  private readonly missIfDown: boolean;
+  private warnedAt = Number.NEGATIVE_INFINITY;
   private isKeyv6 = false;
 
   constructor(nodes: Nodes, options: KeyvStoreOptions = {}) {
-    checkOptions("KeyvStore", options, ["bucket"]);
-    const { bucket = "keyv" } = options;
-    this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, (db) =>
-      db.json<Stored>(bucket, { merge }),
-    );
+    checkOptions("KeyvStore", options, ["bucket", "missIfDown"]);
+    const { bucket = "keyv", missIfDown = false } = options;
+    const open = (db: Client) => db.json<Stored>(bucket, { merge });
+    this.missIfDown = missIfDown;
+    this.backend = new Backend(clientOf("KeyvStore", nodes), bucket, open, {
+      failsFast: missIfDown,
+    });
   }
 
   /** @internal Only Keyv 6 reads this property, and nothing else tells the versions apart. */
@@ -57,6 +65,7 @@ export class KeyvStore {
       const stored = await this.backend.order.read(name, load);
       return (stored && copyOf(stored).value) as Value | undefined;
     } catch (error) {
+      if (this.forgives(error)) return undefined;
       throw this.reported(error);
     }
   }
@@ -68,6 +77,7 @@ export class KeyvStore {
       const entries = await this.backend.order.readMany(names, load);
       return entries.map(({ value }) => value?.value as Value | undefined);
     } catch (error) {
+      if (this.forgives(error)) return keys.map(() => undefined);
       throw this.reported(error);
     }
   }
@@ -84,7 +94,7 @@ export class KeyvStore {
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     const name = this.nameOf(key);
     const stored = copyOf({ key, value });
-    return this.backend.order.save(name, stored, async () => {
+    const saved = this.backend.order.save(name, stored, async () => {
       try {
         await this.backend.use((bucket) => bucket.put(name, stored, expiring(ttl)));
         return true;
@@ -93,6 +103,7 @@ export class KeyvStore {
         return false;
       }
     });
+    return this.unlessDown(saved, false);
   }
 
   // biome-ignore lint/suspicious/noExplicitAny: Keyv 5 declares `void`, but returns this result as `boolean[]`.
@@ -104,10 +115,13 @@ export class KeyvStore {
       byTtl.set(ttl, (byTtl.get(ttl) ?? new Map()).set(name, copyOf({ key, value })));
     }
     const writes = Array.from(byTtl, ([ttl, group]) =>
-      this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)),
+      this.unlessDown(
+        this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)),
+        [...group.keys()],
+      ),
     );
-    const tooLarge = new Set((await Promise.all(writes)).flat());
-    return names.map((name) => !tooLarge.has(name));
+    const unstored = new Set((await Promise.all(writes)).flat());
+    return names.map((name) => !unstored.has(name));
   }
 
   /** Returns true only if it has certainly removed a value. */
@@ -118,7 +132,8 @@ export class KeyvStore {
       await this.backend.order.write([name], remove);
       return true;
     } catch (error) {
-      if (error instanceof Conflict || retryFailedCondition(error)) return false;
+      if (error instanceof Conflict || retryFailedCondition(error) || this.forgives(error))
+        return false;
       throw error;
     }
   }
@@ -156,6 +171,25 @@ export class KeyvStore {
   on(event?: string, listener?: (error: unknown) => void): this {
     if (event === "error" && listener) this.listeners.add(listener);
     return this;
+  }
+
+  private async unlessDown<R>(call: Promise<R>, ifDown: R): Promise<R> {
+    try {
+      return await call;
+    } catch (error) {
+      if (this.forgives(error)) return ifDown;
+      throw error;
+    }
+  }
+
+  /** Whether a failure counts as a miss. Logs such failures, but not each of a flood. */
+  private forgives(error: unknown): boolean {
+    if (!this.missIfDown || !isOutage(error)) return false;
+    if (performance.now() - this.warnedAt >= WARN_EVERY_MS) {
+      this.warnedAt = performance.now();
+      this.backend.warn(`the cache is unreachable, so its calls count as misses: ${error.message}`);
+    }
+    return true;
   }
 
   /** Keyv 5 emits no event for a failed read, and even turns a failed `get` into a miss. */

@@ -8,6 +8,8 @@ export interface Answer {
   readonly status: number;
   readonly headers: AnswerHeaders;
   readonly body: Uint8Array<ArrayBuffer>;
+  /** Set if the body could not be unpacked as its `Content-Encoding` says. */
+  readonly isStillEncoded?: boolean;
 }
 
 /** A node's problem document. */
@@ -59,13 +61,15 @@ export function isForNow(status: number): boolean {
   return TRIED_AGAIN.has(status);
 }
 
+/** Whether the request has succeeded. Siblings and a missing key count as success. */
+export function isSuccess(answer: Answer): boolean {
+  const { status } = answer;
+  return (status >= 200 && status <= 300) || status === 304 || isMissing(answer);
+}
+
 /** Classifies a response. */
 export function judge(answer: Answer): Verdict {
-  const { status } = answer;
-  if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
-    return { kind: "done" };
-  }
-  return judgeError(answer);
+  return isSuccess(answer) ? { kind: "done" } : judgeError(answer);
 }
 
 /** Classifies a response that is not a success. */

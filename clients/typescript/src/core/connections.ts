@@ -40,11 +40,15 @@ export class Connections {
     return new Connections(nodes, isInBrowser ? MOST_WAITS_IN_BROWSERS : Number.POSITIVE_INFINITY);
   }
 
-  /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */
+  /** Takes a connection to the first of the nodes with the fewest open calls; `undefined` if all connections are busy. */
   take(nodes: readonly Node[]): Node | undefined {
-    const node = nodes.find((node) => this.busyAt(node) < this.limit);
-    if (node) this.busy.set(this.hostOf(node), this.busyAt(node) + 1);
-    return node;
+    let least: Node | undefined;
+    for (const node of nodes) {
+      if (this.busyAt(node) >= this.limit) continue;
+      if (!least || node.openCalls < least.openCalls) least = node;
+    }
+    if (least) this.busy.set(this.hostOf(least), this.busyAt(least) + 1);
+    return least;
   }
 
   /** Calls `take` with the first node that has a free connection. Returns a function that cancels the wait. */

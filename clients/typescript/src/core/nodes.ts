@@ -1,8 +1,9 @@
-// Chooses the order of the nodes. A failed node is paused, and then probed before it gets another call. Nothing here
-// does I/O or reads a clock.
+// Chooses the order of the nodes. A failed node is paused, and then probed before it gets another call. A slow node is
+// paused too. Nothing here does I/O or reads a clock.
+
+import { LONGEST_PAUSE_MS, Pace, patienceBeside, type Work } from "./pace.js";
 
 const FIRST_PAUSE_MS = 1_000;
-const LONGEST_PAUSE_MS = 30_000;
 
 /** A logger, such as `console`. */
 export interface Log {
@@ -20,6 +21,17 @@ export class Node {
   private failures = 0;
   private pausedUntil = 0;
   private isBeingProbed = false;
+  /** When the latest pause for slowness ends. No response ends it earlier. */
+  private slowUntil = 0;
+  /** Requests that wait for changes don't count. */
+  openCalls = 0;
+  readonly paces: Readonly<Record<Work, Pace>> = {
+    get: new Pace(),
+    write: new Pace(),
+    getMany: new Pace(),
+    writeMany: new Pace(),
+    list: new Pace(),
+  };
 
   constructor(
     readonly url: string,
@@ -28,7 +40,7 @@ export class Node {
 
   /** Whether other nodes go first. */
   isPaused(now: number): boolean {
-    return now < this.pausedUntil || this.isBeingProbed;
+    return now < this.pausedUntil || now < this.slowUntil || this.isBeingProbed;
   }
 
   /** Whether the pause after a failure is over, so that one call has to probe the node. */
@@ -69,11 +81,20 @@ export class Node {
     if (now + pauseMs > this.pausedUntil) this.pause(now, pauseMs, reason);
   }
 
+  /** Pauses a node that stays slow. */
+  lags(now: number, pauseMs: number): void {
+    this.slowUntil = now + pauseMs;
+    this.warn(pauseMs, "it is much slower than the others");
+  }
+
   private pause(now: number, pauseMs: number, reason: string): void {
     const wasPaused = this.isPaused(now);
     this.pausedUntil = now + pauseMs;
     // Log only once when many calls fail together.
-    if (wasPaused) return;
+    if (!wasPaused) this.warn(pauseMs, reason);
+  }
+
+  private warn(pauseMs: number, reason: string): void {
     this.log.warn?.(`starling: ${this.url} is paused for ${pauseMs / 1_000} s: ${reason}`);
   }
 }
@@ -91,6 +112,26 @@ export class Nodes {
     const first = this.turn % (ready.length || 1);
     this.turn += 1;
     return [...ready.slice(first), ...ready.slice(0, first), ...paused];
+  }
+
+  /** The time after which an attempt at this node is slow. Infinite if there is no node to compare it with. */
+  patienceMs(node: Node, work: Work | undefined, now: number): number {
+    let leastMs = Number.POSITIVE_INFINITY;
+    for (const other of this.all) {
+      const usualMs = work && other.paces[work].usualMs;
+      if (usualMs === undefined || other === node || other.isPaused(now)) continue;
+      leastMs = Math.min(leastMs, usualMs);
+    }
+    return patienceBeside(leastMs);
+  }
+
+  /** Records the time of an attempt, and pauses a node that stays slow. */
+  record(node: Node, work: Work, began: number, now: number, isSlow: boolean): void {
+    const pauseMs = node.paces[work].record(began, now, isSlow);
+    if (pauseMs === undefined || node.isPaused(now)) return;
+    // If all nodes get slow at once, half of them have to stay in use.
+    const paused = this.all.filter((other) => other.isPaused(now)).length;
+    if (2 * (paused + 1) <= this.all.length) node.lags(now, pauseMs);
   }
 }
 

@@ -38,6 +38,9 @@ export class Tries {
   next(now: number, random: number): Step {
     if (this.untrusted.size === this.nodes.length && !this.task.isInDoubt) return this.distrust();
     if (!this.task.hasTimeAfter(0, now)) return this.fail();
+    if (this.task.failsFast && this.unasked.every((node) => node.isPaused(now))) {
+      return this.fail("All nodes are paused");
+    }
     if (this.unasked.length > 0) return { kind: "ask", nodes: best(this.unasked, now) };
     const waitMs = Math.min(FIRST_WAIT_MS * 2 ** this.rounds, LONGEST_WAIT_MS);
     const ms = (this.retryAfterMs ?? 0) + waitMs * (0.5 + random / 2);
@@ -76,9 +79,9 @@ export class Tries {
     return { kind: "fail", error: new Refused(message, { requestId: this.failure.requestId }) };
   }
 
-  private fail(): Step {
+  private fail(usual = "All connections were busy"): Step {
     const building = this.failure.code === INDEX_BUILDING ? "The index is being built. " : "";
-    const reason = building + (this.allReasons() || "All connections were busy");
+    const reason = building + (this.allReasons() || usual);
     return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
   }
 

@@ -267,6 +267,8 @@ export class Play {
       put_many: () => bucket.putMany(step.items ?? [], options),
       get_many: () => bucket.getMany(step.keys ?? [], options),
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
+      clear: () => bucket.clear(options),
+      drop: () => bucket.drop(options),
       list: () => collect(bucket.list(step.prefix, options)),
       keys: () => collect(bucket.keys(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),

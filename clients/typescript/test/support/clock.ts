@@ -27,6 +27,7 @@ export class Clock {
   private readonly timers = new Set<Timer>();
   /** Requests whose answer is on its way. */
   private readonly awaited = new Set<string>();
+  private readonly open = new Set<string>();
   private ids = 0;
 
   now(): number {
@@ -54,9 +55,10 @@ export class Clock {
     this.look();
   }
 
-  /** Says that a request is about to be answered. */
-  resume(request: string): void {
-    this.awaited.add(request);
+  /** Says that a request is about to be answered. Returns whether its client still waits. */
+  resume(request: string): boolean {
+    if (this.open.has(request)) this.awaited.add(request);
+    return this.open.has(request);
   }
 
   /** The world of a client that lives by this clock. */
@@ -69,6 +71,7 @@ export class Clock {
       fetch: async (url, init) => {
         this.ids += 1;
         const request = String(this.ids);
+        this.open.add(request);
         this.resume(request);
         try {
           const headers = { ...init.headers, [MARK]: request };
@@ -77,6 +80,7 @@ export class Clock {
           const arrayBuffer = async () => body;
           return { status: response.status, headers: response.headers, arrayBuffer };
         } finally {
+          this.open.delete(request);
           this.stall(request);
         }
       },

@@ -13,6 +13,8 @@ export interface ScriptedAnswer {
   readonly base64?: string;
   readonly problem?: Record<string, unknown>;
   readonly fails?: "cut" | "silent" | "half" | "slow";
+  /** Seconds before the response. */
+  readonly after?: number;
 }
 
 /** A request as a server has got it. */
@@ -106,7 +108,16 @@ export class Servers {
       headers,
       body: Buffer.concat(chunks),
     });
-    this.answer(answer, response, String(mark));
+    if (answer.after === undefined) this.answer(answer, response, String(mark));
+    else this.answerLate(answer, response, String(mark));
+  }
+
+  private answerLate(answer: ScriptedAnswer, response: ServerResponse, mark: string): void {
+    const send = () => {
+      if (this.clock?.resume(mark)) this.answer(answer, response, mark);
+    };
+    this.clock?.schedule(send, (answer.after ?? 0) * 1_000);
+    this.clock?.stall(mark);
   }
 
   private answer(answer: ScriptedAnswer, response: ServerResponse, mark: string): void {

@@ -17,18 +17,18 @@ const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 const openCalls = new WeakMap();
 const clients = new Map();
 class Backend {
-    client;
     name;
     order;
     reads = new reads_js_1.GatheredReads((work) => this.use(work));
     slots;
     bucket;
+    client;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
-    constructor(client, name, open) {
-        this.client = client;
+    constructor(client, name, open, { failsFast = false } = {}) {
         this.name = name;
-        this.bucket = open(client);
+        this.client = failsFast ? client.failingFast() : client;
+        this.bucket = open(this.client);
         const calls = openCalls.get(client) ?? { slots: new slots_js_1.Slots(), orders: new Map() };
         openCalls.set(client, calls);
         this.slots = calls.slots;

@@ -1,6 +1,7 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.isUnreachable = isUnreachable;
+exports.isOutage = isOutage;
 exports.retryFailedCondition = retryFailedCondition;
 exports.isUndeclared = isUndeclared;
 exports.isTooLarge = isTooLarge;
@@ -10,6 +11,11 @@ function isUnreachable(error) {
         return error.done.length === 0 && [...error.errors.values()].every(isUnreachable);
     }
     return (error instanceof errors_js_1.Unavailable || (error instanceof errors_js_1.MaybeWritten && !retryFailedCondition(error)));
+}
+function isOutage(error) {
+    if (error instanceof errors_js_1.SomeFailed)
+        return [...error.errors.values()].every(isUnreachable);
+    return isUnreachable(error);
 }
 function retryFailedCondition(error) {
     return error instanceof errors_js_1.MaybeWritten && (error.status === 412 || error.status === 404);

@@ -8,16 +8,23 @@ const json_js_1 = require("../values/json.js");
 const backend_js_1 = require("./backend.js");
 const failures_js_1 = require("./failures.js");
 const MOST_PART_BYTES = 1_000;
+const WARN_EVERY_MS = 10_000;
 class KeyvStore {
     namespace = undefined;
     opts = { dialect: "etcd" };
     backend;
     listeners = new Set();
+    missIfDown;
+    warnedAt = Number.NEGATIVE_INFINITY;
     isKeyv6 = false;
     constructor(nodes, options = {}) {
-        (0, options_js_1.checkOptions)("KeyvStore", options, ["bucket"]);
-        const { bucket = "keyv" } = options;
-        this.backend = new backend_js_1.Backend((0, backend_js_1.clientOf)("KeyvStore", nodes), bucket, (db) => db.json(bucket, { merge: backend_js_1.merge }));
+        (0, options_js_1.checkOptions)("KeyvStore", options, ["bucket", "missIfDown"]);
+        const { bucket = "keyv", missIfDown = false } = options;
+        const open = (db) => db.json(bucket, { merge: backend_js_1.merge });
+        this.missIfDown = missIfDown;
+        this.backend = new backend_js_1.Backend((0, backend_js_1.clientOf)("KeyvStore", nodes), bucket, open, {
+            failsFast: missIfDown,
+        });
     }
     get capabilities() {
         this.isKeyv6 = true;
@@ -31,6 +38,8 @@ class KeyvStore {
             return (stored && copyOf(stored).value);
         }
         catch (error) {
+            if (this.forgives(error))
+                return undefined;
             throw this.reported(error);
         }
     }
@@ -42,6 +51,8 @@ class KeyvStore {
             return entries.map(({ value }) => value?.value);
         }
         catch (error) {
+            if (this.forgives(error))
+                return keys.map(() => undefined);
             throw this.reported(error);
         }
     }
@@ -54,7 +65,7 @@ class KeyvStore {
     async set(key, value, ttl) {
         const name = this.nameOf(key);
         const stored = copyOf({ key, value });
-        return this.backend.order.save(name, stored, async () => {
+        const saved = this.backend.order.save(name, stored, async () => {
             try {
                 await this.backend.use((bucket) => bucket.put(name, stored, expiring(ttl)));
                 return true;
@@ -64,6 +75,7 @@ class KeyvStore {
                 return false;
             }
         });
+        return this.unlessDown(saved, false);
     }
     async setMany(items) {
         const names = items.map(({ key }) => this.nameOf(key));
@@ -72,9 +84,9 @@ class KeyvStore {
         for (const [name, { key, value, ttl }] of latest) {
             byTtl.set(ttl, (byTtl.get(ttl) ?? new Map()).set(name, copyOf({ key, value })));
         }
-        const writes = Array.from(byTtl, ([ttl, group]) => this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)));
-        const tooLarge = new Set((await Promise.all(writes)).flat());
-        return names.map((name) => !tooLarge.has(name));
+        const writes = Array.from(byTtl, ([ttl, group]) => this.unlessDown(this.backend.order.write([...group.keys()], () => this.putMany(group, ttl)), [...group.keys()]));
+        const unstored = new Set((await Promise.all(writes)).flat());
+        return names.map((name) => !unstored.has(name));
     }
     async delete(key) {
         const name = this.nameOf(key);
@@ -84,7 +96,7 @@ class KeyvStore {
             return true;
         }
         catch (error) {
-            if (error instanceof errors_js_1.Conflict || (0, failures_js_1.retryFailedCondition)(error))
+            if (error instanceof errors_js_1.Conflict || (0, failures_js_1.retryFailedCondition)(error) || this.forgives(error))
                 return false;
             throw error;
         }
@@ -115,6 +127,25 @@ class KeyvStore {
         if (event === "error" && listener)
             this.listeners.add(listener);
         return this;
+    }
+    async unlessDown(call, ifDown) {
+        try {
+            return await call;
+        }
+        catch (error) {
+            if (this.forgives(error))
+                return ifDown;
+            throw error;
+        }
+    }
+    forgives(error) {
+        if (!this.missIfDown || !(0, failures_js_1.isOutage)(error))
+            return false;
+        if (performance.now() - this.warnedAt >= WARN_EVERY_MS) {
+            this.warnedAt = performance.now();
+            this.backend.warn(`the cache is unreachable, so its calls count as misses: ${error.message}`);
+        }
+        return true;
     }
     reported(error) {
         if (!this.isKeyv6)

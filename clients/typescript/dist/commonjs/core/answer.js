@@ -2,6 +2,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.INDEX_BUILDING = exports.HAS_SIBLINGS = exports.NOT_UNIQUE = void 0;
 exports.isForNow = isForNow;
+exports.isSuccess = isSuccess;
 exports.judge = judge;
 exports.judgeError = judgeError;
 exports.isMissing = isMissing;
@@ -18,12 +19,12 @@ const MOST_BYTES = 1_000;
 function isForNow(status) {
     return TRIED_AGAIN.has(status);
 }
-function judge(answer) {
+function isSuccess(answer) {
     const { status } = answer;
-    if ((status >= 200 && status <= 300) || status === 304 || isMissing(answer)) {
-        return { kind: "done" };
-    }
-    return judgeError(answer);
+    return (status >= 200 && status <= 300) || status === 304 || isMissing(answer);
+}
+function judge(answer) {
+    return isSuccess(answer) ? { kind: "done" } : judgeError(answer);
 }
 function judgeError(answer) {
     const { status } = answer;

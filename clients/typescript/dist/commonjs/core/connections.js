@@ -22,10 +22,16 @@ class Connections {
         return new Connections(nodes, isInBrowser ? exports.MOST_WAITS_IN_BROWSERS : Number.POSITIVE_INFINITY);
     }
     take(nodes) {
-        const node = nodes.find((node) => this.busyAt(node) < this.limit);
-        if (node)
-            this.busy.set(this.hostOf(node), this.busyAt(node) + 1);
-        return node;
+        let least;
+        for (const node of nodes) {
+            if (this.busyAt(node) >= this.limit)
+                continue;
+            if (!least || node.openCalls < least.openCalls)
+                least = node;
+        }
+        if (least)
+            this.busy.set(this.hostOf(least), this.busyAt(least) + 1);
+        return least;
     }
     wait(nodes, take) {
         const waiter = { nodes, take };

@@ -10,6 +10,7 @@ class Task {
     signal;
     isInDoubt = false;
     tries = 0;
+    failsFast = false;
     endsAt;
     constructor(label, totalMs, now, signal) {
         this.label = label;

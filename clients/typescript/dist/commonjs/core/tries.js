@@ -26,6 +26,9 @@ class Tries {
             return this.distrust();
         if (!this.task.hasTimeAfter(0, now))
             return this.fail();
+        if (this.task.failsFast && this.unasked.every((node) => node.isPaused(now))) {
+            return this.fail("All nodes are paused");
+        }
         if (this.unasked.length > 0)
             return { kind: "ask", nodes: (0, nodes_js_1.best)(this.unasked, now) };
         const waitMs = Math.min(FIRST_WAIT_MS * 2 ** this.rounds, LONGEST_WAIT_MS);
@@ -60,9 +63,9 @@ class Tries {
         const message = `${this.task.label}: no node has a trusted certificate (${this.allReasons()}). Name the cluster's certificate authority in NODE_EXTRA_CA_CERTS, and use addresses that the certificates have`;
         return { kind: "fail", error: new errors_js_1.Refused(message, { requestId: this.failure.requestId }) };
     }
-    fail() {
+    fail(usual = "All connections were busy") {
         const building = this.failure.code === answer_js_1.INDEX_BUILDING ? "The index is being built. " : "";
-        const reason = building + (this.allReasons() || "All connections were busy");
+        const reason = building + (this.allReasons() || usual);
         return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
     }
     allReasons() {

@@ -1,0 +1,124 @@
+// Sends requests with the module `http` of Node.js, which takes a fraction of the processor time of its `fetch`. This
+// file imports no module of Node.js and none of its types, so that bundlers for browsers accept it.
+/** Nodes close idle connections after 75 s. The client stops using them earlier, to avoid a race. */
+const AGENT = { keepAlive: true, timeout: 60_000, maxFreeSockets: 32 };
+const DISPATCHERS = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
+const utf8 = new TextEncoder();
+/** Returns a function that gives the direct way while the program has left `fetch` as Node.js made it. */
+export function directWay() {
+    const { process } = globalThis;
+    if (!process?.getBuiltinModule)
+        return undefined;
+    const direct = throughHttp((name) => process.getBuiltinModule?.(name));
+    let seen;
+    return () => {
+        const globals = globalThis;
+        const dispatcher = DISPATCHERS.map((name) => globals[name]).find(Boolean);
+        const { fetch } = globalThis;
+        if (!seen || seen.fetch !== fetch || seen.dispatcher !== dispatcher) {
+            // Mocks, frameworks and other runtimes have their own `fetch`.
+            const isUsual = String(fetch).includes("internal/deps/undici") && isDefault(dispatcher);
+            seen = { fetch, dispatcher, isUsual };
+        }
+        return seen.isUsual ? direct : undefined;
+    };
+}
+/** Programs give `fetch` a proxy or a certificate authority through its global dispatcher. */
+function isDefault(dispatcher) {
+    if (dispatcher === undefined)
+        return true;
+    const agent = Object(dispatcher);
+    const options = Object.getOwnPropertySymbols(agent).find((key) => key.description === "options");
+    return agent.constructor.name === "Agent" && options !== undefined && !agent[options]?.connect;
+}
+function throughHttp(load) {
+    const schemes = new Map();
+    const schemeOf = (protocol) => {
+        const http = load(`node:${protocol.slice(0, -1)}`);
+        const scheme = { http, agent: new http.Agent(AGENT) };
+        schemes.set(protocol, scheme);
+        return scheme;
+    };
+    return (url, outgoing, onAbort) => new Promise((resolve, reject) => {
+        const { protocol, hostname, port, pathname, search } = new URL(url);
+        const { http, agent } = schemes.get(protocol) ?? schemeOf(protocol);
+        const { headers, body } = encoded(outgoing);
+        const host = hostname.startsWith("[") ? hostname.slice(1, -1) : hostname;
+        const { method } = outgoing;
+        const request = http.request({ host, port, path: pathname + search, method, headers, agent });
+        onAbort(() => request.destroy());
+        request.on("error", reject);
+        request.on("response", (response) => {
+            const parts = [];
+            response.on("error", reject);
+            response.on("data", (part) => parts.push(part));
+            response.on("end", () => {
+                const status = response.statusCode;
+                const answer = { status, headers: new IncomingHeaders(response), body: joined(parts) };
+                const codings = answer.body.length > 0 && answer.headers.get("content-encoding");
+                resolve(codings ? decoded(load("node:zlib"), answer, codings) : answer);
+            });
+        });
+        request.end(body);
+    });
+}
+/** Node.js would encode the headers like a body of text, and would not always send the length. */
+function encoded({ headers, body }) {
+    if (body === undefined)
+        return { headers };
+    const isText = typeof body === "string";
+    const bytes = isText ? utf8.encode(body) : body;
+    const usual = isText ? { "Content-Type": "text/plain;charset=UTF-8" } : {};
+    return { headers: { ...usual, ...headers, "Content-Length": bytes.length }, body: bytes };
+}
+class IncomingHeaders {
+    all;
+    constructor({ headers }) {
+        this.all = headers;
+    }
+    get(name) {
+        return this.all[name.toLowerCase()]?.toString() ?? null;
+    }
+    forEach(take) {
+        for (const name of Object.keys(this.all))
+            take(String(this.all[name]), name);
+    }
+}
+/** Copies the parts, because they are views of buffers that hold other data too. */
+function joined(parts) {
+    const whole = new Uint8Array(parts.reduce((bytes, part) => bytes + part.length, 0));
+    let at = 0;
+    for (const part of parts) {
+        whole.set(part, at);
+        at += part.length;
+    }
+    return whole;
+}
+/** Unpacks a body as `fetch` does: with all of its codings, or with none if one is unknown. */
+async function decoded(zlib, answer, codings) {
+    let body = answer.body;
+    for (const coding of codings.toLowerCase().split(",").reverse()) {
+        const name = functionOf(coding.trim(), body);
+        const unpack = zlib[name];
+        if (!unpack)
+            return answer;
+        const plain = await new Promise((resolve) => {
+            unpack(body, (error, result) => resolve(error ? undefined : result));
+        });
+        // A damaged value is no failure of its node.
+        if (!plain)
+            return { ...answer, isStillEncoded: true };
+        body = plain;
+    }
+    return { ...answer, body: joined([body]) };
+}
+function functionOf(coding, [first = 0]) {
+    if (coding === "gzip" || coding === "x-gzip")
+        return "gunzip";
+    // Some programs leave out the header of zlib.
+    if (coding === "deflate")
+        return (first & 0x0f) === 8 ? "inflate" : "inflateRaw";
+    if (coding === "br")
+        return "brotliDecompress";
+    return coding === "zstd" ? "zstdDecompress" : "";
+}

@@ -1,0 +1,117 @@
+// A real node for the tests of an application.
+
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { get } from "node:http";
+import { type AddressInfo, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join, resolve, sep } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "./client.js";
+
+const START_MS = 60_000;
+/** Another program may take a port before the node does. */
+const STARTS = 3;
+
+/** A node on free ports of this machine, with its data in a temporary folder. It ends with the program. */
+export class TestNode {
+  /** A client of the node. */
+  readonly db: Client;
+  private readonly child: ChildProcess;
+  private readonly folder = mkdtempSync(join(tmpdir(), "starling-"));
+  private readonly ended: Promise<unknown>;
+
+  private constructor(
+    program: string,
+    /** The address for a client or a store. */
+    readonly url: string,
+    peer: string,
+  ) {
+    this.db = new Client(url);
+    const addresses = ["--http", new URL(url).host, "--peer", peer];
+    // Settings for a real node must not let this one join its cluster.
+    const variables = Object.entries(process.env).filter(([name]) => !name.startsWith("STARLING_"));
+    const log = openSync(join(this.folder, "log"), "w");
+    this.child = spawn(program, ["server", ...addresses, "--data-dir", join(this.folder, "data")], {
+      cwd: this.folder,
+      env: Object.fromEntries(variables),
+      stdio: ["ignore", log, log],
+    });
+    closeSync(log);
+    this.ended = new Promise((done) => this.child.on("exit", done).on("error", done));
+    this.child.unref();
+    process.on("exit", this.remove);
+  }
+
+  /** Starts `binary`, or `$STARLING_BINARY`, or `starling` from the `PATH`, and waits until it is ready. */
+  static async start(binary?: string): Promise<TestNode> {
+    const { STARLING_BINARY } = process.env;
+    const named = binary || STARLING_BINARY || "starling";
+    const program = named.includes(sep) ? resolve(named) : named;
+    let log = "";
+    for (let attempt = 0; attempt < STARTS; attempt += 1) {
+      const [http, peer] = await Promise.all([freeAddress(), freeAddress()]);
+      const node = new TestNode(program, `http://${http}`, peer);
+      if (await node.becomesReady()) return node;
+      log = readFileSync(join(node.folder, "log"), "utf8");
+      await node.stop();
+      if (node.child.pid === undefined) {
+        throw new Error(
+          `there is no program ${named}: set STARLING_BINARY to the path of starling`,
+        );
+      }
+    }
+    throw new Error(`${named} has not started:\n${log}`);
+  }
+
+  /** Deletes the keys of all buckets. Their properties stay, because applications set them only once. */
+  async clear(): Promise<void> {
+    const response = await this.db.request("GET", "/v1/buckets?all=true");
+    const { buckets } = (await response.json()) as { buckets: object };
+    for (const name of Object.keys(buckets)) await this.db.bytes(name).clear();
+  }
+
+  /** Ends the node, and removes its data. */
+  async stop(): Promise<void> {
+    process.off("exit", this.remove);
+    this.child.ref();
+    this.child.kill("SIGKILL");
+    await this.ended;
+    this.remove();
+  }
+
+  private readonly remove = (): void => {
+    this.child.kill("SIGKILL");
+    rmSync(this.folder, { recursive: true, force: true, maxRetries: 3 });
+  };
+
+  private async becomesReady(): Promise<boolean> {
+    const end = performance.now() + START_MS;
+    const { child } = this;
+    while (child.pid !== undefined && (child.exitCode ?? child.signalCode) === null) {
+      if (await isReady(this.url)) return true;
+      if (performance.now() > end) break;
+      await sleep(20);
+    }
+    return false;
+  }
+}
+
+function isReady(url: string): Promise<boolean> {
+  return new Promise((done) => {
+    const options = { agent: false, timeout: 1_000 };
+    const request = get(`${url}/readyz`, options, (response) => {
+      done(response.resume().statusCode === 200);
+    });
+    request.on("timeout", () => request.destroy()).on("error", () => done(false));
+  });
+}
+
+async function freeAddress(): Promise<string> {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return `127.0.0.1:${port}`;
+}

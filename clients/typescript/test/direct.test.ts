@@ -1,0 +1,144 @@
+// In Node.js, the client does without `fetch`, unless the program has changed it.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { brotliCompressSync, deflateRawSync, deflateSync, gzipSync } from "node:zlib";
+import { Client, InvalidValue } from "starling-client";
+import { type Received, type ScriptedAnswer, Servers } from "./support/servers.js";
+
+const DISPATCHER = Symbol.for("undici.globalDispatcher.1");
+const skip = !("getBuiltinModule" in process);
+const patient = { timeout: "2m", log: {} } as const;
+
+interface Scene {
+  readonly url: string;
+  readonly db: Client;
+  readonly servers: Servers;
+  readonly requests: Received[];
+}
+
+async function serving(
+  respond: (request: Received) => ScriptedAnswer,
+  run: (scene: Scene) => Promise<void>,
+): Promise<void> {
+  const requests: Received[] = [];
+  const servers = new Servers(undefined, (request) => {
+    requests.push(request);
+    return respond(request);
+  });
+  await servers.start(["up"]);
+  const [url = ""] = servers.urls;
+  try {
+    await run({ url, db: new Client(url, patient), servers, requests });
+  } finally {
+    await servers.stop();
+  }
+}
+
+const usedFetch = (request?: Received) => request?.headers["sec-fetch-mode"] !== undefined;
+const one = () => ({ json: 1 });
+const packedAs = (coding: string, body: Buffer) => () => ({
+  base64: body.toString("base64"),
+  headers: { "content-encoding": coding, etag: '"1"' },
+});
+
+test("calls reuse their connections, and open at most 32", { skip }, () =>
+  serving(one, async ({ db, servers, requests }) => {
+    for (let call = 0; call < 10; call += 1) await db.json("b").get("a");
+    assert.equal(servers.mostOpen, 1);
+    await Promise.all(Array.from({ length: 300 }, () => db.json("b").get("a")));
+    assert.equal(servers.mostOpen, 32);
+    assert.ok(!requests.some(usedFetch));
+  }),
+);
+
+test("a replaced fetch or dispatcher gets the requests", (context) =>
+  serving(one, async ({ db, url, requests }) => {
+    await (await fetch(url)).text();
+    const globals = globalThis as Record<symbol, object>;
+    const usual = globals[DISPATCHER] as object;
+    const Agent = usual.constructor as new (options: object) => object;
+    globals[DISPATCHER] = new Agent({ connect: { timeout: 60_000 } });
+    await db.json("b").get("a");
+    globals[DISPATCHER] = usual;
+    assert.ok(usedFetch(requests.at(-1)));
+    context.mock.method(globalThis, "fetch", async () => Response.json(2));
+    assert.equal(await db.json("b").value("a"), 2);
+  }));
+
+test("a request is the same as with fetch", () =>
+  serving(
+    () => ({ status: 204 }),
+    async ({ db, url, requests }) => {
+      for (const client of [db, new Client(url, { ...patient, fetch })]) {
+        await client.text("b").put("ä b", "größe", { meta: { name: "größe" } });
+        await client.request("DELETE", "/ä ö?x=ü", { body: "größe" });
+      }
+      const views = requests.map(({ method, path, headers, body }) => [
+        [method, path, body.toString()],
+        ["content-type", "content-length", "starling-meta-name"].map((name) => headers[name]),
+      ]);
+      assert.deepEqual(views.slice(0, 2), views.slice(2));
+    },
+  ));
+
+const TEA = Buffer.from("tea");
+for (const [coding, body] of [
+  ["gzip", gzipSync(TEA)],
+  ["deflate", deflateSync(TEA)],
+  ["deflate", deflateRawSync(TEA)],
+  ["br", brotliCompressSync(TEA)],
+  ["gzip, br", brotliCompressSync(gzipSync(TEA))],
+  ["unknown", TEA],
+] as const) {
+  test(`a value with the encoding ${coding} reads as with fetch`, () =>
+    serving(packedAs(coding, body), async ({ db, url }) => {
+      for (const client of [db, new Client(url, { ...patient, fetch })]) {
+        assert.deepEqual(await client.bytes("b").value("a"), new Uint8Array(TEA));
+      }
+    }));
+}
+
+test("a damaged value is invalid, and no failure of its node", { skip }, () =>
+  serving(packedAs("gzip", TEA), ({ db }) => assert.rejects(db.text("b").get("a"), InvalidValue)),
+);
+
+test("an update does not store bytes that may still be compressed", () =>
+  serving(packedAs("lz4", TEA), async ({ db, requests }) => {
+    const update = db.bytes("b").update("a", (entry) => {
+      entry.value = new Uint8Array(1);
+    });
+    await assert.rejects(update, /can't tell/);
+    assert.equal(requests.length, 1);
+  }));
+
+test("a listed value is unpacked only up to the limit", () => {
+  const listed = (mebibytes: number) => ({
+    key: "a",
+    content_encoding: "gzip",
+    value: gzipSync(Buffer.alloc(mebibytes << 20)).toString("base64"),
+  });
+  const page = { json: { keys: [listed(64), listed(65)], next: null } };
+  return serving(
+    () => page,
+    async ({ db }) => {
+      const [fitting, large] = await db.bytes("b").page();
+      assert.equal(fitting?.value?.length, 64 << 20);
+      assert.throws(() => large?.value, /64 MiB/);
+    },
+  );
+});
+
+test("a response that breaks off is repeated, and an abort closes the connection", () => {
+  const answers: ScriptedAnswer[] = [{ json: "half of it", fails: "half" }, one()];
+  const controller = new AbortController();
+  const respond = (): ScriptedAnswer => {
+    if (answers.length === 0) controller.abort(new Error("enough"));
+    return answers.shift() ?? { fails: "silent" };
+  };
+  return serving(respond, async ({ db, servers }) => {
+    assert.equal(await db.json("b").value("a"), 1);
+    await assert.rejects(db.json("b").get("a", { signal: controller.signal }), /enough/);
+    while (servers.open > 0) await new Promise((resolve) => setTimeout(resolve, 10));
+  });
+});
