@@ -97,7 +97,7 @@ export class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
-        const seen = await allUnpacked(planned.map(({ key }, at) => fromListed({ ...results[at], key })));
+        const seen = await allUnpacked(planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)));
         return planned.map((one, at) => {
             const counters = one.edit ? countersIn(results[at], one.edit) : {};
             if (!counters)

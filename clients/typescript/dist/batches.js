@@ -1,19 +1,20 @@
 // Operations on many keys in one request.
-import { keyBytes, keyText } from "./keys.js";
+import { checkKey, keyBytes, keyText } from "./keys.js";
 import { parseJson } from "./seen.js";
 import { toBase64Url } from "./values/base64.js";
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 /** `{"operations":[` and `]}`. */
 const FRAME_BYTES = 17;
+const NOT_ASCII = /[^ -~]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 /** Encodes an operation as JSON. `fields` are additional members, already encoded. */
 export function operation(method, bucket, key, fields = []) {
-    const bytes = keyBytes(key);
+    checkKey(key);
     const text = keyText(key);
     const name = LONE_SURROGATE.test(text)
-        ? `"key64":"${toBase64Url(bytes)}"`
+        ? `"key64":"${toBase64Url(keyBytes(key))}"`
         : `"key":${JSON.stringify(text)}`;
     const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
     return { key: text, json: `{${all.join(",")}}` };
@@ -29,7 +30,7 @@ export async function* inRequests(operations, isInSession) {
     let keys = new Set();
     let bytes = FRAME_BYTES;
     for await (const next of operations) {
-        const more = utf8.encode(next.json).length + 1;
+        const more = (NOT_ASCII.test(next.json) ? utf8.encode(next.json) : next.json).length + 1;
         const isFull = chunk.length === MOST_OPERATIONS || bytes + more > mostBytes;
         if (chunk.length > 0 && (isFull || keys.has(next.key))) {
             yield chunk;

@@ -47,7 +47,7 @@ export interface Kind<T, V> {
 }
 /** Builds an entry. Any decoding error is thrown later, when `value` is read. */
 export declare function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T>;
-/** The entry of a key that has this value. */
+/** Completes `details` to the entry of a key that has this value. A copy would be slow. */
 export declare function existing<T>(details: EntryDetails<T>, value: T): ExistingEntry<T>;
 /** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */
 export declare function edited<T>(seen: Seen): ExistingEntry<T>;

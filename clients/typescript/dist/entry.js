@@ -3,23 +3,28 @@ import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
 import { messageOf } from "./values/codec.js";
 function detailsOf(seen) {
-    return {
+    const details = {
         key: seen.key,
         siblings: [],
         version: seen.version,
         expires: seen.expires === undefined ? undefined : new Date(seen.expires),
         etag: seen.etag,
-        ...seen.attributes,
-        ...(seen.modified === undefined ? {} : { modified: new Date(seen.modified) }),
-        ...(seen.revision === undefined ? {} : { revision: seen.revision }),
-        ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
     };
+    Object.assign(details, seen.attributes);
+    if (seen.modified !== undefined)
+        details.modified = new Date(seen.modified);
+    if (seen.revision !== undefined)
+        details.revision = seen.revision;
+    if (seen.staleness !== undefined)
+        details.staleness = seen.staleness;
+    return details;
 }
 /** Builds an entry. Any decoding error is thrown later, when `value` is read. */
 export function read(kind, seen) {
     const details = detailsOf(seen);
-    if (seen.values.length === 0)
-        return { ...details, exists: false, value: kind.missing() };
+    if (seen.values.length === 0) {
+        return Object.assign(details, { exists: false, value: kind.missing() });
+    }
     try {
         details.siblings = decode(kind, seen);
         const [only] = details.siblings;
@@ -36,9 +41,9 @@ export function read(kind, seen) {
     const error = new Siblings(siblingsText(kind.bucket, details), entry);
     return entry;
 }
-/** The entry of a key that has this value. */
+/** Completes `details` to the entry of a key that has this value. A copy would be slow. */
 export function existing(details, value) {
-    return { ...details, exists: true, value: value };
+    return Object.assign(details, { exists: true, value: value });
 }
 /** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */
 export function edited(seen) {

@@ -10,6 +10,10 @@ export declare function keyBytes(key: Key): Uint8Array;
 export declare function toBytes(key: Key): Uint8Array;
 /** The text that stands for a key. */
 export declare function keyText(key: Key): string;
+/** The text with which a node names a key. Throws a `TypeError` for an invalid key. */
+export declare function checkedText(key: Key): string;
+/** Throws a `TypeError` for an invalid key. */
+export declare function checkKey(key: Key): void;
 /** The path of a key. Uses base64url if URL normalization would change the key. */
 export declare function keyPath(bucket: string, key: Key): string;
 /** Encodes bytes for a path or a query parameter. */

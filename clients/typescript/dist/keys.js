@@ -6,6 +6,8 @@ const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
+/** Most keys need no encoding. These are valid as they are, also in a path. */
+const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
 const utf8 = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** Throws unless this can be the name of a bucket. */
@@ -55,6 +57,18 @@ export function keyText(key) {
     checkKind(key);
     return typeof key === "string" ? key : toText(key);
 }
+/** The text with which a node names a key. Throws a `TypeError` for an invalid key. */
+export function checkedText(key) {
+    return isSimple(key) ? key : keyText(keyBytes(key));
+}
+/** Throws a `TypeError` for an invalid key. */
+export function checkKey(key) {
+    if (!isSimple(key))
+        keyBytes(key);
+}
+function isSimple(key) {
+    return typeof key === "string" && SIMPLE.test(key);
+}
 function toText(bytes) {
     let text = "";
     for (let at = 0; at < bytes.length;) {
@@ -82,6 +96,8 @@ function decode(bytes) {
 }
 /** The path of a key. Uses base64url if URL normalization would change the key. */
 export function keyPath(bucket, key) {
+    if (isSimple(key))
+        return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
     const bytes = keyBytes(key);
     const path = percentEncode(bytes);
     const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");

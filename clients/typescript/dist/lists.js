@@ -13,7 +13,7 @@ export async function page(scope, prefix, options) {
 }
 /** Reads the values of a page. */
 export async function pageOf(scope, { keys, next }) {
-    const all = await allUnpacked(keys.map(fromListed));
+    const all = await allUnpacked(keys.map((listed) => fromListed(listed)));
     // A listed key has a value, so its entry never shows the default.
     const entries = all.map((seen) => read(scope.kind, seen));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };

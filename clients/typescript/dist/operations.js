@@ -47,9 +47,9 @@ export async function found(scope, all, options) {
         else if (error)
             continue;
         else if (result && result.status !== 404)
-            seen.push({ ...fromListed(result), key });
+            seen.push(fromListed(result, key));
         else
-            seen.push({ ...nothing(key), staleness: result?.staleness });
+            seen.push(nothing(key, result?.staleness));
     }
     return (await allUnpacked(seen)).map((one) => read(scope.kind, one));
 }

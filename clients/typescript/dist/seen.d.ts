@@ -53,11 +53,11 @@ export interface Listed {
     readonly versions?: readonly Version[];
 }
 /** A key that has no value. */
-export declare function nothing(key: string): Seen;
+export declare function nothing(key: string, staleness?: number): Seen;
 /** Parses the response to a GET of one key. */
 export declare function fromAnswer(key: string, answer: Answer): Seen;
 /** Parses an item of a list or a batch. */
-export declare function fromListed(listed: Listed): Seen;
+export declare function fromListed(listed: Listed, key?: string): Seen;
 /** The key that a list names. */
 export declare function keyOf(listed: Listed): string;
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */

@@ -4,11 +4,20 @@ import { describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
 import { fromBase64 } from "./values/base64.js";
+const utf8 = new TextDecoder();
 /** Every platform unpacks these. */
 const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
 /** A key that has no value. */
-export function nothing(key) {
-    return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
+export function nothing(key, staleness) {
+    return {
+        key,
+        etag: undefined,
+        version: undefined,
+        expires: undefined,
+        staleness,
+        values: [],
+        versions: 0,
+    };
 }
 /** Parses the response to a GET of one key. */
 export function fromAnswer(key, answer) {
@@ -24,7 +33,7 @@ export function fromAnswer(key, answer) {
         staleness: staleness === undefined ? undefined : Number(staleness),
     };
     if (isMissing(answer))
-        return { ...seen, values: [], versions: 0 };
+        return Object.assign(seen, { values: [], versions: 0 });
     if (answer.status !== 300) {
         const attributes = attributesIn(answer.headers);
         const modified = header("Last-Modified");
@@ -34,13 +43,19 @@ export function fromAnswer(key, answer) {
             contentEncoding: answer.isStillEncoded ? encoding : undefined,
         };
         const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
-        return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
+        return Object.assign(seen, {
+            attributes,
+            modified,
+            values: [value],
+            versions: 1,
+            rareEncoding,
+        });
     }
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
 /** Parses an item of a list or a batch. */
-export function fromListed(listed) {
+export function fromListed(listed, key = keyOf(listed)) {
     const only = {
         deleted: false,
         modified: listed.modified,
@@ -50,14 +65,17 @@ export function fromListed(listed) {
         meta: listed.meta,
     };
     const versions = listed.versions ?? [only];
+    const { values, modified, attributes } = contentsOf(versions);
     return {
-        key: keyOf(listed),
+        key,
         etag: strong(listed.etag),
         version: listed.version ?? undefined,
         expires: listed.expires ?? undefined,
         revision: listed.revision ?? undefined,
         staleness: listed.staleness,
-        ...contentsOf(versions),
+        values,
+        modified,
+        attributes,
         versions: versions.length,
     };
 }
@@ -68,7 +86,7 @@ export function keyOf(listed) {
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export function parseJson(answer) {
     try {
-        return JSON.parse(new TextDecoder().decode(answer.body));
+        return JSON.parse(utf8.decode(answer.body));
     }
     catch (cause) {
         const message = `the answer is not JSON: ${describeForeign(answer)}`;

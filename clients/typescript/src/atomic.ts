@@ -149,7 +149,7 @@ export class Atomic<T extends V, V = T> {
       throw fromNoNode(`${results.length} results for ${planned.length} operations`);
     }
     const seen = await allUnpacked(
-      planned.map(({ key }, at) => fromListed({ ...results[at], key })),
+      planned.map(({ key }, at) => fromListed(results[at] ?? {}, key)),
     );
     return planned.map((one, at) => {
       const counters = one.edit ? countersIn(results[at], one.edit) : {};

@@ -1,7 +1,7 @@
 // Operations on many keys in one request.
 
 import type { Answer } from "./core/answer.js";
-import { type Key, keyBytes, keyText } from "./keys.js";
+import { checkKey, type Key, keyBytes, keyText } from "./keys.js";
 import { type Listed, parseJson } from "./seen.js";
 import { toBase64Url } from "./values/base64.js";
 
@@ -9,6 +9,7 @@ const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 /** `{"operations":[` and `]}`. */
 const FRAME_BYTES = 17;
+const NOT_ASCII = /[^ -~]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 
@@ -44,10 +45,10 @@ export function operation(
   key: Key,
   fields: readonly string[] = [],
 ): Operation {
-  const bytes = keyBytes(key);
+  checkKey(key);
   const text = keyText(key);
   const name = LONE_SURROGATE.test(text)
-    ? `"key64":"${toBase64Url(bytes)}"`
+    ? `"key64":"${toBase64Url(keyBytes(key))}"`
     : `"key":${JSON.stringify(text)}`;
   const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
   return { key: text, json: `{${all.join(",")}}` };
@@ -67,7 +68,7 @@ export async function* inRequests(
   let keys = new Set<string>();
   let bytes = FRAME_BYTES;
   for await (const next of operations) {
-    const more = utf8.encode(next.json).length + 1;
+    const more = (NOT_ASCII.test(next.json) ? utf8.encode(next.json) : next.json).length + 1;
     const isFull = chunk.length === MOST_OPERATIONS || bytes + more > mostBytes;
     if (chunk.length > 0 && (isFull || keys.has(next.key))) {
       yield chunk;

@@ -78,7 +78,7 @@ export async function* changes<T extends V, V>(
       continue;
     }
     const { next, reset, caught_up: caughtUp } = page;
-    const changed = await allUnpacked(page.changes.map(fromListed));
+    const changed = await allUnpacked(page.changes.map((change) => fromListed(change)));
     const entries = changed.map((seen) => read(kind, seen));
     // Too few replicas are up.
     if (entries.length === 0 && !caughtUp && next === since) await transport.pause(PAUSE_MS, task);

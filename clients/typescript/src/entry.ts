@@ -56,24 +56,29 @@ export interface Kind<T, V> {
   readonly merge: ((a: T, b: T) => T) | undefined;
 }
 
-function detailsOf<T>(seen: Seen) {
-  return {
+type Writable<T> = { -readonly [Name in keyof T]: T[Name] };
+
+function detailsOf<T>(seen: Seen): Writable<EntryDetails<T>> {
+  const details: Writable<EntryDetails<T>> = {
     key: seen.key,
-    siblings: [] as readonly T[],
+    siblings: [],
     version: seen.version,
     expires: seen.expires === undefined ? undefined : new Date(seen.expires),
     etag: seen.etag,
-    ...seen.attributes,
-    ...(seen.modified === undefined ? {} : { modified: new Date(seen.modified) }),
-    ...(seen.revision === undefined ? {} : { revision: seen.revision }),
-    ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
   };
+  Object.assign(details, seen.attributes);
+  if (seen.modified !== undefined) details.modified = new Date(seen.modified);
+  if (seen.revision !== undefined) details.revision = seen.revision;
+  if (seen.staleness !== undefined) details.staleness = seen.staleness;
+  return details;
 }
 
 /** Builds an entry. Any decoding error is thrown later, when `value` is read. */
 export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> {
   const details = detailsOf<T>(seen);
-  if (seen.values.length === 0) return { ...details, exists: false, value: kind.missing() };
+  if (seen.values.length === 0) {
+    return Object.assign(details, { exists: false as const, value: kind.missing() });
+  }
   try {
     details.siblings = decode(kind, seen);
     const [only] = details.siblings;
@@ -88,9 +93,9 @@ export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> 
   return entry;
 }
 
-/** The entry of a key that has this value. */
+/** Completes `details` to the entry of a key that has this value. A copy would be slow. */
 export function existing<T>(details: EntryDetails<T>, value: T): ExistingEntry<T> {
-  return { ...details, exists: true, value: value as Defined<T> };
+  return Object.assign(details, { exists: true as const, value: value as Defined<T> });
 }
 
 /** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */

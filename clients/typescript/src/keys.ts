@@ -11,6 +11,8 @@ const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
+/** Most keys need no encoding. These are valid as they are, also in a path. */
+const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
 const utf8 = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
@@ -62,6 +64,20 @@ export function keyText(key: Key): string {
   return typeof key === "string" ? key : toText(key);
 }
 
+/** The text with which a node names a key. Throws a `TypeError` for an invalid key. */
+export function checkedText(key: Key): string {
+  return isSimple(key) ? key : keyText(keyBytes(key));
+}
+
+/** Throws a `TypeError` for an invalid key. */
+export function checkKey(key: Key): void {
+  if (!isSimple(key)) keyBytes(key);
+}
+
+function isSimple(key: Key): key is string {
+  return typeof key === "string" && SIMPLE.test(key);
+}
+
 function toText(bytes: Uint8Array): string {
   let text = "";
   for (let at = 0; at < bytes.length; ) {
@@ -89,6 +105,7 @@ function decode(bytes: Uint8Array): string | undefined {
 
 /** The path of a key. Uses base64url if URL normalization would change the key. */
 export function keyPath(bucket: string, key: Key): string {
+  if (isSimple(key)) return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
   const bytes = keyBytes(key);
   const path = percentEncode(bytes);
   const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");

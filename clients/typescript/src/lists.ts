@@ -38,7 +38,7 @@ export async function pageOf<T extends V, V>(
   scope: Scope<T, V>,
   { keys, next }: SentPage,
 ): Promise<Page<T>> {
-  const all = await allUnpacked(keys.map(fromListed));
+  const all = await allUnpacked(keys.map((listed) => fromListed(listed)));
   // A listed key has a value, so its entry never shows the default.
   const entries = all.map((seen) => read(scope.kind, seen) as unknown as Entry<T>);
   return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };

@@ -67,8 +67,8 @@ export async function found<T extends V, V>(
     const { key } = operation;
     if (result?.status === 413) seen.push(...(await readAlone(scope, progress, options)));
     else if (error) continue;
-    else if (result && result.status !== 404) seen.push({ ...fromListed(result), key });
-    else seen.push({ ...nothing(key), staleness: result?.staleness });
+    else if (result && result.status !== 404) seen.push(fromListed(result, key));
+    else seen.push(nothing(key, result?.staleness));
   }
   return (await allUnpacked(seen)).map((one) => read(scope.kind, one));
 }

@@ -6,6 +6,7 @@ import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
 import { fromBase64 } from "./values/base64.js";
 
+const utf8 = new TextDecoder();
 /** Every platform unpacks these. */
 const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
 
@@ -66,8 +67,16 @@ export interface Listed {
 }
 
 /** A key that has no value. */
-export function nothing(key: string): Seen {
-  return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
+export function nothing(key: string, staleness?: number): Seen {
+  return {
+    key,
+    etag: undefined,
+    version: undefined,
+    expires: undefined,
+    staleness,
+    values: [],
+    versions: 0,
+  };
 }
 
 /** Parses the response to a GET of one key. */
@@ -83,7 +92,7 @@ export function fromAnswer(key: string, answer: Answer): Seen {
     revision: revision === undefined ? undefined : Number(revision),
     staleness: staleness === undefined ? undefined : Number(staleness),
   };
-  if (isMissing(answer)) return { ...seen, values: [], versions: 0 };
+  if (isMissing(answer)) return Object.assign(seen, { values: [], versions: 0 });
   if (answer.status !== 300) {
     const attributes = attributesIn(answer.headers);
     const modified = header("Last-Modified");
@@ -94,14 +103,20 @@ export function fromAnswer(key: string, answer: Answer): Seen {
     };
     const rareEncoding =
       encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
-    return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
+    return Object.assign(seen, {
+      attributes,
+      modified,
+      values: [value],
+      versions: 1,
+      rareEncoding,
+    });
   }
   const { siblings } = parseJson<{ siblings: readonly Version[] }>(answer);
   return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
 
 /** Parses an item of a list or a batch. */
-export function fromListed(listed: Listed): Seen {
+export function fromListed(listed: Listed, key = keyOf(listed)): Seen {
   const only = {
     deleted: false,
     modified: listed.modified,
@@ -111,14 +126,17 @@ export function fromListed(listed: Listed): Seen {
     meta: listed.meta,
   };
   const versions = listed.versions ?? [only];
+  const { values, modified, attributes } = contentsOf(versions);
   return {
-    key: keyOf(listed),
+    key,
     etag: strong(listed.etag),
     version: listed.version ?? undefined,
     expires: listed.expires ?? undefined,
     revision: listed.revision ?? undefined,
     staleness: listed.staleness,
-    ...contentsOf(versions),
+    values,
+    modified,
+    attributes,
     versions: versions.length,
   };
 }
@@ -131,7 +149,7 @@ export function keyOf(listed: Listed): string {
 /** Parses a JSON body. A web server may have responded with 200 and an HTML page instead. */
 export function parseJson<T>(answer: Answer): T {
   try {
-    return JSON.parse(new TextDecoder().decode(answer.body)) as T;
+    return JSON.parse(utf8.decode(answer.body)) as T;
   } catch (cause) {
     const message = `the answer is not JSON: ${describeForeign(answer)}`;
     throw new Refused(message, { status: answer.status, cause });

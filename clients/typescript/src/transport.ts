@@ -407,11 +407,13 @@ function idHeader(id: string | undefined): Record<string, string> {
 /** Path and query of an attempt that waits `waitMs` for a change, and has the timeout `tryMs`. */
 function targetOf({ path, parameters }: Request, tryMs: number, waitMs: number): string {
   const toldMs = Math.max(1, Math.floor(Math.min(tryMs * TOLD_SHARE, MOST_TOLD_MS)));
-  const pairs = Object.entries(parameters).flatMap(([name, value]) => {
-    if (value === undefined) return [];
-    if (value === true) return `${name}=${toldMs}ms`;
-    return `${name}=${typeof value === "string" ? encodeURIComponent(value) : percentEncode(value)}`;
-  });
+  const pairs: string[] = [];
+  for (const name in parameters) {
+    const value = parameters[name];
+    if (value === true) pairs.push(`${name}=${toldMs}ms`);
+    else if (typeof value === "string") pairs.push(`${name}=${encodeURIComponent(value)}`);
+    else if (value !== undefined) pairs.push(`${name}=${percentEncode(value)}`);
+  }
   if (waitMs > 0) pairs.push(`wait=${waitMs}ms`);
   if (pairs.length === 0) return path;
   return `${path}${path.includes("?") ? "&" : "?"}${pairs.join("&")}`;

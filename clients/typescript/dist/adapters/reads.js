@@ -1,6 +1,8 @@
-// Sends simultaneous reads as one batch. No timer runs, so a lone read does not wait for others.
+// Sends the reads of one turn of the event loop as one batch. No timer runs, so a lone read does not wait for others.
+// Fake timers of test runners replace the global function.
+import { setImmediate } from "node:timers/promises";
 import { SomeFailed } from "../errors.js";
-import { keyBytes, keyText } from "../keys.js";
+import { checkedText } from "../keys.js";
 import { isUnreachable } from "./failures.js";
 /** A larger batch saves little more, and all its keys wait for the slowest one. */
 const MOST_KEYS = 100;
@@ -14,7 +16,7 @@ export class GatheredReads {
     /** Reads a few keys in one request. */
     async read(keys) {
         // An invalid key throws here, and so does not fail the other reads.
-        const names = keys.map((key) => keyText(keyBytes(key)));
+        const names = keys.map(checkedText);
         if (!this.open || this.open.keys.size >= MOST_KEYS)
             this.open = this.begin();
         for (const name of names)
@@ -33,10 +35,11 @@ export class GatheredReads {
             if (this.open?.keys === keys)
                 this.open = undefined;
         };
-        const sending = this.use((bucket) => {
+        const send = (bucket) => {
             close();
             return readAll(bucket, [...keys]);
-        });
+        };
+        const sending = setImmediate().then(() => this.use(send));
         // The batch may be refused before it is sent.
         return { keys, results: sending.finally(close) };
     }

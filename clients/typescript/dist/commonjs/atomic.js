@@ -86,7 +86,7 @@ class Atomic {
         if (results.length !== planned.length) {
             throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
-        const seen = await (0, packing_js_1.allUnpacked)(planned.map(({ key }, at) => (0, seen_js_1.fromListed)({ ...results[at], key })));
+        const seen = await (0, packing_js_1.allUnpacked)(planned.map(({ key }, at) => (0, seen_js_1.fromListed)(results[at] ?? {}, key)));
         return planned.map((one, at) => {
             const counters = one.edit ? (0, edits_js_1.countersIn)(results[at], one.edit) : {};
             if (!counters)

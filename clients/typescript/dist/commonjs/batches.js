@@ -11,13 +11,14 @@ const base64_js_1 = require("./values/base64.js");
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
 const FRAME_BYTES = 17;
+const NOT_ASCII = /[^ -~]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const utf8 = new TextEncoder();
 function operation(method, bucket, key, fields = []) {
-    const bytes = (0, keys_js_1.keyBytes)(key);
+    (0, keys_js_1.checkKey)(key);
     const text = (0, keys_js_1.keyText)(key);
     const name = LONE_SURROGATE.test(text)
-        ? `"key64":"${(0, base64_js_1.toBase64Url)(bytes)}"`
+        ? `"key64":"${(0, base64_js_1.toBase64Url)((0, keys_js_1.keyBytes)(key))}"`
         : `"key":${JSON.stringify(text)}`;
     const all = [`"method":"${method}"`, `"bucket":"${bucket}"`, name, ...fields];
     return { key: text, json: `{${all.join(",")}}` };
@@ -28,7 +29,7 @@ async function* inRequests(operations, isInSession) {
     let keys = new Set();
     let bytes = FRAME_BYTES;
     for await (const next of operations) {
-        const more = utf8.encode(next.json).length + 1;
+        const more = (NOT_ASCII.test(next.json) ? utf8.encode(next.json) : next.json).length + 1;
         const isFull = chunk.length === MOST_OPERATIONS || bytes + more > mostBytes;
         if (chunk.length > 0 && (isFull || keys.has(next.key))) {
             yield chunk;

@@ -43,7 +43,7 @@ async function* changes(scope, prefix, options) {
             continue;
         }
         const { next, reset, caught_up: caughtUp } = page;
-        const changed = await (0, packing_js_1.allUnpacked)(page.changes.map(seen_js_1.fromListed));
+        const changed = await (0, packing_js_1.allUnpacked)(page.changes.map((change) => (0, seen_js_1.fromListed)(change)));
         const entries = changed.map((seen) => (0, entry_js_1.read)(kind, seen));
         if (entries.length === 0 && !caughtUp && next === since)
             await transport.pause(PAUSE_MS, task);

@@ -7,22 +7,27 @@ const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
 const codec_js_1 = require("./values/codec.js");
 function detailsOf(seen) {
-    return {
+    const details = {
         key: seen.key,
         siblings: [],
         version: seen.version,
         expires: seen.expires === undefined ? undefined : new Date(seen.expires),
         etag: seen.etag,
-        ...seen.attributes,
-        ...(seen.modified === undefined ? {} : { modified: new Date(seen.modified) }),
-        ...(seen.revision === undefined ? {} : { revision: seen.revision }),
-        ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
     };
+    Object.assign(details, seen.attributes);
+    if (seen.modified !== undefined)
+        details.modified = new Date(seen.modified);
+    if (seen.revision !== undefined)
+        details.revision = seen.revision;
+    if (seen.staleness !== undefined)
+        details.staleness = seen.staleness;
+    return details;
 }
 function read(kind, seen) {
     const details = detailsOf(seen);
-    if (seen.values.length === 0)
-        return { ...details, exists: false, value: kind.missing() };
+    if (seen.values.length === 0) {
+        return Object.assign(details, { exists: false, value: kind.missing() });
+    }
     try {
         details.siblings = decode(kind, seen);
         const [only] = details.siblings;
@@ -39,7 +44,7 @@ function read(kind, seen) {
     return entry;
 }
 function existing(details, value) {
-    return { ...details, exists: true, value: value };
+    return Object.assign(details, { exists: true, value: value });
 }
 function edited(seen) {
     const message = `the edit of ${seen.key} returns only counters: add a get to the batch for the value`;

@@ -5,6 +5,8 @@ exports.checkName = checkName;
 exports.keyBytes = keyBytes;
 exports.toBytes = toBytes;
 exports.keyText = keyText;
+exports.checkedText = checkedText;
+exports.checkKey = checkKey;
 exports.keyPath = keyPath;
 exports.percentEncode = percentEncode;
 exports.nameOf = nameOf;
@@ -14,6 +16,7 @@ const BUCKET = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 const MOST_BYTES = 2_048;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const PLAIN = /[A-Za-z0-9\-._~/]/;
+const SIMPLE = /^[\w:~-][\w.:~-]{0,255}(?:\/[\w:~-][\w.:~-]{0,255}){0,6}$/;
 const utf8 = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 function checkBucket(name) {
@@ -58,6 +61,16 @@ function keyText(key) {
     checkKind(key);
     return typeof key === "string" ? key : toText(key);
 }
+function checkedText(key) {
+    return isSimple(key) ? key : keyText(keyBytes(key));
+}
+function checkKey(key) {
+    if (!isSimple(key))
+        keyBytes(key);
+}
+function isSimple(key) {
+    return typeof key === "string" && SIMPLE.test(key);
+}
 function toText(bytes) {
     let text = "";
     for (let at = 0; at < bytes.length;) {
@@ -84,6 +97,8 @@ function decode(bytes) {
     }
 }
 function keyPath(bucket, key) {
+    if (isSimple(key))
+        return `/v1/kv/${bucket}/${key.replaceAll(":", "%3A")}`;
     const bytes = keyBytes(key);
     const path = percentEncode(bytes);
     const isShortened = path.split("/").some((part) => part === "" || part === "." || part === "..");

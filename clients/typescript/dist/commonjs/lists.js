@@ -17,7 +17,7 @@ async function page(scope, prefix, options) {
     return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
 }
 async function pageOf(scope, { keys, next }) {
-    const all = await (0, packing_js_1.allUnpacked)(keys.map(seen_js_1.fromListed));
+    const all = await (0, packing_js_1.allUnpacked)(keys.map((listed) => (0, seen_js_1.fromListed)(listed)));
     const entries = all.map((seen) => (0, entry_js_1.read)(scope.kind, seen));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }

@@ -47,9 +47,9 @@ async function found(scope, all, options) {
         else if (error)
             continue;
         else if (result && result.status !== 404)
-            seen.push({ ...(0, seen_js_1.fromListed)(result), key });
+            seen.push((0, seen_js_1.fromListed)(result, key));
         else
-            seen.push({ ...(0, seen_js_1.nothing)(key), staleness: result?.staleness });
+            seen.push((0, seen_js_1.nothing)(key, result?.staleness));
     }
     return (await (0, packing_js_1.allUnpacked)(seen)).map((one) => (0, entry_js_1.read)(scope.kind, one));
 }

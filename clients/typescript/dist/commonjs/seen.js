@@ -10,9 +10,18 @@ const answer_js_1 = require("./core/answer.js");
 const errors_js_1 = require("./errors.js");
 const keys_js_1 = require("./keys.js");
 const base64_js_1 = require("./values/base64.js");
+const utf8 = new TextDecoder();
 const USUAL_ENCODING = /^(|identity|(x-)?gzip|deflate|br)$/i;
-function nothing(key) {
-    return { key, etag: undefined, version: undefined, expires: undefined, values: [], versions: 0 };
+function nothing(key, staleness) {
+    return {
+        key,
+        etag: undefined,
+        version: undefined,
+        expires: undefined,
+        staleness,
+        values: [],
+        versions: 0,
+    };
 }
 function fromAnswer(key, answer) {
     const header = (name) => answer.headers.get(name) ?? undefined;
@@ -27,7 +36,7 @@ function fromAnswer(key, answer) {
         staleness: staleness === undefined ? undefined : Number(staleness),
     };
     if ((0, answer_js_1.isMissing)(answer))
-        return { ...seen, values: [], versions: 0 };
+        return Object.assign(seen, { values: [], versions: 0 });
     if (answer.status !== 300) {
         const attributes = (0, attributes_js_1.attributesIn)(answer.headers);
         const modified = header("Last-Modified");
@@ -37,12 +46,18 @@ function fromAnswer(key, answer) {
             contentEncoding: answer.isStillEncoded ? encoding : undefined,
         };
         const rareEncoding = encoding === undefined || USUAL_ENCODING.test(encoding) ? undefined : encoding;
-        return { ...seen, attributes, modified, values: [value], versions: 1, rareEncoding };
+        return Object.assign(seen, {
+            attributes,
+            modified,
+            values: [value],
+            versions: 1,
+            rareEncoding,
+        });
     }
     const { siblings } = parseJson(answer);
     return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
-function fromListed(listed) {
+function fromListed(listed, key = keyOf(listed)) {
     const only = {
         deleted: false,
         modified: listed.modified,
@@ -52,14 +67,17 @@ function fromListed(listed) {
         meta: listed.meta,
     };
     const versions = listed.versions ?? [only];
+    const { values, modified, attributes } = contentsOf(versions);
     return {
-        key: keyOf(listed),
+        key,
         etag: strong(listed.etag),
         version: listed.version ?? undefined,
         expires: listed.expires ?? undefined,
         revision: listed.revision ?? undefined,
         staleness: listed.staleness,
-        ...contentsOf(versions),
+        values,
+        modified,
+        attributes,
         versions: versions.length,
     };
 }
@@ -68,7 +86,7 @@ function keyOf(listed) {
 }
 function parseJson(answer) {
     try {
-        return JSON.parse(new TextDecoder().decode(answer.body));
+        return JSON.parse(utf8.decode(answer.body));
     }
     catch (cause) {
         const message = `the answer is not JSON: ${(0, answer_js_1.describeForeign)(answer)}`;

@@ -1,6 +1,7 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.GatheredReads = void 0;
+const promises_1 = require("node:timers/promises");
 const errors_js_1 = require("../errors.js");
 const keys_js_1 = require("../keys.js");
 const failures_js_1 = require("./failures.js");
@@ -12,7 +13,7 @@ class GatheredReads {
         this.use = use;
     }
     async read(keys) {
-        const names = keys.map((key) => (0, keys_js_1.keyText)((0, keys_js_1.keyBytes)(key)));
+        const names = keys.map(keys_js_1.checkedText);
         if (!this.open || this.open.keys.size >= MOST_KEYS)
             this.open = this.begin();
         for (const name of names)
@@ -31,10 +32,11 @@ class GatheredReads {
             if (this.open?.keys === keys)
                 this.open = undefined;
         };
-        const sending = this.use((bucket) => {
+        const send = (bucket) => {
             close();
             return readAll(bucket, [...keys]);
-        });
+        };
+        const sending = (0, promises_1.setImmediate)().then(() => this.use(send));
         return { keys, results: sending.finally(close) };
     }
 }
