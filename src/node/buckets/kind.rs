@@ -31,7 +31,7 @@ use starling_types::{
 /// The timeout for a node to report whether it holds data of the bucket.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How soon a node that does not serve yet is asked again.
+/// How soon a node that does not serve in this epoch yet is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// How long an update keeps yielding to concurrent updates, and the minimum delay before it retries.
@@ -331,8 +331,10 @@ impl BucketKinds {
             let request = Request::Holdings { bucket: bucket.clone() };
             match self.peers.call(&layout.stamp, peer, request, deadline, None).await {
                 Ok(Answer::Holdings(held)) => return Ok(held),
-                // A node that has just been added is still starting.
-                Err(PeerFailure::Refused(Refusal::NotServing)) if Instant::now() < deadline => {
+                // A node that has just been added is still starting, or one of the two nodes is still storing a state.
+                Err(PeerFailure::Refused(
+                    Refusal::NotServing | Refusal::Unlearnt | Refusal::StaleEpoch,
+                )) if Instant::now() < deadline && !self.layout.is_past(&layout.stamp) => {
                     sleep(ASK_AGAIN).await;
                 }
                 _ => return Err(()),

@@ -204,18 +204,16 @@ impl Peers {
         let (speaks_for, trace) = (None, span.as_ref().and_then(Span::parent));
         let outgoing = Outgoing { to, speaks_for, lane, request, deadline, request_id, trace };
         let mut reply = self.send(&peer.address(), Some(*at), &outgoing).await;
-        match reply {
+        if matches!(reply, Err(PeerFailure::Refused(Refusal::Unlearnt))) {
             // Boxed, since few calls need it: it would make the futures of all operations larger.
-            Err(PeerFailure::Refused(Refusal::Unlearnt)) => {
-                let has_adopted = Box::pin(self.send_state(peer, deadline)).await;
-                if has_adopted && may_repeat {
-                    reply = self.send(&peer.address(), Some(*at), &outgoing).await;
-                }
+            let has_adopted = Box::pin(self.send_state(peer, deadline)).await;
+            if has_adopted && may_repeat {
+                reply = self.send(&peer.address(), Some(*at), &outgoing).await;
             }
-            Err(PeerFailure::Refused(Refusal::StaleEpoch)) => {
-                Box::pin(self.catch_up(at, peer, deadline)).await;
-            }
-            _ => {}
+        }
+        // A peer that lagged behind may be ahead when the repeated request arrives.
+        if matches!(reply, Err(PeerFailure::Refused(Refusal::StaleEpoch))) {
+            Box::pin(self.catch_up(at, peer, deadline)).await;
         }
         let took = begun.elapsed();
         let outcome = match &reply {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::lists::{all_of, listed, page};
 use super::topology::{assert_converged, join, write_all};
-use super::world::{World, path, values_of};
+use super::world::{World, address, path, values_of};
 use crate::operation::{BucketChange, List, ListError, Service, TopologyError};
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
@@ -236,6 +236,26 @@ async fn group_by_can_be_set_on_several_buckets_at_once() {
     for i in 0..12 {
         let outcome = group(&world, 1 + i % 3, &format!("d{i}"), slash()).await;
         assert_eq!(outcome.expect("it only has to wait"), Some("/".into()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_in_another_epoch_is_not_taken_for_silent() {
+    // With the quick disk, a node adopts two states during one call. With the slow one, it lags behind for seconds.
+    for (slow, commit_ms, buckets) in [(3, 30, 10), (1, 1_200, 7)] {
+        let world = World::new(3).started().await;
+        world.settle().await;
+        for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
+            let delays = Duration::ZERO..=Duration::from_millis(80);
+            world.network.delay(&address(from), &address(to), delays);
+        }
+        world.member(slow).store.delay_commits(Duration::from_millis(commit_ms));
+        for bucket in (0..buckets).map(|i| format!("b{i}")) {
+            let declare = |i: usize| group(&world, 1 + i % 3, &bucket, Separator::new("/").ok());
+            for outcome in futures_util::future::join_all((0..6).map(declare)).await {
+                assert_eq!(outcome.expect("all nodes are up"), Some("/".into()));
+            }
+        }
     }
 }
 
