@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -56,6 +57,24 @@ def test_each_test_gets_empty_buckets(binary: str, tmp_path: Path) -> None:
 def test_a_node_ends_with_its_program(binary: str) -> None:
     program = "import sys, starling.testing; print(starling.testing.Node(sys.argv[1]).url)"
     url = urlsplit(subprocess.check_output([sys.executable, "-c", program, binary], text=True).strip())
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((url.hostname, url.port or 0))
+
+
+@pytest.mark.cluster
+def test_a_killed_program_leaves_no_node_and_no_folder(binary: str, tmp_path: Path) -> None:
+    program = (
+        "import os, sys, starling.testing\n"
+        "print(starling.testing.Node(sys.argv[1]).url, flush=True)\n"
+        "os.kill(os.getpid(), 9)"
+    )
+    environment = {**os.environ, "TMPDIR": str(tmp_path)}
+    done = subprocess.run([sys.executable, "-c", program, binary], env=environment, capture_output=True)
+    url = urlsplit(done.stdout.decode().strip())
+    end = time.monotonic() + 60
+    while any(tmp_path.iterdir()):
+        assert time.monotonic() < end
+        time.sleep(0.05)
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((url.hostname, url.port or 0))
 

@@ -6,6 +6,7 @@ export declare class TestNode {
     /** A client of the node. */
     readonly db: Client;
     private readonly child;
+    private readonly guard;
     private readonly folder;
     private readonly ended;
     private constructor();
@@ -15,6 +16,5 @@ export declare class TestNode {
     clear(): Promise<void>;
     /** Ends the node, and removes its data. */
     stop(): Promise<void>;
-    private readonly remove;
     private becomesReady;
 }

@@ -11,12 +11,15 @@ import { Client } from "./client.js";
 const START_MS = 60_000;
 /** Another program may take a port before the node does. */
 const STARTS = 3;
+/** The input of this script ends with the program. A listener would miss a kill, and Jest never calls one. */
+const GUARD = 'read -r _; kill -9 "$1"; sleep 1; rm -rf "$2"';
 /** A node on free ports of this machine, with its data in a temporary folder. It ends with the program. */
 export class TestNode {
     url;
     /** A client of the node. */
     db;
     child;
+    guard;
     folder = mkdtempSync(join(tmpdir(), "starling-"));
     ended;
     constructor(program, 
@@ -36,7 +39,8 @@ export class TestNode {
         closeSync(log);
         this.ended = new Promise((done) => this.child.on("exit", done).on("error", done));
         this.child.unref();
-        process.on("exit", this.remove);
+        if (this.child.pid !== undefined)
+            this.guard = guard(this.child.pid, this.folder);
     }
     /** Starts `binary`, or `$STARLING_BINARY`, or `starling` from the `PATH`, and waits until it is ready. */
     static async start(binary) {
@@ -66,16 +70,14 @@ export class TestNode {
     }
     /** Ends the node, and removes its data. */
     async stop() {
-        process.off("exit", this.remove);
+        this.guard?.kill("SIGKILL");
         this.child.ref();
-        this.child.kill("SIGKILL");
+        // After a failed start, Node.js would send the signal to the whole process group.
+        if (this.child.pid !== undefined)
+            this.child.kill("SIGKILL");
         await this.ended;
-        this.remove();
-    }
-    remove = () => {
-        this.child.kill("SIGKILL");
         rmSync(this.folder, { recursive: true, force: true, maxRetries: 3 });
-    };
+    }
     async becomesReady() {
         const end = performance.now() + START_MS;
         const { child } = this;
@@ -88,6 +90,15 @@ export class TestNode {
         }
         return false;
     }
+}
+/** Starts a process that cleans up after the program. Its own session keeps Ctrl-C from it. */
+function guard(node, folder) {
+    const script = spawn("sh", ["-c", GUARD, "starling-guard", String(node), folder], {
+        detached: true,
+        stdio: ["pipe", "ignore", "ignore"],
+    });
+    script.unref();
+    return script;
 }
 function isReady(url) {
     return new Promise((done) => {

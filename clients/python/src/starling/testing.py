@@ -18,6 +18,8 @@ from .client import Client
 _START_SECONDS = 60.0
 # Another program may take a port before the node does.
 _STARTS = 3
+# The input of this script ends with the program, even if that is killed.
+_GUARD = 'read -r _; kill -9 "$1"; sleep 1; rm -rf "$2"'
 
 
 class Node:
@@ -52,7 +54,7 @@ class Node:
             process = subprocess.Popen(
                 command, env=environment, cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        self._stop = weakref.finalize(process, _stop, process, folder, os.getpid())
+        self._stop = weakref.finalize(process, _stop, [_guard(process, folder), process], folder, os.getpid())
         if _becomes_ready(process, self.url):
             return None
         failure = (folder / "log").read_text(errors="replace")
@@ -94,9 +96,21 @@ def _becomes_ready(process: subprocess.Popen[bytes], url: str) -> bool:
     return False
 
 
-def _stop(process: subprocess.Popen[bytes], folder: Path, owner: int) -> None:
+def _guard(node: subprocess.Popen[bytes], folder: Path) -> subprocess.Popen[bytes]:
+    """Starts a process that cleans up if the program can't. Its own session keeps Ctrl-C from it."""
+    return subprocess.Popen(
+        ["sh", "-c", _GUARD, "starling-guard", str(node.pid), folder],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+
+
+def _stop(processes: list[subprocess.Popen[bytes]], folder: Path, owner: int) -> None:
     # A forked child must leave the node to its parent.
     if os.getpid() == owner:
-        process.kill()
-        process.wait()
+        for process in processes:
+            process.kill()
+            process.communicate()
         shutil.rmtree(folder, ignore_errors=True)

@@ -12,10 +12,12 @@ const promises_1 = require("node:timers/promises");
 const client_js_1 = require("./client.js");
 const START_MS = 60_000;
 const STARTS = 3;
+const GUARD = 'read -r _; kill -9 "$1"; sleep 1; rm -rf "$2"';
 class TestNode {
     url;
     db;
     child;
+    guard;
     folder = (0, node_fs_1.mkdtempSync)((0, node_path_1.join)((0, node_os_1.tmpdir)(), "starling-"));
     ended;
     constructor(program, url, peer) {
@@ -32,7 +34,8 @@ class TestNode {
         (0, node_fs_1.closeSync)(log);
         this.ended = new Promise((done) => this.child.on("exit", done).on("error", done));
         this.child.unref();
-        process.on("exit", this.remove);
+        if (this.child.pid !== undefined)
+            this.guard = guard(this.child.pid, this.folder);
     }
     static async start(binary) {
         const { STARLING_BINARY } = process.env;
@@ -59,16 +62,13 @@ class TestNode {
             await this.db.bytes(name).clear();
     }
     async stop() {
-        process.off("exit", this.remove);
+        this.guard?.kill("SIGKILL");
         this.child.ref();
-        this.child.kill("SIGKILL");
+        if (this.child.pid !== undefined)
+            this.child.kill("SIGKILL");
         await this.ended;
-        this.remove();
-    }
-    remove = () => {
-        this.child.kill("SIGKILL");
         (0, node_fs_1.rmSync)(this.folder, { recursive: true, force: true, maxRetries: 3 });
-    };
+    }
     async becomesReady() {
         const end = performance.now() + START_MS;
         const { child } = this;
@@ -83,6 +83,14 @@ class TestNode {
     }
 }
 exports.TestNode = TestNode;
+function guard(node, folder) {
+    const script = (0, node_child_process_1.spawn)("sh", ["-c", GUARD, "starling-guard", String(node), folder], {
+        detached: true,
+        stdio: ["pipe", "ignore", "ignore"],
+    });
+    script.unref();
+    return script;
+}
 function isReady(url) {
     return new Promise((done) => {
         const options = { agent: false, timeout: 1_000 };

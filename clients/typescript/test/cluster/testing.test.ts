@@ -1,10 +1,14 @@
 // The node for the tests of an application.
 
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { mkdtemp, readdir, rmdir } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { TestNode } from "starling-client/testing";
 import { collect } from "../support/behaviours.js";
-import { run } from "../support/cluster.js";
 import { PACKAGE, Project, read } from "../support/project.js";
 
 const { CLUSTER_BINARY = "" } = process.env;
@@ -29,13 +33,23 @@ test("clear empties all kinds of buckets, and keeps their properties", async () 
   await assert.rejects(fetch(node.url));
 });
 
-test("a node ends with its program", async () => {
-  const program = `
-    const { TestNode } = await import("starling-client/testing");
-    console.log((await TestNode.start(process.env.CLUSTER_BINARY)).url);`;
-  const { stdout } = await run("node", ["--input-type=module", "-e", program], { cwd: PACKAGE });
-  await assert.rejects(fetch(stdout.trim()));
-});
+for (const [how, ending] of Object.entries({
+  ends: "",
+  "is killed": "process.kill(process.pid, 9);",
+})) {
+  test(`a program that ${how} leaves no node and no folder`, { timeout: 120_000 }, async () => {
+    const program = `
+      const { TestNode } = await import("starling-client/testing");
+      console.log((await TestNode.start(process.env.CLUSTER_BINARY)).url);
+      ${ending}`;
+    const TMPDIR = await mkdtemp(join(tmpdir(), "program-"));
+    const options = { cwd: PACKAGE, env: { ...process.env, TMPDIR }, encoding: "utf8" } as const;
+    const { stdout } = spawnSync("node", ["--input-type=module", "-e", program], options);
+    while ((await readdir(TMPDIR)).length > 0) await sleep(50);
+    await rmdir(TMPDIR);
+    await assert.rejects(fetch(new URL(stdout.trim())));
+  });
+}
 
 test("a missing or failing program is explained", async () => {
   await assert.rejects(TestNode.start("/nowhere/starling"), /STARLING_BINARY/);
