@@ -34,10 +34,20 @@ function throughFetch(world) {
             redirect: "manual",
             cache: "no-store",
         });
-        const body = new Uint8Array(await response.arrayBuffer());
-        return { status: response.status, headers: response.headers, body };
+        const { status, headers } = response;
+        try {
+            return { status, headers, body: new Uint8Array(await response.arrayBuffer()) };
+        }
+        catch (error) {
+            // A damaged value is no failure of its node. Only Node.js tells the two apart.
+            if (!causes(error).some(({ code }) => NOT_UNPACKED.test(code)))
+                throw error;
+            return { status, headers, body: new Uint8Array(), isStillEncoded: true };
+        }
     };
 }
+/** The errors of zlib and of Brotli. */
+const NOT_UNPACKED = /^(Z_|ERR__ERROR_)/;
 /** Errors while connecting, after which the request was certainly not sent. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;

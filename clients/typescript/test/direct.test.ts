@@ -100,7 +100,12 @@ for (const [coding, body] of [
 }
 
 test("a damaged value is invalid, and no failure of its node", { skip }, () =>
-  serving(packedAs("gzip", TEA), ({ db }) => assert.rejects(db.text("b").get("a"), InvalidValue)),
+  serving(packedAs("gzip", TEA), async ({ db, url, requests }) => {
+    for (const client of [db, new Client(url, { ...patient, fetch: (...all) => fetch(...all) })]) {
+      await assert.rejects(client.text("b").get("a"), InvalidValue);
+    }
+    assert.equal(requests.length, 2);
+  }),
 );
 
 test("an update does not store bytes that may still be compressed", () =>

@@ -34,10 +34,18 @@ function throughFetch(world) {
             redirect: "manual",
             cache: "no-store",
         });
-        const body = new Uint8Array(await response.arrayBuffer());
-        return { status: response.status, headers: response.headers, body };
+        const { status, headers } = response;
+        try {
+            return { status, headers, body: new Uint8Array(await response.arrayBuffer()) };
+        }
+        catch (error) {
+            if (!causes(error).some(({ code }) => NOT_UNPACKED.test(code)))
+                throw error;
+            return { status, headers, body: new Uint8Array(), isStillEncoded: true };
+        }
     };
 }
+const NOT_UNPACKED = /^(Z_|ERR__ERROR_)/;
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
 const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
 const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
