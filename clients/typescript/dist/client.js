@@ -8,7 +8,6 @@ import { Session } from "./session.js";
 import { Transport } from "./transport.js";
 import * as codecs from "./values/codec.js";
 import { realWorld } from "./world.js";
-const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 /** The client of a cluster. Use one for the whole program. It needs no closing. */
@@ -40,9 +39,9 @@ export class Client {
     session() {
         return clientWith({ ...this.origin, session: new Session(this.origin.transport) });
     }
-    /** @internal For a cache that counts failures as misses. */
-    failingFast() {
-        const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+    /** @internal For a cache that counts failures as misses. The client's own timeout overrides `usual`. */
+    failingFast(usual) {
+        const { timeout = usual, consistency } = this.origin.defaults;
         return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
     }
     json(name, options = {}) {

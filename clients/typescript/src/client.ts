@@ -4,7 +4,7 @@ import { parseNodes } from "./addresses.js";
 import { Bucket } from "./bucket.js";
 import type { Log } from "./core/nodes.js";
 import { checkBucket } from "./keys.js";
-import { checkOptions, type Defaults, milliseconds, type Ttl } from "./options.js";
+import { checkOptions, type Defaults, type Duration, milliseconds, type Ttl } from "./options.js";
 import { type RequestOptions, request } from "./raw.js";
 import type { Origin } from "./scope.js";
 import { Session } from "./session.js";
@@ -39,7 +39,6 @@ export interface WithDefault<T> {
   readonly default: T;
 }
 
-const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 
@@ -85,9 +84,9 @@ export class Client {
     return clientWith({ ...this.origin, session: new Session(this.origin.transport) });
   }
 
-  /** @internal For a cache that counts failures as misses. */
-  failingFast(): Client {
-    const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+  /** @internal For a cache that counts failures as misses. The client's own timeout overrides `usual`. */
+  failingFast(usual?: Duration): Client {
+    const { timeout = usual, consistency } = this.origin.defaults;
     return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
   }
 

@@ -1,6 +1,8 @@
 """The promises of docs/django.md, on real nodes."""
 
+import contextlib
 import os
+import re
 import socket
 import subprocess
 import threading
@@ -227,8 +229,10 @@ def test_too_large_a_value_deletes_its_key_and_is_logged(exact, mebibytes, caplo
         cache.set_many({"a": 1, "b": 1, "c": 1})
         cache.set("a", large)
         assert cache.set_many({"b": large, "c": 2}) == ["b"]
+        assert cache.get_or_set("a", large) == large
+        assert not cache.add("c", large)
         assert cache.get_many(["a", "b", "c"]) == {"c": 2}
-    assert caplog.text.count("too large to be cached") == 2
+    assert caplog.text.count("too large to be cached") >= 3
 
 
 @pytest.fixture
@@ -284,3 +288,23 @@ def test_with_miss_if_down_an_outage_is_a_miss_but_no_logout(caplog):
         while cache.get("a") is None and time.monotonic() < end:
             time.sleep(0.1)
         assert cache.get("a") == 1
+
+
+def test_with_miss_if_down_only_reads_give_up_early(monkeypatch):
+    told, exchange = {}, Driver._exchange
+
+    def noted(driver, pool, outgoing):
+        if outgoing and outgoing.target.startswith("/v1/kv/"):
+            told.setdefault(outgoing.method, int(re.search(r"timeout=(\d+)ms", outgoing.target)[1]))
+        return exchange(driver, pool, outgoing)
+
+    monkeypatch.setattr(Driver, "_exchange", noted)
+    quick = Cache(NODES, {"OPTIONS": {"miss_if_down": True}})
+    while len(told) < 4:
+        quick.set("a", 1)
+        quick.get("a")
+        with contextlib.suppress(ValueError):
+            quick.incr("a")
+        quick.delete("a")
+    # Nodes need about half a second to notice a stalled replica.
+    assert told.pop("GET") < 1000 < min(told.values())

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import Keyv5 from "keyv";
+import Keyv4 from "keyv4";
 import Keyv6 from "keyv6";
 import { KeyvStore } from "starling/keyv";
 import { client, collect, DAY_MS, db, interrupted, lose, unique } from "./support.js";
@@ -118,3 +119,31 @@ for (const [version, Keyv] of Object.entries({ 5: Keyv5, 6: Keyv6 })) {
     assert.equal(await keyv.get("a"), 1);
   });
 }
+
+test("with missIfDown, only reads give up early", async () => {
+  const told = {};
+  const nodes = client({
+    timeout: undefined,
+    fetch(url, init) {
+      if (url.includes("/v1/kv")) told[init.method] ??= Number(/timeout=(\d+)ms/.exec(url)[1]);
+      return fetch(url, init);
+    },
+  });
+  const store = new KeyvStore(nodes, { bucket: unique(), missIfDown: true });
+  while (Object.keys(told).length < 3) {
+    await store.set("a", "1");
+    await store.get("a");
+    await store.delete("a");
+    await sleep(10);
+  }
+  // Nodes need about half a second to notice a stalled replica.
+  assert.ok(told.GET < 1_000 && Math.min(told.PUT, told.DELETE) > 1_000, JSON.stringify(told));
+});
+
+test("Keyv 4, which older packages bring along, takes the store", async () => {
+  const keyv = new Keyv4({ store: new KeyvStore(db, { bucket: unique() }) });
+  await keyv.set("a", { n: 1 }, DAY_MS);
+  assert.deepEqual(await keyv.get(["a", "b"]), [{ n: 1 }, undefined]);
+  assert.equal(await keyv.delete("a"), true);
+  assert.equal(await keyv.get("a"), undefined);
+});

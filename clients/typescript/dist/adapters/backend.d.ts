@@ -12,6 +12,7 @@ export declare class Backend<T> {
     readonly reads: GatheredReads<T>;
     private readonly slots;
     private readonly bucket;
+    private readonly reader;
     private readonly client;
     private checking;
     private checkedAt;
@@ -20,6 +21,8 @@ export declare class Backend<T> {
     });
     /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
     use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R>;
+    /** As `use`, for `work` that only reads. */
+    read<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R>;
     warn(message: string): void;
     /** Runs `work` again if the bucket had to be declared. */
     private setUpAndRun;

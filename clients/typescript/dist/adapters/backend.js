@@ -9,6 +9,8 @@ import { GatheredReads } from "./reads.js";
 import { Slots } from "./slots.js";
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
+/** Only reads give up early. A write may wait for a stalled replica, and its loss leaves an old value. */
+const QUICK_TIMEOUT = "1s";
 /** Keys in these buckets are not foreign: another process may have written them after a drop. */
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 const openCalls = new WeakMap();
@@ -18,16 +20,18 @@ const clients = new Map();
 export class Backend {
     name;
     order;
-    reads = new GatheredReads((work) => this.use(work));
+    reads = new GatheredReads((work) => this.read(work));
     slots;
     bucket;
+    reader;
     client;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
     constructor(client, name, open, { failsFast = false } = {}) {
         this.name = name;
-        this.client = failsFast ? client.failingFast() : client;
-        this.bucket = open(this.client);
+        this.client = failsFast ? client.failingFast(QUICK_TIMEOUT) : client;
+        this.reader = open(this.client);
+        this.bucket = open(failsFast ? client.failingFast() : client);
         const calls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
         openCalls.set(client, calls);
         this.slots = calls.slots;
@@ -37,6 +41,10 @@ export class Backend {
     /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
     use(work) {
         return this.slots.run(() => this.setUpAndRun(work));
+    }
+    /** As `use`, for `work` that only reads. */
+    read(work) {
+        return this.use(() => work(this.reader));
     }
     warn(message) {
         this.client.log.warn?.(`starling: ${message}`);

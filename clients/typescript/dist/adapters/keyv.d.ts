@@ -16,9 +16,10 @@ export interface KeyvItem {
 export declare class KeyvStore {
     /** Set by Keyv. */
     namespace: string | undefined;
-    /** Keyv 5 offers `iterator` only for the dialects on its own list. */
+    /** Keyv 5 offers `iterator` only for the dialects on its own list. Keyv 4 throws without a `url`. */
     readonly opts: {
         dialect: string;
+        url?: string;
     };
     private readonly backend;
     private readonly listeners;

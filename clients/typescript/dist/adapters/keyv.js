@@ -12,8 +12,8 @@ const WARN_EVERY_MS = 10_000;
 export class KeyvStore {
     /** Set by Keyv. */
     namespace = undefined;
-    /** Keyv 5 offers `iterator` only for the dialects on its own list. */
-    opts = { dialect: "etcd" };
+    /** Keyv 5 offers `iterator` only for the dialects on its own list. Keyv 4 throws without a `url`. */
+    opts = { dialect: "etcd", url: "" };
     backend;
     listeners = new Set();
     missIfDown;
@@ -48,7 +48,7 @@ export class KeyvStore {
     }
     async getMany(keys) {
         const names = keys.map((key) => this.nameOf(key));
-        const load = () => this.backend.use((bucket) => bucket.getMany(names));
+        const load = () => this.backend.read((bucket) => bucket.getMany(names));
         try {
             const entries = await this.backend.order.readMany(names, load);
             return entries.map(({ value }) => value?.value);

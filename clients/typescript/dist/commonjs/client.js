@@ -43,7 +43,6 @@ const session_js_1 = require("./session.js");
 const transport_js_1 = require("./transport.js");
 const codecs = __importStar(require("./values/codec.js"));
 const world_js_1 = require("./world.js");
-const QUICK_TIMEOUT = "1s";
 const CLIENT_OPTIONS = ["timeout", "consistency", "token", "fetch", "log"];
 const BUCKET_OPTIONS = ["timeout", "consistency", "default", "merge", "ttl"];
 class Client {
@@ -68,8 +67,8 @@ class Client {
     session() {
         return clientWith({ ...this.origin, session: new session_js_1.Session(this.origin.transport) });
     }
-    failingFast() {
-        const { timeout = QUICK_TIMEOUT, consistency } = this.origin.defaults;
+    failingFast(usual) {
+        const { timeout = usual, consistency } = this.origin.defaults;
         return clientWith({ ...this.origin, defaults: { timeout, consistency }, failsFast: true });
     }
     json(name, options = {}) {

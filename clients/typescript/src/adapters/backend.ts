@@ -16,6 +16,9 @@ export type Nodes = Client | string | readonly string[];
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
 
+/** Only reads give up early. A write may wait for a stalled replica, and its loss leaves an old value. */
+const QUICK_TIMEOUT = "1s";
+
 /** Keys in these buckets are not foreign: another process may have written them after a drop. */
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 
@@ -34,9 +37,10 @@ const clients = new Map<string, Client>();
 /** Gives access to a bucket once it uses `lww` or is exact. */
 export class Backend<T> {
   readonly order: KeyOrder<T>;
-  readonly reads = new GatheredReads<T>((work) => this.use(work));
+  readonly reads = new GatheredReads<T>((work) => this.read(work));
   private readonly slots: Slots;
   private readonly bucket: Bucket<T, T | undefined>;
+  private readonly reader: Bucket<T, T | undefined>;
   private readonly client: Client;
   private checking: Promise<void> | undefined;
   private checkedAt = Number.NEGATIVE_INFINITY;
@@ -47,8 +51,9 @@ export class Backend<T> {
     open: (client: Client) => Bucket<T, T | undefined>,
     { failsFast = false } = {},
   ) {
-    this.client = failsFast ? client.failingFast() : client;
-    this.bucket = open(this.client);
+    this.client = failsFast ? client.failingFast(QUICK_TIMEOUT) : client;
+    this.reader = open(this.client);
+    this.bucket = open(failsFast ? client.failingFast() : client);
     const calls: OpenCalls = openCalls.get(client) ?? { slots: new Slots(), orders: new Map() };
     openCalls.set(client, calls);
     this.slots = calls.slots;
@@ -59,6 +64,11 @@ export class Backend<T> {
   /** Runs `work` in a slot, so `work` must not call `use` or `reads`. */
   use<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
     return this.slots.run(() => this.setUpAndRun(work));
+  }
+
+  /** As `use`, for `work` that only reads. */
+  read<R>(work: (bucket: Bucket<T, T | undefined>) => Promise<R>): Promise<R> {
+    return this.use(() => work(this.reader));
   }
 
   warn(message: string): void {

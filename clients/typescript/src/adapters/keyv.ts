@@ -34,8 +34,8 @@ const WARN_EVERY_MS = 10_000;
 export class KeyvStore {
   /** Set by Keyv. */
   namespace: string | undefined = undefined;
-  /** Keyv 5 offers `iterator` only for the dialects on its own list. */
-  readonly opts = { dialect: "etcd" };
+  /** Keyv 5 offers `iterator` only for the dialects on its own list. Keyv 4 throws without a `url`. */
+  readonly opts: { dialect: string; url?: string } = { dialect: "etcd", url: "" };
   private readonly backend: Backend<Stored>;
   private readonly listeners = new Set<(error: unknown) => void>();
   private readonly missIfDown: boolean;
@@ -72,7 +72,7 @@ export class KeyvStore {
 
   async getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
     const names = keys.map((key) => this.nameOf(key));
-    const load = () => this.backend.use((bucket) => bucket.getMany(names));
+    const load = () => this.backend.read((bucket) => bucket.getMany(names));
     try {
       const entries = await this.backend.order.readMany(names, load);
       return entries.map(({ value }) => value?.value as Value | undefined);

@@ -23,7 +23,7 @@ from ..options import LEAST_TTL_SECONDS, MOST_TTL_SECONDS, Level, Ttl
 _CHECK_EVERY_SECONDS = 10.0
 
 _SECONDS = 5.0
-# The default timeout with `miss_if_down`.
+# The default timeout of reads with `miss_if_down`.
 _QUICK_SECONDS = 1.0
 
 
@@ -43,12 +43,22 @@ class CacheOptions(NamedTuple):
 class PreparedBucket:
     """A bucket of bytes that gets its properties when it is first used."""
 
-    def __init__(self, client: Client, name: str, *, is_exact: bool, consistency: Level = "quorum") -> None:
+    def __init__(
+        self,
+        client: Client,
+        name: str,
+        *,
+        is_exact: bool,
+        write_seconds: float,
+        consistency: Level = "quorum",
+    ) -> None:
+        """Reads have the client's timeout."""
         self._client = client
         self._name = name
         self.is_exact = is_exact
         # Siblings can arise between a drop and the next check. All processes then choose the same one.
-        self._bucket = client.bytes(name, merge=max, consistency=consistency)
+        self._reader = client.bytes(name, merge=max, consistency=consistency)
+        self._bucket = client.bytes(name, merge=max, consistency=consistency, timeout=write_seconds)
         self._checked = -math.inf
 
     def open(self) -> Bucket[bytes, None]:
@@ -56,6 +66,10 @@ class PreparedBucket:
         if monotonic() > self._checked + _CHECK_EVERY_SECONDS:
             self._check()
         return self._bucket
+
+    def open_to_read(self) -> Bucket[bytes, None]:
+        self.open()
+        return self._reader
 
     def write(self, key: bytes, data: bytes, ttl: Ttl, *, creates: bool = False) -> None:
         """Writes a key. With `creates`, raises `Conflict` if it exists."""
@@ -165,18 +179,19 @@ def _connect(nodes: str, options: CacheOptions) -> Buckets:
         raise ValueError("an exact bucket needs the consistency level quorum")
     verify = ssl.create_default_context(cafile=options.ca) if options.ca else True
 
-    def connect(seconds: float) -> Client:
-        timeout = seconds if options.timeout is None else options.timeout
-        return Client(nodes, token=options.token, timeout=timeout, verify=verify)
-
+    seconds = _SECONDS if options.timeout is None else options.timeout
     # An outage must log nobody out, so sessions always get all retries.
-    of_sessions = of_cache = connect(_SECONDS)
+    of_sessions = of_cache = Client(nodes, token=options.token, timeout=seconds, verify=verify)
     if options.miss_if_down:
-        of_cache = connect(_QUICK_SECONDS)
+        # Only reads give up early. A write may wait for a stalled replica, and its loss leaves an old value.
+        read_seconds = _QUICK_SECONDS if options.timeout is None else options.timeout
+        of_cache = Client(nodes, token=options.token, timeout=read_seconds, verify=verify)
         of_cache._sender.fail_fast()
     return Buckets(
-        cache=PreparedBucket(of_cache, name, is_exact=options.exact, consistency=options.consistency),
-        sessions=PreparedBucket(of_sessions, options.session_bucket, is_exact=False),
+        cache=PreparedBucket(
+            of_cache, name, is_exact=options.exact, write_seconds=seconds, consistency=options.consistency
+        ),
+        sessions=PreparedBucket(of_sessions, options.session_bucket, is_exact=False, write_seconds=seconds),
         outage=Outage(is_miss=options.miss_if_down),
     )
 

@@ -57,6 +57,10 @@ class Cache(BaseCache):
     def _bucket(self) -> Bucket[bytes, None]:
         return self.buckets.cache.open()
 
+    @property
+    def _reader(self) -> Bucket[bytes, None]:
+        return self.buckets.cache.open_to_read()
+
     def _key(self, key: Any, version: int | None) -> bytes:
         return storable(self.make_and_validate_key(key, version))
 
@@ -83,7 +87,7 @@ class Cache(BaseCache):
             raise
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        entry = self._attempt(lambda: self._bucket.get(self._key(key, version)), None)
+        entry = self._attempt(lambda: self._reader.get(self._key(key, version)), None)
         return _decode(entry.value) if entry else default
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
@@ -108,10 +112,16 @@ class Cache(BaseCache):
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         name, seconds = self._key(key, version), self.get_backend_timeout(timeout)
         if seconds == 0:
-            return self._attempt(lambda: not self._bucket.get(name), False)
-        return self._succeeds(
-            lambda: self.buckets.cache.write(name, _encode(value), ttl_of(seconds), creates=True)
-        )
+            return self._attempt(lambda: not self._reader.get(name), False)
+        try:
+            return self._succeeds(
+                lambda: self.buckets.cache.write(name, _encode(value), ttl_of(seconds), creates=True)
+            )
+        except Refused as refusal:
+            if not _is_too_large(refusal):
+                raise
+            log.warning("a value is too large to be cached: %s", refusal)
+            return False
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         seconds = self.get_backend_timeout(timeout)
@@ -165,7 +175,7 @@ class Cache(BaseCache):
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
         names = [self._key(key, version) for key in keys]
-        entries = self._attempt(lambda: self._bucket.get_many(names), None) or []
+        entries = self._attempt(lambda: self._reader.get_many(names), None) or []
         return {key: _decode(entry.value) for key, entry in zip(keys, entries) if entry}
 
     def set_many(

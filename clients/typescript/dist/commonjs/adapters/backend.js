@@ -13,22 +13,25 @@ const order_js_1 = require("./order.js");
 const reads_js_1 = require("./reads.js");
 const slots_js_1 = require("./slots.js");
 const CHECK_EVERY_MS = 10_000;
+const QUICK_TIMEOUT = "1s";
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 const openCalls = new WeakMap();
 const clients = new Map();
 class Backend {
     name;
     order;
-    reads = new reads_js_1.GatheredReads((work) => this.use(work));
+    reads = new reads_js_1.GatheredReads((work) => this.read(work));
     slots;
     bucket;
+    reader;
     client;
     checking;
     checkedAt = Number.NEGATIVE_INFINITY;
     constructor(client, name, open, { failsFast = false } = {}) {
         this.name = name;
-        this.client = failsFast ? client.failingFast() : client;
-        this.bucket = open(this.client);
+        this.client = failsFast ? client.failingFast(QUICK_TIMEOUT) : client;
+        this.reader = open(this.client);
+        this.bucket = open(failsFast ? client.failingFast() : client);
         const calls = openCalls.get(client) ?? { slots: new slots_js_1.Slots(), orders: new Map() };
         openCalls.set(client, calls);
         this.slots = calls.slots;
@@ -37,6 +40,9 @@ class Backend {
     }
     use(work) {
         return this.slots.run(() => this.setUpAndRun(work));
+    }
+    read(work) {
+        return this.use(() => work(this.reader));
     }
     warn(message) {
         this.client.log.warn?.(`starling: ${message}`);

@@ -11,7 +11,7 @@ const MOST_PART_BYTES = 1_000;
 const WARN_EVERY_MS = 10_000;
 class KeyvStore {
     namespace = undefined;
-    opts = { dialect: "etcd" };
+    opts = { dialect: "etcd", url: "" };
     backend;
     listeners = new Set();
     missIfDown;
@@ -45,7 +45,7 @@ class KeyvStore {
     }
     async getMany(keys) {
         const names = keys.map((key) => this.nameOf(key));
-        const load = () => this.backend.use((bucket) => bucket.getMany(names));
+        const load = () => this.backend.read((bucket) => bucket.getMany(names));
         try {
             const entries = await this.backend.order.readMany(names, load);
             return entries.map(({ value }) => value?.value);
