@@ -10,7 +10,7 @@ import { Slots } from "./slots.js";
 /** A bucket may be dropped, which removes its properties. */
 const CHECK_EVERY_MS = 10_000;
 /** Only reads give up early. A write may wait for a stalled replica, and its loss leaves an old value. */
-const QUICK_TIMEOUT = "1s";
+const QUICK_TIMEOUT = "2s";
 /** Keys in these buckets are not foreign: another process may have written them after a drop. */
 const DEFAULT_BUCKETS = ["express-sessions", "keyv"];
 const openCalls = new WeakMap();

@@ -23,8 +23,8 @@ from ..options import LEAST_TTL_SECONDS, MOST_TTL_SECONDS, Level, Ttl
 _CHECK_EVERY_SECONDS = 10.0
 
 _SECONDS = 5.0
-# The default timeout of reads with `miss_if_down`.
-_QUICK_SECONDS = 1.0
+# The default timeout of reads with `miss_if_down`. With less, one stalled node causes misses.
+_QUICK_SECONDS = 2.0
 
 
 class CacheOptions(NamedTuple):
