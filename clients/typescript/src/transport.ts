@@ -27,6 +27,8 @@ const PROBE_MS = 250;
 /** The share of an attempt's time that the node gets as its timeout. The rest is for the network. */
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
+/** A stalled node slows the others for a moment. So a read may leave a healthy node for the stalled one. */
+const IMPATIENT_TRIES = 2;
 /** Timers may end this much too early. */
 const EARLY_MS = 2;
 /** The `fetch` of Node.js can reuse a connection only a moment after the response. Before that, it would open another one. */
@@ -78,8 +80,8 @@ interface Call {
   readonly task: Task;
   readonly tries: Tries;
   readonly connections: Connections;
-  /** Whether the request has been sent to a node. */
-  wasSent: boolean;
+  /** How often the request has been sent to a node. */
+  sent: number;
 }
 
 /** The nodes of a client, and its connections to them. */
@@ -114,7 +116,7 @@ export class Transport {
       task,
       tries: new Tries(this.nodes.inTurn(this.world.now()), task, request.id),
       connections: request.waitsUntil === undefined ? this.calls : this.waits,
-      wasSent: false,
+      sent: 0,
     };
     try {
       for (;;) {
@@ -265,12 +267,15 @@ export class Transport {
     const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
     const url = node.url + targetOf(request, ms, waitMs);
     const patienceMs = this.nodes.patienceMs(node, request.work, began);
-    const isFirstRead = request.id === undefined && !call.wasSent;
+    const isImpatient =
+      request.id === undefined &&
+      call.sent < IMPATIENT_TRIES &&
+      call.tries.hasOtherThan(node, began);
     // The node is told the whole time, because it would otherwise count a timeout.
-    const limitMs = isFirstRead ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
+    const limitMs = isImpatient ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
     let outcome: Outcome;
     task.tries += 1;
-    call.wasSent = true;
+    call.sent += 1;
     try {
       outcome = await exchange(this.world, url, init, { ms: limitMs, signal: task.signal });
     } catch (error) {
@@ -285,7 +290,7 @@ export class Transport {
     }
     if (outcome.kind === "answer") return this.conclude(node, outcome.answer, call);
     task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
-    const isGivenUp = isFirstRead && isSlow;
+    const isGivenUp = isImpatient && isSlow;
     if (!isGivenUp && task.isFairShare(ms)) node.failed(began, now, outcome.reason);
     this.passOver(node, outcome.reason, call, outcome.isUntrusted);
     return undefined;

@@ -14,12 +14,24 @@ from .steps import Outgoing
 _BUSY_SECONDS = 1.0
 # Timers may end this much too early.
 _EARLY_SECONDS = 0.002
+# A stalled node slows the others for a moment. So a read may leave a healthy node for the stalled one.
+_IMPATIENT_TRIES = 2
 
 
 class Attempt:
     """Sends a request to the next node of its route, or probes that node if it has been unresponsive."""
 
-    __slots__ = ("_began", "_is_probe", "_nodes", "_now", "_patience", "_request", "_route", "node")
+    __slots__ = (
+        "_began",
+        "_is_impatient",
+        "_is_probe",
+        "_nodes",
+        "_now",
+        "_patience",
+        "_request",
+        "_route",
+        "node",
+    )
 
     def __init__(self, nodes: Nodes, now: Callable[[], float], route: Route, request: Request) -> None:
         self._nodes = nodes
@@ -28,6 +40,7 @@ class Attempt:
         self._request = request
         self.node: Node | None = None
         self._is_probe = False
+        self._is_impatient = False
         self._began = 0.0
         self._patience = math.inf
 
@@ -52,7 +65,9 @@ class Attempt:
         until = deadline.of_try(waited)
         # The node is told the whole time, because it would otherwise count a timeout.
         target = request.target(until - waited, waited - began)
-        if request.is_first_read:
+        is_read = request.write_id is None
+        self._is_impatient = is_read and request.tries <= _IMPATIENT_TRIES and bool(self._route.first)
+        if self._is_impatient:
             until = min(until, began + self._patience)
         return Outgoing(
             node.address, request.method, target, request.headers_with(general), request.body, until
@@ -80,7 +95,7 @@ class Attempt:
         is_slow = self._now() - self._began >= self._patience - _EARLY_SECONDS
         if request.work is not None and (is_slow or (isinstance(outcome, Answer) and outcome.is_success)):
             self._nodes.record(node, request.work, self._began, is_slow)
-        is_given_up = is_slow and request.is_first_read and isinstance(outcome, Lost)
+        is_given_up = is_slow and self._is_impatient and isinstance(outcome, Lost)
         if not is_given_up:
             self._note_health(node, outcome)
 

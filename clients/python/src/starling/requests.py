@@ -86,11 +86,6 @@ class Request:
     def is_wait(self) -> bool:
         return self.waits_until > -math.inf
 
-    @property
-    def is_first_read(self) -> bool:
-        """Whether the latest attempt is the first one of a read. It is given up if it is slow."""
-        return self.tries == 1 and self.write_id is None
-
     def headers_with(self, general: Headers) -> Headers:
         """The headers of an attempt. The request's own ones replace the client's."""
         headers = [header for header in general if header[0].lower() not in self.named] + self.headers

@@ -26,6 +26,9 @@ pub(crate) use super::history::Refusal;
 /// The pause for a busy node that sends no `Retry-After`.
 const BUSY_TIME: Duration = Duration::from_secs(1);
 
+/// A stalled node slows the others for a moment. So a read may leave a healthy node for the stalled one.
+const IMPATIENT_TRIES: u32 = 2;
+
 const ALL_BUSY: &str = "all connections of the client were busy";
 
 /// The outcome of one attempt.
@@ -143,7 +146,7 @@ impl Sender {
                 let slot = Slot { pool, permit };
                 let next = self.next_node(&slot, &mut route, request.work, deadline).await?;
                 let Some(node) = next else { break };
-                let refusal = match self.ask(&slot, node, request, deadline).await? {
+                let refusal = match self.ask(&slot, node, &route, request, deadline).await? {
                     Outcome::NoConnection => return Err(history.give_up(request, ALL_BUSY)),
                     Outcome::Lost(Broken { silence, was_sent }) => Refusal {
                         reason: silence.to_string(),
@@ -214,11 +217,12 @@ impl Sender {
         Ok(matches!(outcome, Outcome::Answer(answer) if refusal_of(&answer).is_none()))
     }
 
-    /// Sends a request to one node, and updates the node's health. Gives up the first attempt of a read if it is slow.
+    /// Sends a request to one node, and updates the node's health. May give up a slow read for the rest of its `route`.
     async fn ask(
         &self,
         slot: &Slot<'_>,
         node: &Node,
+        route: &Route<'_>,
         request: &mut Outgoing,
         deadline: Deadline,
     ) -> Result<Outcome, Error> {
@@ -230,11 +234,13 @@ impl Sender {
         let _call = request.waits_until.is_none().then(|| node.begin_call());
         let began = Instant::now();
         let patience = request.work.and_then(|work| self.nodes.patience(node, work, began));
-        let is_first_read = request.failed_tries == 0 && request.work.is_some_and(Work::is_read);
-        let longest = patience.filter(|_| is_first_read);
+        let is_impatient = request.work.is_some_and(Work::is_read)
+            && request.failed_tries < IMPATIENT_TRIES
+            && !route.first.is_empty();
+        let longest = patience.filter(|_| is_impatient);
         let outcome = self.exchange(slot, node, request, deadline, longest).await?;
         let is_slow = patience.is_some_and(|patience| began.elapsed() >= patience);
-        let is_given_up = is_slow && is_first_read && matches!(outcome, Outcome::Lost(_));
+        let is_given_up = is_slow && is_impatient && matches!(outcome, Outcome::Lost(_));
         let is_served = matches!(&outcome, Outcome::Answer(answer) if answer.is_success());
         if let Some(work) = request.work.filter(|_| is_served || is_slow) {
             self.nodes.record(node, work, began, is_slow);

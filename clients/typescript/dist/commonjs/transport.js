@@ -15,6 +15,7 @@ const world_js_1 = require("./world.js");
 const PROBE_MS = 250;
 const TOLD_SHARE = 0.9;
 const MOST_TOLD_MS = 60_000;
+const IMPATIENT_TRIES = 2;
 const EARLY_MS = 2;
 const REUSE_MS = 1;
 const BUSY_MS = 1_000;
@@ -52,7 +53,7 @@ class Transport {
             task,
             tries: new tries_js_1.Tries(this.nodes.inTurn(this.world.now()), task, request.id),
             connections: request.waitsUntil === undefined ? this.calls : this.waits,
-            wasSent: false,
+            sent: 0,
         };
         try {
             for (;;) {
@@ -192,11 +193,13 @@ class Transport {
         const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
         const url = node.url + targetOf(request, ms, waitMs);
         const patienceMs = this.nodes.patienceMs(node, request.work, began);
-        const isFirstRead = request.id === undefined && !call.wasSent;
-        const limitMs = isFirstRead ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
+        const isImpatient = request.id === undefined &&
+            call.sent < IMPATIENT_TRIES &&
+            call.tries.hasOtherThan(node, began);
+        const limitMs = isImpatient ? Math.min(waitMs + ms, patienceMs) : waitMs + ms;
         let outcome;
         task.tries += 1;
-        call.wasSent = true;
+        call.sent += 1;
         try {
             outcome = await (0, exchange_js_1.exchange)(this.world, url, init, { ms: limitMs, signal: task.signal });
         }
@@ -213,7 +216,7 @@ class Transport {
         if (outcome.kind === "answer")
             return this.conclude(node, outcome.answer, call);
         task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
-        const isGivenUp = isFirstRead && isSlow;
+        const isGivenUp = isImpatient && isSlow;
         if (!isGivenUp && task.isFairShare(ms))
             node.failed(began, now, outcome.reason);
         this.passOver(node, outcome.reason, call, outcome.isUntrusted);

@@ -29,6 +29,8 @@ export declare class Tries {
     next(now: number, random: number): Step;
     /** Whether this node is still among those to ask next. */
     isNext(node: Node, now: number): boolean;
+    /** Whether another node is left that is not paused. */
+    hasOtherThan(node: Node, now: number): boolean;
     /** Records a retryable error response. */
     refused({ retryAfterMs, failure }: Refusal): void;
     /** Leaves a node out until all others were asked. */

@@ -46,6 +46,10 @@ export class Tries {
     isNext(node, now) {
         return best(this.unasked, now).includes(node);
     }
+    /** Whether another node is left that is not paused. */
+    hasOtherThan(node, now) {
+        return this.unasked.some((other) => other !== node && !other.isPaused(now));
+    }
     /** Records a retryable error response. */
     refused({ retryAfterMs, failure }) {
         if (retryAfterMs !== undefined) {

@@ -56,6 +56,11 @@ export class Tries {
     return best(this.unasked, now).includes(node);
   }
 
+  /** Whether another node is left that is not paused. */
+  hasOtherThan(node: Node, now: number): boolean {
+    return this.unasked.some((other) => other !== node && !other.isPaused(now));
+  }
+
   /** Records a retryable error response. */
   refused({ retryAfterMs, failure }: Refusal): void {
     if (retryAfterMs !== undefined) {

@@ -43,6 +43,9 @@ class Tries {
     isNext(node, now) {
         return (0, nodes_js_1.best)(this.unasked, now).includes(node);
     }
+    hasOtherThan(node, now) {
+        return this.unasked.some((other) => other !== node && !other.isPaused(now));
+    }
     refused({ retryAfterMs, failure }) {
         if (retryAfterMs !== undefined) {
             this.retryAfterMs = Math.min(retryAfterMs, this.retryAfterMs ?? retryAfterMs);
