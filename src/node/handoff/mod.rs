@@ -114,6 +114,9 @@ impl Handoff {
 
     /// Delivers the hints that can be delivered now. A sweep also drops old hints whose targets are down.
     async fn hand_off(self: &Arc<Self>, is_sweep: bool, report: &Report) {
+        if is_sweep {
+            self.doubt_counts_without_hints().await;
+        }
         if let Err(error) = self.replica.hints.count_if_in_doubt().await {
             tracing::error!(%error, "hints can't be read");
         }
@@ -133,6 +136,18 @@ impl Handoff {
             report.at(target.as_ref().map_or("to any replica".into(), |node| format!("to {node}")));
             if let Err(error) = self.replay(&target, is_sweep).await {
                 tracing::error!(%error, "hints can't be read");
+            }
+        }
+    }
+
+    /// Requests a recount if a target has a count, but no stored hint. A write counts its hints before its batch is
+    /// queued, and may then be refused. The status would otherwise show the target as catching up for ever.
+    async fn doubt_counts_without_hints(&self) {
+        for target in self.replica.hints.targets() {
+            let range = hints_for(target.as_ref());
+            let found = self.disk.store.scan(Space::Hints, range, ScanLimit::ONE).await;
+            if found.is_ok_and(|page| page.entries.is_empty()) {
+                self.replica.hints.doubt();
             }
         }
     }

@@ -505,3 +505,13 @@ async fn hints_for_a_node_that_replaces_itself_are_counted_once() {
     let is_waited_for = |world: &World, i| !world.member(i).node.replica.hints.targets().is_empty();
     world.within(30, "no hint is left", |world| (1..=2).all(|i| !is_waited_for(world, i))).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hint_that_was_counted_but_never_stored_is_forgotten() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    // A write counts its hints before its batch is queued, and may then be refused.
+    world.member(1).node.replica.hints.add(&Some(id(3)), 40, 0);
+    let has_none = |world: &World| world.member(1).node.replica.hints.hints_view().is_empty();
+    world.within(62, "the status shows no hints", has_none).await;
+}
